@@ -15,6 +15,7 @@ use ottla_types::{
 
 use crate::append_condition::AppendCondition;
 
+/// The phase of a broker's life, from startup to shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     /// The broker is opening its log directory and connecting to the controllers.
@@ -29,6 +30,7 @@ pub enum BrokerState {
     ShuttingDown,
 }
 
+/// How far a batch must be replicated before the producer gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// The producer expects no response (acks=0).
@@ -39,6 +41,7 @@ pub enum Acks {
     All,
 }
 
+/// One record batch to append to one partition.
 #[derive(Debug)]
 pub struct ProduceEntry {
     pub id: PartitionId,
@@ -75,6 +78,7 @@ impl ProduceEntry {
     }
 }
 
+/// The result of a successful produce to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
     /// Offset of the batch's first record. For a duplicate, this is the offset of the original
@@ -125,6 +129,7 @@ impl NotServed {
     }
 }
 
+/// Why a batch was not acknowledged. Each variant says whether the batch may be in the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
     /// Nothing was written: this broker does not serve the partition.
@@ -207,6 +212,7 @@ pub enum Isolation {
     ReadCommitted,
 }
 
+/// Who sends a fetch, which decides the replicas that may serve it and how far they read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// A consumer: reads committed records from the leader or an in-sync follower (KIP-392).
@@ -231,6 +237,7 @@ pub struct ClientRack {
     pub listener: String,
 }
 
+/// The position and the size limit of a fetch in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
     pub id: PartitionId,
@@ -244,6 +251,7 @@ pub struct FetchPartition {
     pub last_fetched_epoch: Option<LeaderEpoch>,
 }
 
+/// A read of several partitions, which may wait for records to arrive.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
     /// The partitions to read. Earlier partitions use up `max_bytes` first.
@@ -282,6 +290,7 @@ impl FetchedRecords {
     }
 }
 
+/// The records that a fetch read from one partition, with the replica's offsets at that time.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
     pub high_watermark: Offset,
@@ -308,12 +317,14 @@ pub enum FetchSource {
     Redirect(BrokerId),
 }
 
+/// The outcome of a fetch for one partition. Partitions succeed or fail independently.
 #[derive(Clone, Debug)]
 pub struct FetchResult {
     pub id: PartitionId,
     pub result: Result<FetchedPartition, FetchError>,
 }
 
+/// Why a partition could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
     #[error(transparent)]
@@ -379,6 +390,7 @@ pub enum OffsetQuery {
     Timestamp(i64),
 }
 
+/// The answer to a ListOffsets query for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     pub offset: Offset,
@@ -387,6 +399,7 @@ pub struct FoundOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
+/// Why an offset or the end of a leader epoch could not be looked up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListOffsetsError {
     #[error(transparent)]
@@ -416,6 +429,7 @@ pub enum DeleteRecordsError {
     Storage,
 }
 
+/// Why the producer state of a partition could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeProducersError {
     #[error(transparent)]
@@ -424,6 +438,7 @@ pub enum DescribeProducersError {
     Storage,
 }
 
+/// What a local replica currently does for its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaRole {
     Leader,
@@ -433,6 +448,7 @@ pub enum ReplicaRole {
     Offline,
 }
 
+/// The role, offsets and size of a local replica at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub role: ReplicaRole,
@@ -451,6 +467,7 @@ pub struct ReplicaStatus {
     pub isr: Vec<BrokerId>,
 }
 
+/// The health and the disk space of one log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDirInfo {
     pub path: std::path::PathBuf,

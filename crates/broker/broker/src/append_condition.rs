@@ -103,12 +103,15 @@ impl AppendCondition {
             AppendCondition::Added => true,
             AppendCondition::CoordinatorState(_) | AppendCondition::AtOffset(_) => false,
             AppendCondition::Verified(guard) => {
-                producer.and_then(|it| it.last_marker_offset) < Some(guard.log_end_offset)
+                producer.and_then(|producer| producer.last_marker_offset)
+                    < Some(guard.log_end_offset)
             }
-            AppendCondition::None | AppendCondition::Marker { .. } => producer.is_some_and(|it| {
-                it.transaction_start_offset.is_some()
-                    && it.producer_epoch.get() == header.producer_epoch
-            }),
+            AppendCondition::None | AppendCondition::Marker { .. } => {
+                producer.is_some_and(|producer| {
+                    producer.transaction_start_offset.is_some()
+                        && producer.producer_epoch.get() == header.producer_epoch
+                })
+            }
         }
     }
 }

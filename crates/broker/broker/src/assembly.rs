@@ -43,6 +43,7 @@ use crate::{
     worker_pool::WorkerPool,
 };
 
+/// Why a broker could not open its log directories or start its threads.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("log directory")]
@@ -95,11 +96,12 @@ impl Parts {
         let router = Arc::new(Router::new(mailboxes.collect()));
         let flush_threads = config.server.threads.flush_threads + config.shard_count();
         let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
-        let disks = disks.map(|(number, (log_dir, [flush_pool, io_pool]))| {
+        let disks = disks.map(|(number, ((log_dir, opened), [flush_pool, io_pool]))| {
             let router = Arc::clone(&router);
             Arc::new(Disk::new(
                 number,
                 log_dir,
+                opened,
                 flush_pool,
                 io_pool,
                 router,

@@ -26,6 +26,7 @@ pub enum Clock {
     Driven(Arc<DrivenClock>),
 }
 
+/// The deadline of a timeout passed before its future completed.
 pub struct Elapsed;
 
 impl Clock {
@@ -83,6 +84,9 @@ impl Clock {
     }
 
     /// Runs `future` until it completes or the deadline passes. The future is polled at least once.
+    ///
+    /// # Errors
+    /// The deadline passed first. The future is dropped.
     pub async fn timeout_at<F: Future>(
         &self,
         deadline: Instant,

@@ -18,6 +18,7 @@ const ADMISSION_ENTRIES_MIN: usize = 16_384;
 pub type TuneLog =
     Arc<dyn Fn(&str, Option<&BTreeMap<String, String>>, &mut LogConfig) + Send + Sync>;
 
+/// One entry of `log.dirs`.
 #[derive(Clone)]
 pub struct LogDirConfig {
     pub path: PathBuf,
@@ -25,6 +26,8 @@ pub struct LogDirConfig {
     pub files: Arc<dyn Files>,
 }
 
+/// Everything that a broker is started with: the server's configuration, the services that it shares
+/// with the rest of the process, and limits that have no config key.
 #[derive(Clone)]
 pub struct BrokerConfig {
     pub server: ServerConfig,

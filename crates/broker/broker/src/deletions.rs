@@ -14,6 +14,11 @@ use crate::{
 impl BrokerHandle {
     /// Deletes the records below `before`, or below the high watermark if it is `None`. Returns the
     /// low watermark: the smallest persisted log start offset among the live replicas.
+    ///
+    /// # Errors
+    /// This broker is not the leader, the topic is a mirror, `before` is above the high watermark,
+    /// storage failed, or the deadline passed. Some replicas may have deleted the records despite an
+    /// error.
     pub async fn delete_records(
         &self,
         id: PartitionId,
@@ -44,6 +49,9 @@ impl BrokerHandle {
     }
 
     /// Returns the idempotent producers known to the local replica, ordered by producer id.
+    ///
+    /// # Errors
+    /// This broker has no replica of the partition, or cannot read its producer state.
     pub async fn describe_producers(
         &self,
         id: PartitionId,

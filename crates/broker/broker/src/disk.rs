@@ -56,7 +56,8 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn new(
         number: usize,
-        (log_dir, opened): (LogDir, OpenedDir),
+        log_dir: LogDir,
+        opened: OpenedDir,
         flush_pool: Arc<WorkerPool>,
         io_pool: Arc<WorkerPool>,
         router: Arc<Router>,
@@ -98,7 +99,7 @@ impl Disk {
     pub(crate) fn has_room_for(&self, bytes: u64, produce_free_bytes_min: u64) -> bool {
         let needed = bytes.saturating_add(produce_free_bytes_min.saturating_mul(2));
         !self.space.is_blocked(Writer::Producer)
-            && (self.space.measured.lock()).is_none_or(|it| it.usable_bytes >= needed)
+            && (self.space.measured.lock()).is_none_or(|space| space.usable_bytes >= needed)
     }
 
     pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {

@@ -107,11 +107,15 @@ mod tests {
                     break;
                 };
                 assert!(moves < 40, "seed {seed}");
-                let sources = disks.iter().filter(|it| sizes[it.number].contains(&size));
+                let sources = disks
+                    .iter()
+                    .filter(|disk| sizes[disk.number].contains(&size));
                 let source = sources
                     .max_by(|a, b| a.used().total_cmp(&b.used()))
                     .unwrap();
-                let at = sizes[source.number].iter().position(|it| *it == size);
+                let at = sizes[source.number]
+                    .iter()
+                    .position(|replica_size| *replica_size == size);
                 sizes[source.number].remove(at.unwrap());
                 sizes[target].push(size);
             }

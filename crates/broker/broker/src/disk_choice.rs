@@ -57,7 +57,8 @@ impl DiskChoice {
     /// Returns the disk for a new replica: the one that was asked for, or one by free space.
     pub(crate) fn for_new(
         &self,
-        (config, image): (&BrokerConfig, &Image),
+        config: &BrokerConfig,
+        image: &Image,
         disks: &[Arc<Disk>],
         id: PartitionId,
     ) -> usize {
@@ -72,18 +73,27 @@ impl DiskChoice {
         let key = (topic.to_owned(), id.partition);
         let asked = {
             let wishes = self.wishes.lock();
-            [wishes.awaited.get(&key), wishes.rebuilds.get(&id)].map(|it| it.copied())
+            [wishes.awaited.get(&key), wishes.rebuilds.get(&id)].map(|disk| disk.copied())
         };
         asked.into_iter().flatten().find(is_fit).unwrap_or_else(|| {
-            let free =
-                |disk: &Arc<Disk>| disk.space.measured.lock().map_or(0, |it| it.usable_bytes);
+            let free = |disk: &Arc<Disk>| {
+                disk.space
+                    .measured
+                    .lock()
+                    .map_or(0, |space| space.usable_bytes)
+            };
             let weight = |disk: &Arc<Disk>| is_fit(&disk.number).then(|| free(disk).max(1));
             let mut weights = Vec::from_iter(disks.iter().map(weight));
             let record = image.partition(id);
-            if record.is_some_and(|it| it.adding_replicas.contains(&config.broker_id)) {
+            if record.is_some_and(|record| record.adding_replicas.contains(&config.broker_id)) {
                 // A copy may be large, so it goes to one of the disks with the most free space.
-                let least = weights.iter().flatten().max().map_or(0, |it| it / 4 * 3);
-                (weights.iter_mut()).for_each(|it| *it = it.filter(|free| *free >= least));
+                let least = weights
+                    .iter()
+                    .flatten()
+                    .max()
+                    .map_or(0, |most_free| most_free / 4 * 3);
+                (weights.iter_mut())
+                    .for_each(|weight| *weight = weight.filter(|free| *free >= least));
             }
             take_turn(&mut self.credits.lock(), &weights)
         })
@@ -94,7 +104,7 @@ impl DiskChoice {
 /// taking the emptiest would put a whole new topic on one disk.
 pub(crate) fn take_turn(credits: &mut Vec<f64>, weights: &[Option<u64>]) -> usize {
     credits.resize(weights.len(), 0.0);
-    let total: f64 = weights.iter().flatten().map(|it| *it as f64).sum();
+    let total: f64 = weights.iter().flatten().map(|weight| *weight as f64).sum();
     let mut best: Option<usize> = None;
     for (number, weight) in weights.iter().enumerate() {
         if let Some(weight) = weight {

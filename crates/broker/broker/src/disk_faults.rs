@@ -35,7 +35,7 @@ pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
     disk.failed.notified().await;
     let (directory_id, path) = (disk.opened.directory_id, disk.log_dir.path().display());
     error!(%directory_id, %path, "log directory failed");
-    if shared.any_disk(|it| !it.log_dir.failed()) {
+    if shared.any_disk(|disk| !disk.log_dir.failed()) {
         drop_disk(&shared, &disk, false);
     } else {
         shared.link.report_offline_directory(directory_id);
@@ -53,7 +53,8 @@ pub(crate) fn drop_disk(shared: &Shared, disk: &Disk, now: bool) {
 /// Reports a change of a disk's condition. The whole broker is affected only if all disks are.
 pub(crate) fn on_disk_changed(shared: &Shared) {
     let _in_order = shared.disk_reports.lock();
-    let has_good_disk = shared.any_disk(|it| !it.is_dropped.load(SeqCst) && !it.is_impaired());
+    let has_good_disk =
+        shared.any_disk(|disk| !disk.is_dropped.load(SeqCst) && !disk.is_impaired());
     shared.link.set_no_space(!has_good_disk);
     shared.disk_changed.notify_one();
 }
@@ -80,7 +81,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         let is_troubled = is_marked
             || disks
                 .iter()
-                .any(|it| it.is_impaired() || it.is_dropped.load(SeqCst));
+                .any(|disk| disk.is_impaired() || disk.is_dropped.load(SeqCst));
         let epoch = link.broker_epoch();
         let has_news =
             |image: &Image| image.index > index && (is_troubled || link.broker_epoch() != epoch);
@@ -121,7 +122,7 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let shards = shared.clock.timeout_at(deadline, shared.wait_for_shards());
     let mut is_settled = failure.is_none() && shards.await.is_ok();
     let mut reports: BTreeMap<_, ReportedReplicas> = failure
-        .map(|it| (it, BTreeMap::new()))
+        .map(|condition| (condition, BTreeMap::new()))
         .into_iter()
         .collect();
     let hosted = shared.registry.all();
@@ -140,7 +141,7 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     }
     // A log that a shard has yet to adopt must not count as lost.
     if let Some(mut lost) = (reports.remove(&ReplicaCondition::Lost)).filter(|_| is_settled) {
-        match rebuilds::admit((shared, disks), &image, &mut lost).await {
+        match rebuilds::admit(shared, disks, &image, &mut lost).await {
             Some(replicas) => {
                 if replicas > std::mem::replace(left_out, replicas) {
                     warn!(

@@ -56,6 +56,10 @@ pub struct DrivenBroker {
 impl DrivenBroker {
     /// Opens the log directory and requests a registration. `incarnation` must increase with each
     /// restart of the broker.
+    ///
+    /// # Errors
+    /// A log directory cannot be opened, belongs to another node or cluster, or is a copy of another
+    /// one.
     pub fn open(
         config: BrokerConfig,
         clock: Arc<DrivenClock>,
@@ -98,6 +102,10 @@ impl DrivenBroker {
 
     /// Recovers the logs without retries, which lets startup continue. Call it once. Returns the
     /// number of logs that lost flushed records.
+    ///
+    /// # Errors
+    /// The partitions of a log directory cannot be listed. A log that cannot be opened is no error: it
+    /// counts among those that lost records.
     pub fn recover(&mut self) -> Result<usize, LogDirError> {
         let no_retries = CancellationToken::new();
         no_retries.cancel();

@@ -99,6 +99,8 @@ pub(crate) struct ProducerIdBlock {
     end: i64,
 }
 
+/// The broker's API for the other components in the process. Clones are cheap and refer to the same
+/// broker.
 #[derive(Clone)]
 pub struct BrokerHandle {
     pub(crate) shared: Arc<Shared>,
@@ -269,7 +271,7 @@ impl BrokerHandle {
         epoch: ProducerEpoch,
     ) -> Option<VerificationGuard> {
         match self.shared.registry.get(id) {
-            Some(handle) => handle.view.load().verification_guard((producer_id, epoch)),
+            Some(handle) => handle.view.load().verification_guard(producer_id, epoch),
             None => Some(VerificationGuard::default()),
         }
     }
@@ -298,6 +300,9 @@ impl BrokerHandle {
     }
 
     /// Sends a command to the active controller, retrying until the deadline.
+    ///
+    /// # Errors
+    /// See [`Link::execute`]. After [`ControllerError::TimedOut`], the command may have been applied.
     pub async fn execute(
         &self,
         command: Command,
@@ -395,6 +400,9 @@ impl BrokerHandle {
     }
 
     /// See [`Link::call_balancer`].
+    ///
+    /// # Errors
+    /// No active controller responded before the deadline.
     pub async fn call_balancer(
         &self,
         request: &balancer::Request,
@@ -464,7 +472,9 @@ impl BrokerHandle {
         let hosted = shared.registry.all();
         let own = image.partitions_of(self.broker_id());
         snapshot.offline_replicas = own
-            .filter(|(id, it)| it.is_offline_on(self.broker_id()) && !hosted.contains_key(id))
+            .filter(|(id, record)| {
+                record.is_offline_on(self.broker_id()) && !hosted.contains_key(id)
+            })
             .count();
         for handle in hosted.values() {
             let view = handle.view.load();

@@ -30,6 +30,8 @@ use crate::{
 
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// A running broker, which owns the shard threads and the background tasks. Requests go through its
+/// [`BrokerHandle`].
 pub struct Broker {
     parts: Arc<Parts>,
     shards: Vec<JoinHandle<()>>,

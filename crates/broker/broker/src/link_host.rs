@@ -61,7 +61,7 @@ impl LinkHost {
         };
         for disk in disks
             .iter()
-            .filter(|it| it.log_dir.level() < level && !it.log_dir.failed())
+            .filter(|disk| disk.log_dir.level() < level && !disk.log_dir.failed())
         {
             let log_dir = Arc::clone(&disk.log_dir);
             disk.io_pool.submit(move || {

@@ -103,25 +103,32 @@ impl BrokerHandle {
             .copied();
         let handle = self.shared.registry.get(id)?;
         let (disk, view) = (handle.disk(), handle.view.load());
-        let future = wish.filter(|it| it.target != disk).map(|it| FutureReplica {
-            log_dir: it.target,
-            size_bytes: it.size_bytes,
-            offset_lag: (view
-                .log_end_offset
-                .since(it.end_offset.max(view.log_start_offset)))
-            .max(0),
-        });
+        let future = wish
+            .filter(|wish| wish.target != disk)
+            .map(|wish| FutureReplica {
+                log_dir: wish.target,
+                size_bytes: wish.size_bytes,
+                offset_lag: (view
+                    .log_end_offset
+                    .since(wish.end_offset.max(view.log_start_offset)))
+                .max(0),
+            });
         Some((disk, future))
     }
 
     /// Starts to move a replica to the log directory `path`, in the background (KIP-113). Naming its
     /// current directory cancels a move.
+    ///
+    /// # Errors
+    /// The directory is unknown, offline, cordoned or too full, or the replica is offline or not on
+    /// this broker. No move starts then, but the directory is remembered for a replica that arrives
+    /// later.
     pub fn move_replica(&self, topic: &str, partition: i32, path: &str) -> Result<(), MoveError> {
         let (shared, image, disks) = (&self.shared, self.image(), self.shared.disks());
         // Kafka compares the text, so that a trailing slash names no directory.
-        let is_named = |it: &Path| it.as_os_str() == path;
+        let is_named = |dir: &Path| dir.as_os_str() == path;
         let Some(target) = disks.iter().find(|disk| is_named(disk.log_dir.path())) else {
-            let is_unusable = shared.config.unusable_dirs.iter().any(|it| is_named(it));
+            let is_unusable = shared.config.unusable_dirs.iter().any(|dir| is_named(dir));
             return Err(if is_unusable {
                 MoveError::Storage
             } else {
@@ -139,18 +146,24 @@ impl BrokerHandle {
             id.and_then(|id| image.partition(id)),
             id.and_then(|id| shared.registry.get(id)),
         );
-        let stays = handle.as_ref().is_some_and(|it| it.disk() == target.number);
+        let stays = handle
+            .as_ref()
+            .is_some_and(|handle| handle.disk() == target.number);
         let location = id.and_then(|id| self.replica_location(id));
         let copy = location
-            .and_then(|it| it.1)
-            .filter(|it| it.log_dir == target.number);
-        let missing_bytes = (handle.as_ref().map_or(0, |it| it.view.load().size_bytes))
-            .saturating_sub(copy.map_or(0, |it| it.size_bytes));
+            .and_then(|(_, future)| future)
+            .filter(|future| future.log_dir == target.number);
+        let missing_bytes = (handle
+            .as_ref()
+            .map_or(0, |handle| handle.view.load().size_bytes))
+        .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
         let free_bytes_min = shared.config.server.storage.produce_free_bytes_min;
         if target.log_dir.failed()
             || !(stays || target.has_room_for(missing_bytes, free_bytes_min))
-            || record.is_some_and(|it| it.is_offline_on(self.broker_id()))
-            || handle.as_ref().is_some_and(|it| it.view.load().failed)
+            || record.is_some_and(|record| record.is_offline_on(self.broker_id()))
+            || handle
+                .as_ref()
+                .is_some_and(|handle| handle.view.load().failed)
         {
             return Err(MoveError::Storage);
         }
@@ -173,7 +186,7 @@ impl BrokerHandle {
             let known = wishes
                 .moves
                 .get(&handle.id)
-                .filter(|it| it.target == target.number);
+                .filter(|wish| wish.target == target.number);
             let wish = Move {
                 is_automatic: false,
                 ..known.copied().unwrap_or(Move::to(target.number))

@@ -123,7 +123,10 @@ impl Mailbox {
         if !frames.is_empty() {
             state.batch.inputs.insert(0, Input::Frames(frames));
         }
-        state.produce_bytes += produces.iter().map(|it| it.batch.len()).sum::<usize>();
+        state.produce_bytes += produces
+            .iter()
+            .map(|produce| produce.batch.len())
+            .sum::<usize>();
         state.batch.produces.splice(..0, produces);
     }
 

@@ -38,7 +38,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut clock_monitor = None;
     while !disk.log_dir.failed() {
         // The first disk that works also watches the clock.
-        if !shared.any_disk(|it| it.number < disk.number && !it.log_dir.failed()) {
+        if !shared.any_disk(|other| other.number < disk.number && !other.log_dir.failed()) {
             (clock_monitor.get_or_insert_with(ClockMonitor::default)).check(&shared);
         }
         check_space(&shared, &disk, &mut limits).await;

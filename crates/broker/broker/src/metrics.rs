@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// A metric that only increases, and that any thread can update without a lock.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -147,6 +148,7 @@ counters! {
     clock_jumps,
 }
 
+/// The values of a broker's counters and gauges, collected for one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricsSnapshot {
     /// The state of the wall clock relative to the cluster's (P-35).
@@ -193,6 +195,7 @@ pub struct MetricsSnapshot {
     pub cleaner: CleanerGauges,
 }
 
+/// How far log compaction is behind on this broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanerGauges {
     /// Compacted replicas that are corrupt, or whose last compaction pass failed.

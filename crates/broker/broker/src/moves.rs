@@ -124,11 +124,13 @@ impl Mover {
             .into_iter()
             .partition(is_wanted);
         for (id, Running { target, copy, .. }) in ended {
-            (self.leftovers).extend(copy.map(|it| ((id, target.number), Leftover::ended(it))));
+            (self.leftovers).extend(copy.map(|copy| ((id, target.number), Leftover::ended(copy))));
         }
         leftovers::sweep(&mut self.leftovers, &self.shared, &self.disks).await;
         for disk in self.disks.iter() {
-            let incoming = wanted.iter().filter(|(_, it)| it.1.target == disk.number);
+            let incoming = wanted
+                .iter()
+                .filter(|(_, (_, wish))| wish.target == disk.number);
             if (disk.log_dir).set_moving_in(incoming.map(|(id, _)| *id).collect()) {
                 let log_dir = Arc::clone(&disk.log_dir);
                 // An error only leaves the gauge behind.
@@ -186,7 +188,7 @@ impl Mover {
         let mut wanted = BTreeMap::new();
         wishes.moves.retain(|id, wish| {
             let handle = shared.registry.get(*id);
-            let Some(handle) = handle.filter(|it| it.disk() != wish.target) else {
+            let Some(handle) = handle.filter(|handle| handle.disk() != wish.target) else {
                 return false;
             };
             let (target, view) = (&self.disks[wish.target], handle.view.load());
@@ -204,9 +206,9 @@ impl Mover {
                 "the replica does not fit on the target"
             } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {
                 "the target is cordoned"
-            } else if running.is_some_and(|it| it.failures >= FAILURES_MAX) {
+            } else if running.is_some_and(|running| running.failures >= FAILURES_MAX) {
                 "the log cannot be copied"
-            } else if running.is_some_and(|it| it.progress.is_stuck()) {
+            } else if running.is_some_and(|running| running.progress.is_stuck()) {
                 "the log is damaged, or grows faster than it is copied"
             } else {
                 wanted.insert(*id, (handle, *wish));
@@ -230,7 +232,7 @@ impl Mover {
         if rate == Some(0) {
             return false;
         }
-        if let Some(rate) = rate.map(|it| it as u64).filter(|_| self.debt_bytes > 0) {
+        if let Some(rate) = rate.map(|rate| rate as u64).filter(|_| self.debt_bytes > 0) {
             // Wait in short steps, so that a new rate or a cancellation applies at once.
             let bytes = self.debt_bytes.min(rate.div_ceil(5));
             self.debt_bytes -= bytes;
@@ -296,7 +298,7 @@ impl Mover {
             if let Some(wish) = shared.disk_choice.wishes.lock().moves.get_mut(&id) {
                 (wish.size_bytes, wish.end_offset) = (returned.size_bytes(), end_offset);
             }
-            let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |it| *it);
+            let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |outcome| *outcome);
             self.debt_bytes = bytes;
             shared.metrics.moved_bytes.add(bytes);
             target
@@ -351,18 +353,18 @@ impl Mover {
         let describe = |disk: &Arc<Disk>| {
             let is_usable = !disk.log_dir.failed() && !disk.space.stalled();
             let space = disk.space.measured.lock().filter(|_| is_usable)?;
-            let replicas = all
-                .values()
-                .filter(|it| it.disk() == disk.number && !wishes.pinned.contains(&it.id));
+            let replicas = all.values().filter(|handle| {
+                handle.disk() == disk.number && !wishes.pinned.contains(&handle.id)
+            });
             // A replica outside the ISR is being filled, so its size says little. On a full disk
             // it can catch up only by leaving.
             let is_full = disk.space.is_low.load(Ordering::Relaxed);
             let is_in_sync = |id| {
                 image
                     .partition(id)
-                    .is_some_and(|it| it.isr.contains(&shared.config.broker_id))
+                    .is_some_and(|record| record.isr.contains(&shared.config.broker_id))
             };
-            let replicas = replicas.filter(|it| is_full || is_in_sync(it.id));
+            let replicas = replicas.filter(|handle| is_full || is_in_sync(handle.id));
             Some(DiskUse {
                 number: disk.number,
                 space,
@@ -370,7 +372,7 @@ impl Mover {
                 accepts_logs: disk.accepts_logs()
                     && !is_cordoned(&shared.config, &image, disk.log_dir.path()),
                 replicas: replicas
-                    .map(|it| (it.view.load().size_bytes, it.id))
+                    .map(|handle| (handle.view.load().size_bytes, handle.id))
                     .collect(),
             })
         };

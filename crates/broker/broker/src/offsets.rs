@@ -21,6 +21,10 @@ impl BrokerHandle {
     ///
     /// Leadership is confirmed before returning the latest offset or `None`, because a newer leader
     /// may have more records (P-42, P-29).
+    ///
+    /// # Errors
+    /// This broker is not the leader in `current_leader_epoch` or cannot confirm that it is, the offset
+    /// is not available yet, or the log cannot be read.
     pub async fn list_offset(
         &self,
         id: PartitionId,
@@ -37,13 +41,13 @@ impl BrokerHandle {
         let remote = view
             .remote
             .as_ref()
-            .map(|it| it.log)
-            .filter(|it| it.start < it.end);
+            .map(|remote| remote.log)
+            .filter(|log| log.start < log.end);
         let known = match query {
             OffsetQuery::Earliest => Some(Some(view.first_offset())),
             OffsetQuery::EarliestLocal => Some(Some(view.log_start_offset)),
-            OffsetQuery::LatestTiered => Some(remote.map(|it| it.end.plus(-1))),
-            OffsetQuery::EarliestPendingUpload => Some(remote.map(|it| it.end)),
+            OffsetQuery::LatestTiered => Some(remote.map(|log| log.end.plus(-1))),
+            OffsetQuery::EarliestPendingUpload => Some(remote.map(|log| log.end)),
             OffsetQuery::Latest | OffsetQuery::MaxTimestamp | OffsetQuery::Timestamp(_) => None,
         };
         if let Some(offset) = known {
@@ -126,6 +130,9 @@ impl BrokerHandle {
     ///
     /// Leadership is confirmed before returning `None`. The epoch may belong to a newer leader, and
     /// the consumer would wrongly assume truncation and skip records (P-29).
+    ///
+    /// # Errors
+    /// This broker is not the leader in `current_leader_epoch`, or cannot confirm that it still is.
     pub async fn offset_for_leader_epoch(
         &self,
         id: PartitionId,

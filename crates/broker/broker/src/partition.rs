@@ -291,7 +291,12 @@ impl Partition {
             self.forget_damage(env, record);
         }
         let local = env.config.broker_id;
-        if record.leader == Some(local) && self.metadata.leader.is_some_and(|it| it.0 != local) {
+        if record.leader == Some(local)
+            && self
+                .metadata
+                .leader
+                .is_some_and(|(previous, _)| previous != local)
+        {
             self.produces.rejected.on_takeover(now.at);
         }
         self.metadata.leader = record.leader.map(|leader| (leader, record.leader_epoch));
@@ -316,7 +321,7 @@ impl Partition {
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
         self.sessions
             .retain(|follower, _| record.replicas.contains(follower));
-        self.on_mirror((env, now), (image, record), &assignment);
+        self.on_mirror(env, now, image, record, &assignment);
         self.on_remote_log(env, now, image, record);
         let quarantine_damage = self.may_quarantine_damage(env, record);
         self.replica

@@ -48,7 +48,8 @@ pub(crate) struct Recovered {
 /// it must not run on an async thread. After an error, no log of this disk is open.
 pub(crate) fn recover(
     config: &BrokerConfig,
-    (disk, log_dir): (usize, &LogDir),
+    disk: usize,
+    log_dir: &LogDir,
     router: &Router,
     clock: &Clock,
     stop: &CancellationToken,
@@ -99,15 +100,17 @@ pub(crate) fn recover(
         .filter(|(_, recovery)| recovery.truncated_bytes > 0)
         .count();
     let is_damaged = |(_, _, result): &&FoundLog| {
-        (result.as_ref()).map_or(true, |it| {
-            it.as_ref().is_some_and(|it| it.1.damaged_below_durable)
+        (result.as_ref()).map_or(true, |opened| {
+            opened
+                .as_ref()
+                .is_some_and(|(_, recovery)| recovery.damaged_below_durable)
         })
     };
     let damaged = opened.iter().filter(is_damaged).count();
     if config.log_dirs.len() > 1 {
         recovered.held.insert(disk, opened);
     } else {
-        hand_to_shards(opened, (disk, log_dir), router, recovered);
+        hand_to_shards(opened, disk, log_dir, router, recovered);
     }
     recovered.disks += 1;
     let ms = clock.now().ms_since(started);
@@ -120,7 +123,8 @@ pub(crate) type FoundLog = (Arc<str>, PartitionId, Result<OpenedLog, LogError>);
 /// Corrects the checkpoints of the opened logs and posts each log to its shard.
 pub(crate) fn hand_to_shards(
     opened: Vec<FoundLog>,
-    (disk, log_dir): (usize, &LogDir),
+    disk: usize,
+    log_dir: &LogDir,
     router: &Router,
     recovered: &mut Recovered,
 ) {
@@ -283,7 +287,8 @@ mod tests {
         let (log_dir, mut found) = (open(config), Recovered::default());
         recover(
             config,
-            (0, &log_dir),
+            0,
+            &log_dir,
             &router,
             &Clock::system(),
             &stop,

@@ -50,7 +50,7 @@ impl LedLog {
             remote: view.remote.as_deref().copied(),
             local_start: view.log_start_offset,
             last_stable_offset: (view.last_stable_offset())
-                .min(mirror.map_or(Offset::MAX, |it| it.stable)),
+                .min(mirror.map_or(Offset::MAX, |mirror| mirror.stable)),
             is_mirrored: mirror.is_some(),
             last_epoch: lineage::last_record_epoch(
                 &view.epochs,
@@ -83,9 +83,9 @@ impl BrokerHandle {
     /// Returns the partitions that this broker leads, of the topics that `selects`, in id order.
     pub fn led_logs(&self, selects: impl Fn(&str) -> bool) -> Vec<LedLog> {
         let (all, image) = (self.shared.registry.all(), self.image());
-        let selected = all.values().filter(|it| selects(&it.topic));
-        let mut logs = Vec::from_iter(selected.filter_map(|it| LedLog::of(it, &image)));
-        logs.sort_unstable_by_key(|it| it.id);
+        let selected = all.values().filter(|handle| selects(&handle.topic));
+        let mut logs = Vec::from_iter(selected.filter_map(|handle| LedLog::of(handle, &image)));
+        logs.sort_unstable_by_key(|log| log.id);
         logs
     }
 
@@ -140,10 +140,16 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> Result<Option<Offset>, DeleteRecordsError> {
         let Some(log) = self.led_log(id) else {
-            let leader = self.shared.registry.get(id).map(|it| it.view.load());
+            let leader = self
+                .shared
+                .registry
+                .get(id)
+                .map(|handle| handle.view.load());
             // The shard must not accept what this has skipped.
-            let leader = leader.filter(|it| it.remote.is_some()).map(|it| it.leader);
-            return leader.map_or(Ok(None), |it| Err(NotServed::NotLeader(it).into()));
+            let leader = leader
+                .filter(|view| view.remote.is_some())
+                .map(|view| view.leader);
+            return leader.map_or(Ok(None), |leader| Err(NotServed::NotLeader(leader).into()));
         };
         let Some(remote) = log.remote else {
             return Ok(None);

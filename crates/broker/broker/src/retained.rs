@@ -61,7 +61,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             let number = disk.number;
             let removed = disk
                 .io_pool
-                .run(move || remove_ended((number, &log_dir), &shared))
+                .run(move || remove_ended(number, &log_dir, &shared))
                 .await;
             if let Some(Err(error)) = removed {
                 warn!(%error, "remove the logs of purged topics");
@@ -146,7 +146,7 @@ async fn measure(shared: &Shared, disk: &Disk) -> Measurement {
     let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
     let wanted_bytes = with_slack(shared.config.server.storage.produce_free_bytes_min);
     let check = move || {
-        let lacks_space = || (log_dir.space()).is_ok_and(|it| it.usable_bytes < wanted_bytes);
+        let lacks_space = || (log_dir.space()).is_ok_and(|space| space.usable_bytes < wanted_bytes);
         if !is_blocked && !lacks_space() {
             return Measurement::default();
         }
@@ -173,11 +173,14 @@ fn largest(image: &Image, local: &BTreeMap<TopicId, LocalLogs>) -> Option<Deleti
 }
 
 /// Disposes of the retained logs that no undelete can use any more.
-fn remove_ended((disk, log_dir): (usize, &LogDir), shared: &Shared) -> Result<(), LogDirError> {
+fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
     let ids: Vec<PartitionId> = log_dir.with_retained(|logs| logs.keys().copied().collect());
     let image = shared.image.load_full();
     for id in ids {
-        let is_elsewhere = shared.registry.get(id).is_some_and(|it| it.disk() != disk);
+        let is_elsewhere = shared
+            .registry
+            .get(id)
+            .is_some_and(|handle| handle.disk() != disk);
         if let Some(disposal) = disposal(&image, id, shared.config.broker_id, is_elsewhere) {
             log_dir.dispose_retained(id, disposal)?;
         }
@@ -235,15 +238,20 @@ impl BrokerHandle {
                 let _permit = shared.lookup_permits.acquire().await;
                 let (disks, name, ids) = (shared.disks.upgrade()?, topic.name.clone(), ids.clone());
                 let check = move || {
-                    let log_dirs = || disks.iter().map(|it| &it.log_dir).filter(|it| !it.failed());
+                    let log_dirs = || {
+                        disks
+                            .iter()
+                            .map(|disk| &disk.log_dir)
+                            .filter(|log_dir| !log_dir.failed())
+                    };
                     let mut intact = BTreeSet::new();
                     for log_dir in log_dirs() {
                         intact.extend(check_logs(log_dir, &name, &ids)?);
                     }
                     // Nothing shows which of two retained logs is the current one.
                     for id in &ids {
-                        let holders =
-                            log_dirs().filter(|it| it.with_retained(|logs| logs.contains_key(id)));
+                        let holders = log_dirs()
+                            .filter(|log_dir| log_dir.with_retained(|logs| logs.contains_key(id)));
                         if holders.count() > 1 {
                             intact.remove(&id.partition);
                         }

@@ -8,6 +8,7 @@ use ottla_types::{Offset, PartitionIndex, WallClockMs};
 
 use crate::view::PartitionHandle;
 
+/// A local replica with known corruption that has not been repaired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedReplica {
     pub topic: String,

@@ -43,16 +43,19 @@ impl TopicSettings {
         if let Some(tune) = &broker.tune_log {
             tune(topic, overrides.as_deref(), &mut log);
         }
-        let is_drill = image.restored.is_some_and(|it| it.era.is_none());
+        let is_drill = image
+            .restored
+            .is_some_and(|restored| restored.era.is_none());
         let remote = (server.remote.as_ref())
-            .filter(|it| it.is_writable && !is_drill && image.level() >= Level::V2);
+            .filter(|remote| remote.is_writable && !is_drill && image.level() >= Level::V2);
         // Coordinators read their topics from the local log.
         let is_tiered = remote.is_some()
             && config.remote_storage_enable
             && !config.remote_log_copy_disable
             && !image.internal_topics.contains_key(topic);
         TopicSettings {
-            is_uploaded: is_tiered || remote.is_some_and(|it| it.backup_interval_ms.is_some()),
+            is_uploaded: is_tiered
+                || remote.is_some_and(|remote| remote.backup_interval_ms.is_some()),
             is_tiered,
             flush_mode: FlushMode::of_flush_messages(log.flush_messages),
             config,
@@ -167,10 +170,12 @@ impl Settings {
             ),
             None => {
                 warn_of_conflicts(broker, &self.image, &image);
-                let topics = image.all_configs().filter_map(|(it, _)| match it {
-                    ConfigResource::Topic(name) => Some(name),
-                    _ => None,
-                });
+                let topics = image
+                    .all_configs()
+                    .filter_map(|(resource, _)| match resource {
+                        ConfigResource::Topic(name) => Some(name),
+                        _ => None,
+                    });
                 let topics = topics.chain(image.internal_topics.keys());
                 let defaults = Arc::new(TopicSettings::resolve(broker, &image, ""));
                 (

@@ -91,14 +91,14 @@ fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
     let settings = image.balancer_settings();
     let has_other_leader = |id| {
         let record = image.partition(id);
-        record.is_none_or(|it| it.leader.is_some_and(|leader| leader != broker_id))
+        record.is_none_or(|record| record.leader.is_some_and(|leader| leader != broker_id))
     };
     settings.is_enabled
         && Duration::from_millis(stalled_ms) >= settings.repair_delay
         && !disk.log_dir.failed()
-        && shared.any_disk(|it| it.number != disk.number && it.accepts_logs())
+        && shared.any_disk(|other| other.number != disk.number && other.accepts_logs())
         && (shared.registry.all().values())
-            .all(|it| it.disk() != disk.number || has_other_leader(it.id))
+            .all(|handle| handle.disk() != disk.number || has_other_leader(handle.id))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::{
     api::ReplicaRole, handle::BrokerHandle, metrics::TopicCounters, view::PartitionHandle,
 };
 
+/// The per-partition metrics of one local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaGauges {
     pub id: PartitionId,
@@ -56,12 +57,21 @@ impl BrokerHandle {
     ) -> Vec<((PartitionId, Offset), Option<i64>)> {
         let (mut local, mut in_bucket) = (Vec::new(), Vec::new());
         for (id, offset) in positions {
-            let view = self.shared.registry.get(id).map(|it| it.view.load());
-            match view.filter(|it| (it.first_offset()..it.log_start_offset).contains(&offset)) {
+            let view = self
+                .shared
+                .registry
+                .get(id)
+                .map(|handle| handle.view.load());
+            match view.filter(|view| (view.first_offset()..view.log_start_offset).contains(&offset))
+            {
                 // A download that this begins serves the next sample.
                 Some(view) => {
                     let found = self.timestamp_in_bucket(id, &view, offset).now_or_never();
-                    in_bucket.extend(found.flatten().map(|it| ((id, offset), Some(it))));
+                    in_bucket.extend(
+                        found
+                            .flatten()
+                            .map(|timestamp| ((id, offset), Some(timestamp))),
+                    );
                 }
                 None => local.push((id, offset)),
             }

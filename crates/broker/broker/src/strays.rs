@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::handle::BrokerHandle;
 
+/// Why stray partitions could not be listed or purged.
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
     #[error(transparent)]
@@ -20,6 +21,9 @@ pub enum StrayError {
 
 impl BrokerHandle {
     /// Describes the stray partitions in the log directories.
+    ///
+    /// # Errors
+    /// A log directory cannot be listed, or the broker is shutting down.
     pub async fn list_strays(&self) -> Result<Vec<Stray>, StrayError> {
         let strays = self
             .on_log_dirs(|log_dir| Ok(log_dir.list_strays()?))
@@ -28,6 +32,10 @@ impl BrokerHandle {
     }
 
     /// Permanently deletes the given stray partitions. Unknown ids are ignored.
+    ///
+    /// # Errors
+    /// One of the strays is being imported, in which case none is deleted. After a storage error or
+    /// during shutdown, some may have been deleted.
     pub async fn purge_strays(&self, ids: Vec<Uuid>) -> Result<(), StrayError> {
         let importing = (self.image().partitions_of(self.broker_id()))
             .filter(|(id, _)| !self.shared.registry.contains(*id))
@@ -54,7 +62,7 @@ impl BrokerHandle {
         let job = move || {
             let disks = disks
                 .iter()
-                .filter(|it| !it.is_dropped.load(Ordering::SeqCst));
+                .filter(|disk| !disk.is_dropped.load(Ordering::SeqCst));
             Result::from_iter(disks.map(|disk| work(&disk.log_dir)))
         };
         let result = self.shared.io_pool.run(job).await;

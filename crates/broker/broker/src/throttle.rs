@@ -101,7 +101,8 @@ impl ReplicationThrottle {
             let moving = image.partitions().filter(|(_, record)| record.balancing);
             state.balancing = moving.map(|(id, _)| id).collect();
         }
-        let is_balancing = |id: &PartitionId| image.partition(*id).is_some_and(|it| it.balancing);
+        let is_balancing =
+            |id: &PartitionId| image.partition(*id).is_some_and(|record| record.balancing);
         state.balancing.retain(is_balancing);
         (state.balancing).extend(changed.partitions.iter().copied().filter(is_balancing));
         let mut growth = std::mem::take(&mut state.growth);
@@ -133,7 +134,8 @@ impl ReplicationThrottle {
             return Grant::Unlimited;
         };
         let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
-        let has_credit = (state.growth.get(&replica)).is_some_and(|it| it.credit >= bytes as f64);
+        let has_credit =
+            (state.growth.get(&replica)).is_some_and(|growth| growth.credit >= bytes as f64);
         if state.record(replica, now, 0.0) && !has_credit {
             return Grant::Wait;
         }
@@ -313,7 +315,7 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
                 } else {
                     follower
                 };
-                let is_moved = record.balancer_targets().any(|it| it == follower);
+                let is_moved = record.balancer_targets().any(|target| target == follower);
                 if !is_moved && is_listed(partition, broker) {
                     replicas.push(((id, follower), leader));
                 }

@@ -114,7 +114,9 @@ impl View {
     /// Returns the log start offset that clients see, which may be in the bucket.
     pub(crate) fn first_offset(&self) -> Offset {
         let local = self.log_start_offset;
-        (self.remote.as_ref()).map_or(local, |it| it.first_offset(local).min(self.high_watermark))
+        (self.remote.as_ref()).map_or(local, |remote| {
+            remote.first_offset(local).min(self.high_watermark)
+        })
     }
 
     /// Returns the offset below which every transaction has a replicated marker (T-8).
@@ -129,9 +131,10 @@ impl View {
     /// Returns the guard for verifying a write, or `None` if the producer's transaction is open.
     pub(crate) fn verification_guard(
         &self,
-        producer: (ProducerId, ProducerEpoch),
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
     ) -> Option<VerificationGuard> {
-        (!self.transactions.open().contains(&producer)).then(|| VerificationGuard {
+        (!self.transactions.open().contains(&(producer_id, epoch))).then(|| VerificationGuard {
             leader_epoch: (self.role == ReplicaRole::Leader).then_some(self.leader_epoch),
             log_end_offset: self.log_end_offset,
         })

@@ -20,6 +20,7 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
+/// Blocking work for a thread of a worker pool.
 pub type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {

@@ -25,6 +25,7 @@ use crate::{
 /// The most that a manifest, index or point may expand to.
 pub(crate) const DECODED_BYTES_MAX: u64 = 1 << 30;
 
+/// A kind of request to the object store, by which requests and errors are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Put,
@@ -91,18 +92,24 @@ impl Bucket {
     }
 
     /// Returns the sorted names below `directory`.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
     pub async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let mut names = self.count(Operation::List, self.store.list(directory).await)?;
         // SeaweedFS 4.18 can list foreign keys, and in another order.
         names.retain(|name| {
             name.strip_prefix(directory)
-                .is_some_and(|it| it.starts_with('/'))
+                .is_some_and(|rest| rest.starts_with('/'))
         });
         names.sort_unstable();
         Ok(names)
     }
 
     /// Returns the topics that have objects, or had some on SeaweedFS.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
     pub async fn topics(&self) -> Result<Vec<TopicId>, BucketError> {
         let names = self.count(
             Operation::List,
@@ -112,6 +119,10 @@ impl Bucket {
         Ok(names.iter().filter_map(id).collect())
     }
 
+    /// Tests for an object by reading its first byte.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store fails. An absent object is not an error.
     pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
         match self.get(name, Some(0..1)).await {
             Err(BucketError::Missing(_)) => Ok(false),
@@ -119,6 +130,10 @@ impl Bucket {
         }
     }
 
+    /// Deletes objects, 1,000 per request, and ignores those that do not exist.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store fails. Any of the objects may then have been deleted.
     pub async fn delete(&self, names: &[String]) -> Result<(), BucketError> {
         for part in names.chunks(1_000) {
             self.count(Operation::Delete, self.store.delete(part).await)?;
@@ -128,7 +143,7 @@ impl Bucket {
 
     /// Stores `parts`, and reads the last of them back, which a store that lies cannot fake.
     pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
-        let size = parts.iter().map(|it| it.len() as u64).sum::<u64>();
+        let size = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let last = parts.last().cloned().unwrap_or_default();
         let end = last.slice(last.len().saturating_sub(4_096)..);
         self.put_unconfirmed(name, parts, false).await?;

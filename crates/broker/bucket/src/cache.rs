@@ -80,7 +80,8 @@ impl Cache {
     pub(crate) async fn get<T: Any + Send + Sync>(
         self: &Arc<Self>,
         key: Key,
-        (tenant, bytes): (&Tenant, usize),
+        tenant: &Tenant,
+        bytes: usize,
         load: impl FnOnce() -> BoxFuture<'static, Loaded<T>>,
     ) -> Result<Arc<T>, BucketError> {
         let known = self.state.lock().take(key);
@@ -153,7 +154,7 @@ impl Cache {
             ))
         };
         let download = receiver
-            .map(move |it| it.unwrap_or_else(stopped))
+            .map(move |received| received.unwrap_or_else(stopped))
             .boxed()
             .shared();
         state.ahead_bytes += ahead_bytes;
@@ -170,7 +171,11 @@ impl Cache {
         self.store.spawn(Box::pin(async move {
             let loaded = load.await;
             let mut state = cache.state.lock();
-            state.charge(key, loaded.as_ref().map_or(0, |it| it.1), cache.capacity);
+            state.charge(
+                key,
+                loaded.as_ref().map_or(0, |&(_, bytes)| bytes),
+                cache.capacity,
+            );
             if let Err(error) = &loaded
                 && state.logged.replace(error.clone()).as_ref() != Some(error)
             {

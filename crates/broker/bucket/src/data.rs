@@ -28,6 +28,7 @@ pub struct DataRef {
     pub index_bytes: u64,
 }
 
+/// The trailer of a segment or tail, which locates its chunks and holds their checksums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Index {
@@ -51,6 +52,7 @@ pub struct Chunk {
     pub crc32c: u32,
 }
 
+/// An aborted transaction, whose records a `read_committed` consumer skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Aborted {
@@ -118,9 +120,13 @@ impl DataWriter {
 
 impl Bucket {
     /// Uploads what `writer` has collected as the object `name`, which has the id `id`.
+    ///
+    /// # Errors
+    /// `Unavailable` if the upload fails or cannot be read back. The object may exist nevertheless.
     pub async fn put_data(
         &self,
-        (name, id): (&str, ObjectId),
+        name: &str,
+        id: ObjectId,
         writer: DataWriter,
         aborted: Vec<Aborted>,
     ) -> Result<DataRef, BucketError> {
@@ -147,6 +153,11 @@ impl Bucket {
         self.put(name, parts).await.map(|()| data)
     }
 
+    /// Downloads the index of the object `name`, bypassing the cache.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the object is absent or damaged, and `Unavailable` if the store fails. The
+    /// index of another object counts as damage.
     pub async fn get_index(&self, name: &str, data: DataRef) -> Result<Index, BucketError> {
         let range = data.batch_bytes..data.batch_bytes.saturating_add(data.index_bytes);
         let index: Index = self.get_value(BUCKET_INDEX, name, Some(range)).await?;
@@ -160,13 +171,17 @@ impl Bucket {
     }
 
     /// Downloads consecutive chunks of one object with a single request.
+    ///
+    /// # Errors
+    /// `Missing` if the object is absent, `Corrupt` if any chunk is short or has a wrong checksum, and
+    /// `Unavailable` if the store fails.
     pub async fn get_chunks(
         &self,
         name: &str,
         chunks: &[Chunk],
     ) -> Result<Vec<Bytes>, BucketError> {
-        let start = chunks.first().map_or(0, |it| it.position);
-        let size = chunks.iter().map(|it| it.bytes as u64).sum::<u64>();
+        let start = chunks.first().map_or(0, |chunk| chunk.position);
+        let size = chunks.iter().map(|chunk| chunk.bytes as u64).sum::<u64>();
         let mut all = self
             .get(name, Some(start..start.saturating_add(size)))
             .await?;

@@ -21,6 +21,7 @@ use crate::{
 
 pub(crate) const PAGE_SEGMENTS: usize = 512;
 
+/// One version of a partition's remote log: its segments in offset order, the older ones in pages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -77,22 +78,33 @@ impl Segment {
 
 impl Bucket {
     /// Uploads the batches of `writer`, which must have some, as a segment.
+    ///
+    /// # Errors
+    /// `Unavailable` if the upload fails or cannot be read back. That may leave an object to which no
+    /// manifest refers.
     pub async fn put_segment(
         &self,
-        (id, version): (PartitionId, u64),
+        id: PartitionId,
+        version: u64,
         writer: DataWriter,
         mut aborted: Vec<Aborted>,
         uploaded: WallClockMs,
     ) -> Result<Segment, BucketError> {
         let chunks = writer.chunks();
-        let start = chunks.first().map_or(Offset::ZERO, |it| it.start);
-        let end = chunks.last().map_or(start, |it| it.end);
-        let max_timestamp = chunks.iter().map(|it| it.max_timestamp).max().unwrap_or(-1);
+        let start = chunks.first().map_or(Offset::ZERO, |chunk| chunk.start);
+        let end = chunks.last().map_or(start, |chunk| chunk.end);
+        let max_timestamp = chunks
+            .iter()
+            .map(|chunk| chunk.max_timestamp)
+            .max()
+            .unwrap_or(-1);
         let first_timestamp = writer.first_timestamp.unwrap_or(-1);
-        aborted.retain(|it| it.first_offset < end && it.last_offset >= start);
+        aborted.retain(|transaction| {
+            transaction.first_offset < end && transaction.last_offset >= start
+        });
         let object = self.new_object(version);
         let data = self
-            .put_data((&names::segment(id, object), object), writer, aborted)
+            .put_data(&names::segment(id, object), object, writer, aborted)
             .await?;
         Ok(Segment {
             data,
@@ -105,6 +117,9 @@ impl Bucket {
     }
 
     /// Returns the manifest of `log`, which is empty if it has none.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the manifest is absent or damaged, and `Unavailable` if the store fails.
     pub async fn get_manifest(
         &self,
         id: PartitionId,
@@ -125,6 +140,9 @@ impl Bucket {
     }
 
     /// Completes `manifest.log` from the segments, uploads the manifest, and returns that pointer.
+    ///
+    /// # Errors
+    /// `Unavailable` if the upload fails or cannot be read back. Earlier manifests are unaffected.
     pub async fn put_manifest(
         &self,
         id: PartitionId,
@@ -138,12 +156,12 @@ impl Bucket {
         } = &mut manifest;
         let end = segments
             .last()
-            .map(|it| it.end)
-            .or(pages.last().map(|it| it.end));
+            .map(|segment| segment.end)
+            .or(pages.last().map(|page| page.end));
         log.end = end.unwrap_or_default().max(log.start);
-        log.segments = pages.iter().map(|it| it.segments).sum::<u64>() + segments.len() as u64;
-        let sizes = segments.iter().map(|it| it.data.batch_bytes);
-        log.size_bytes = pages.iter().map(|it| it.bytes).chain(sizes).sum();
+        log.segments = pages.iter().map(|page| page.segments).sum::<u64>() + segments.len() as u64;
+        let sizes = segments.iter().map(|segment| segment.data.batch_bytes);
+        log.size_bytes = pages.iter().map(|page| page.bytes).chain(sizes).sum();
         log.manifest = end.map(|_| self.new_object(log.version));
         let log = *log;
         if let Some(object) = log.manifest {
@@ -175,6 +193,9 @@ impl Bucket {
     }
 
     /// Returns all segments of a manifest, oldest first.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if a page is absent or damaged, and `Unavailable` if the store fails.
     pub async fn get_segments(
         &self,
         id: PartitionId,
@@ -189,6 +210,10 @@ impl Bucket {
     }
 
     /// Returns the ids of the objects that belong to `log`, except segments below its start.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn objects_of(
         &self,
         id: PartitionId,
@@ -196,11 +221,11 @@ impl Bucket {
     ) -> Result<BTreeSet<ObjectId>, BucketError> {
         let manifest = self.get_manifest(id, log).await?;
         let segments = self.get_segments(id, &manifest).await?;
-        let pages = manifest.pages.iter().map(|it| it.id);
+        let pages = manifest.pages.iter().map(|page| page.id);
         Ok(segments
             .iter()
-            .filter(|it| it.end > log.start)
-            .map(|it| it.data.id)
+            .filter(|segment| segment.end > log.start)
+            .map(|segment| segment.data.id)
             .chain(pages)
             .chain(log.manifest)
             .collect())
@@ -208,6 +233,9 @@ impl Bucket {
 
     /// Replaces the segments within `removed` by `added`, and uploads the pages that this changes
     /// under `manifest.log.version`. A segment that begins before `removed` is cut off at its start.
+    ///
+    /// # Errors
+    /// A page cannot be read or uploaded. `manifest` may then have lost segments, and must be discarded.
     pub async fn splice(
         &self,
         id: PartitionId,
@@ -221,9 +249,9 @@ impl Bucket {
             segments,
             ..
         } = manifest;
-        let first = pages.partition_point(|it| it.end <= removed.start);
+        let first = pages.partition_point(|page| page.end <= removed.start);
         let last = pages
-            .partition_point(|it| it.start < removed.end)
+            .partition_point(|page| page.start < removed.end)
             .max(first);
         let mut list = Vec::new();
         for page in &pages[first..last] {
@@ -236,12 +264,15 @@ impl Bucket {
         if reaches_end {
             list.append(segments);
         }
-        list.retain(|it| it.start < removed.start || it.end > removed.end);
-        for segment in list.iter_mut().filter(|it| it.start < removed.start) {
+        list.retain(|segment| segment.start < removed.start || segment.end > removed.end);
+        for segment in list
+            .iter_mut()
+            .filter(|segment| segment.start < removed.start)
+        {
             segment.end = segment.end.min(removed.start);
         }
         list.extend(added);
-        list.sort_by_key(|it| it.start);
+        list.sort_by_key(|segment| segment.start);
         if reaches_end {
             *segments = list.split_off(list.len() - list.len() % PAGE_SEGMENTS);
         }
@@ -251,9 +282,13 @@ impl Bucket {
                 id: self.new_object(log.version),
                 start: part[0].start,
                 end: part[part.len() - 1].end,
-                max_timestamp: part.iter().map(|it| it.max_timestamp).max().unwrap_or(-1),
+                max_timestamp: part
+                    .iter()
+                    .map(|segment| segment.max_timestamp)
+                    .max()
+                    .unwrap_or(-1),
                 segments: part.len() as u64,
-                bytes: part.iter().map(|it| it.data.batch_bytes).sum(),
+                bytes: part.iter().map(|segment| segment.data.batch_bytes).sum(),
             };
             let body = encode(BUCKET_PAGE, &(page.id, part));
             self.put(&names::page(id, page.id), vec![body]).await?;

@@ -61,8 +61,8 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
     let pairs = options
         .split(',')
         .map(str::trim)
-        .filter(|it| !it.is_empty());
-    let pairs: Option<Vec<(&str, &str)>> = pairs.map(|it| it.split_once('=')).collect();
+        .filter(|option| !option.is_empty());
+    let pairs: Option<Vec<(&str, &str)>> = pairs.map(|option| option.split_once('=')).collect();
     let pairs = pairs.ok_or("the options must have the form key=value,key=value")?;
     let given = pairs
         .iter()
@@ -72,11 +72,14 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
         .filter(|(key, _)| {
             ["AWS_", "AZURE_", "GOOGLE_"]
                 .iter()
-                .any(|it| key.starts_with(it))
+                .any(|prefix| key.starts_with(prefix))
         });
     let is_secret = |(key, value): &(String, String)| {
         let key = key.to_ascii_lowercase();
-        value.len() >= 8 && ["key", "secret", "token"].iter().any(|it| key.contains(it))
+        value.len() >= 8
+            && ["key", "secret", "token"]
+                .iter()
+                .any(|word| key.contains(word))
     };
     let settings = Vec::from_iter(given.chain(variables));
     if !url.starts_with("file:") {
@@ -84,7 +87,12 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
             .iter()
             .try_for_each(|(key, value)| check_address(key, value))?;
     }
-    let secrets = Vec::from_iter(settings.into_iter().filter(is_secret).map(|it| it.1));
+    let secrets = Vec::from_iter(
+        settings
+            .into_iter()
+            .filter(is_secret)
+            .map(|(_, value)| value),
+    );
     match build(url, &pairs) {
         Ok(store) => Ok(Arc::new(Objects { store, secrets })),
         Err(error) => Err(describe(&*error, &secrets)),
@@ -96,12 +104,14 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
 fn check_address(key: &str, value: &str) -> Result<(), String> {
     let lowercase = key.to_ascii_lowercase();
     let prefixes = ["aws_", "azure_storage_", "azure_"];
-    let name = prefixes.iter().find_map(|it| lowercase.strip_prefix(it));
+    let name = prefixes
+        .iter()
+        .find_map(|prefix| lowercase.strip_prefix(prefix));
     let is_plain = |text: &str, more: &str| {
         !text.is_empty()
             && text
                 .chars()
-                .all(|it| it.is_ascii_alphanumeric() || more.contains(it))
+                .all(|character| character.is_ascii_alphanumeric() || more.contains(character))
     };
     let is_endpoint = || {
         let rest = value
@@ -165,10 +175,10 @@ fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Bo
 /// Returns the message of an error and of its innermost cause, in one line.
 fn describe(error: &dyn Error, secrets: &[String]) -> String {
     let mut text = error.to_string();
-    let cause = std::iter::successors(error.source(), |it| (*it).source()).last();
+    let cause = std::iter::successors(error.source(), |cause| (*cause).source()).last();
     if let Some(cause) = cause
         .map(ToString::to_string)
-        .filter(|it| !text.contains(it))
+        .filter(|cause| !text.contains(cause))
     {
         text = format!("{text}: {cause}");
     }
@@ -223,7 +233,8 @@ impl Store for Objects {
     }
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
-        let limit = (range.as_ref()).map_or(BULK_TIMEOUT, |it| timeout_for(it.end - it.start));
+        let limit =
+            (range.as_ref()).map_or(BULK_TIMEOUT, |range| timeout_for(range.end - range.start));
         let options = GetOptions {
             range: range.map(Into::into),
             ..GetOptions::default()
@@ -241,7 +252,9 @@ impl Store for Objects {
 
     async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let names = self.store.list(Some(&Path::from(directory)));
-        let names = names.map_ok(|it| it.location.to_string()).try_collect();
+        let names = names
+            .map_ok(|object| object.location.to_string())
+            .try_collect();
         self.run(directory, BULK_TIMEOUT, names).await
     }
 

@@ -13,6 +13,7 @@ use crate::{
     store::BucketError,
 };
 
+/// A cluster's claim to the bucket. The claim with the highest era gives the right to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owner {
@@ -27,6 +28,10 @@ pub struct Owner {
 
 impl Bucket {
     /// Returns the owner of the latest era, or `None` if the bucket is unused.
+    ///
+    /// # Errors
+    /// `Corrupt` if the latest claim is damaged, `Missing` if it is listed but absent, and `Unavailable` if
+    /// the store fails.
     pub async fn owner(&self) -> Result<Option<Owner>, BucketError> {
         let era = |name: &String| name.rsplit('/').next()?.parse().ok();
         match self.list(names::OWNERS).await?.iter().filter_map(era).max() {
@@ -39,6 +44,10 @@ impl Bucket {
     }
 
     /// Claims an era unless it is taken, and returns the owner afterwards.
+    ///
+    /// # Errors
+    /// The claim cannot be written, or the owner cannot be read afterwards. The claim may have taken effect
+    /// nevertheless. An era that is taken is not an error.
     pub async fn claim(&self, owner: &Owner) -> Result<Option<Owner>, BucketError> {
         let body = vec![encode(BUCKET_OWNER, owner)];
         match self
@@ -53,6 +62,9 @@ impl Bucket {
 
     /// Lists the owner's heartbeats, oldest first: in `unique` the incarnation of the broker that wrote
     /// one, and how far its metadata was.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
     pub async fn heartbeats(&self) -> Result<Vec<(ObjectId, Position)>, BucketError> {
         let names = self.list(names::HEARTBEATS).await?;
         Ok(names
@@ -61,13 +73,19 @@ impl Bucket {
             .collect())
     }
 
+    /// Writes the heartbeat `id` for metadata at `position`, and then deletes the `old` ones.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store fails. No old heartbeat is deleted unless the new one was written.
     pub async fn replace_heartbeats(
         &self,
         old: &[(ObjectId, Position)],
-        new: (ObjectId, Position),
+        id: ObjectId,
+        position: Position,
     ) -> Result<(), BucketError> {
         let name = |&(object, position): &_| names::heartbeat(object, position);
-        self.put_unconfirmed(&name(&new), Vec::new(), false).await?;
+        self.put_unconfirmed(&names::heartbeat(id, position), Vec::new(), false)
+            .await?;
         self.delete(&Vec::from_iter(old.iter().map(name))).await
     }
 

@@ -13,6 +13,7 @@ use crate::{
     store::BucketError,
 };
 
+/// A state to which the cluster can be restored: its metadata, and where each partition's records are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Point {
@@ -52,12 +53,19 @@ pub struct PartitionPoint {
 
 impl Point {
     pub fn partitions(&self) -> impl Iterator<Item = (&Part, &PartitionPoint)> {
-        (self.parts.iter()).flat_map(|part| part.partitions.iter().map(move |it| (part, it)))
+        (self.parts.iter()).flat_map(|part| {
+            part.partitions
+                .iter()
+                .map(move |partition| (part, partition))
+        })
     }
 }
 
 impl Bucket {
     /// Lists all restore points, oldest first.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
     pub async fn points(&self) -> Result<Vec<PointId>, BucketError> {
         let names = self.list(names::POINTS).await?;
         Ok(names
@@ -67,16 +75,24 @@ impl Bucket {
     }
 
     /// Returns the newest point that is not after `time`, and is complete unless `any` is set.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
     pub async fn find_point(
         &self,
         time: Option<WallClockMs>,
         any: bool,
     ) -> Result<Option<PointId>, BucketError> {
-        let fits =
-            |it: &PointId| (it.is_complete || any) && time.is_none_or(|time| it.time <= time);
+        let fits = |point: &PointId| {
+            (point.is_complete || any) && time.is_none_or(|time| point.time <= time)
+        };
         Ok(self.points().await?.into_iter().rfind(fits))
     }
 
+    /// Downloads a restore point, without the records to which it refers.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the point is absent or damaged, and `Unavailable` if the store fails.
     pub async fn get_point(&self, id: PointId) -> Result<Point, BucketError> {
         let name = names::point(id);
         let point: Point = self.get_value(BUCKET_POINT, &name, None).await?;
@@ -89,6 +105,11 @@ impl Bucket {
         Ok(point)
     }
 
+    /// Uploads a restore point. The objects to which it refers must already be in the bucket.
+    ///
+    /// # Errors
+    /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is written, or if
+    /// the upload fails or cannot be read back, in which case the point may exist.
     pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
         let (name, encoded) = (names::point(point.id), codec::encode(point));
         if encoded.len() as u64 > DECODED_BYTES_MAX {

@@ -36,37 +36,48 @@ impl RemoteChunk {
     /// Returns the aborted transactions that overlap `offsets`, in the order of their markers.
     pub fn aborted(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Aborted> {
         let all = &self.index.aborted;
-        let later = &all[all.partition_point(|it| it.last_offset < offsets.start)..];
-        later.iter().filter(move |it| it.first_offset < offsets.end)
+        let later =
+            &all[all.partition_point(|transaction| transaction.last_offset < offsets.start)..];
+        later
+            .iter()
+            .filter(move |transaction| transaction.first_offset < offsets.end)
     }
 }
 
 impl Bucket {
     /// Returns the chunk that has the first batch at or after `offset`, which must be in `log`.
+    ///
+    /// # Errors
+    /// `Missing` if no segment covers `offset` or an object is absent, `Corrupt` if an object is damaged, and
+    /// `Unavailable` if the store fails.
     pub async fn read(
         &self,
         (id, log): (PartitionId, &RemoteLog),
         offset: Offset,
         tenant: &Tenant,
     ) -> Result<RemoteChunk, BucketError> {
-        let segment = self
-            .find_segment((id, log), offset, i64::MIN, tenant)
-            .await?;
+        let segment = self.find_segment(id, log, offset, i64::MIN, tenant).await?;
         let lost = || BucketError::Missing(format!("offset {offset} of {}", names::log(id)));
-        let segment = segment.filter(|it| it.start <= offset).ok_or_else(lost)?;
+        let segment = segment
+            .filter(|segment| segment.start <= offset)
+            .ok_or_else(lost)?;
         let index = self.index(id, segment, tenant).await?;
-        let at = index.chunks.partition_point(|it| it.end <= offset);
+        let at = index.chunks.partition_point(|chunk| chunk.end <= offset);
         let chunk = *index.chunks.get(at).ok_or_else(lost)?;
         let wanted = self.chunk(segment, Arc::clone(&index), chunk, tenant);
         let ahead = async {
             if offset == chunk.start {
-                self.read_ahead((id, log), segment, &index.chunks[at + 1..], tenant);
+                self.read_ahead(id, log, segment, &index.chunks[at + 1..], tenant);
             }
         };
         futures::join!(wanted, ahead).0
     }
 
     /// Returns the first chunk that ends after `offset` and has a timestamp of at least `timestamp`.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if an object that the search needs is absent or damaged, and `Unavailable` if
+    /// the store fails.
     pub async fn read_since(
         &self,
         (id, log): (PartitionId, &RemoteLog),
@@ -75,12 +86,16 @@ impl Bucket {
         tenant: &Tenant,
     ) -> Result<Option<RemoteChunk>, BucketError> {
         while let Some(segment) = self
-            .find_segment((id, log), offset, timestamp, tenant)
+            .find_segment(id, log, offset, timestamp, tenant)
             .await?
         {
             let index = self.index(id, segment, tenant).await?;
-            let mut chunks = index.chunks.iter().take_while(|it| it.start < segment.end);
-            if let Some(&chunk) = chunks.find(|it| it.end > offset && it.max_timestamp >= timestamp)
+            let mut chunks = index
+                .chunks
+                .iter()
+                .take_while(|chunk| chunk.start < segment.end);
+            if let Some(&chunk) =
+                chunks.find(|chunk| chunk.end > offset && chunk.max_timestamp >= timestamp)
             {
                 return self.chunk(segment, index, chunk, tenant).await.map(Some);
             }
@@ -91,15 +106,19 @@ impl Bucket {
 
     /// Returns the largest timestamp of the segments that lie wholly in `log`, and the end of the one
     /// that its start cuts, or else its start.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn max_timestamp(
         &self,
         (id, log): (PartitionId, &RemoteLog),
         tenant: &Tenant,
     ) -> Result<(i64, Offset), BucketError> {
-        let manifest = self.manifest((id, log), tenant).await?;
+        let manifest = self.manifest(id, log, tenant).await?;
         let (mut largest, mut from) = (-1, log.start);
         let mut segments = manifest.segments.clone();
-        for &page in manifest.pages.iter().filter(|it| it.end > log.start) {
+        for &page in manifest.pages.iter().filter(|page| page.end > log.start) {
             if page.start < log.start {
                 segments.extend(&*self.page(id, page, tenant).await?)
             } else {
@@ -117,21 +136,26 @@ impl Bucket {
     }
 
     /// Returns the first segment that ends after `offset` and has a timestamp of at least `timestamp`.
+    ///
+    /// # Errors
+    /// `Missing` or `Corrupt` if the manifest or a page is absent or damaged, and `Unavailable` if the store
+    /// fails.
     pub async fn find_segment(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         offset: Offset,
         timestamp: i64,
         tenant: &Tenant,
     ) -> Result<Option<Segment>, BucketError> {
         let find = |segments: &[Segment]| {
-            let later = &segments[segments.partition_point(|it| it.end <= offset)..];
+            let later = &segments[segments.partition_point(|segment| segment.end <= offset)..];
             later
                 .iter()
-                .find(|it| it.max_timestamp >= timestamp)
+                .find(|segment| segment.max_timestamp >= timestamp)
                 .copied()
         };
-        let manifest = self.manifest((id, log), tenant).await?;
+        let manifest = self.manifest(id, log, tenant).await?;
         for &page in &manifest.pages {
             if page.end > offset
                 && page.max_timestamp >= timestamp
@@ -145,7 +169,8 @@ impl Bucket {
 
     fn read_ahead(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         segment: Segment,
         rest: &[Chunk],
         tenant: &Tenant,
@@ -156,7 +181,7 @@ impl Bucket {
         }
         let next = async {
             let next = self
-                .find_segment((id, log), segment.end, i64::MIN, tenant)
+                .find_segment(id, log, segment.end, i64::MIN, tenant)
                 .await
                 .ok()??;
             Some((next, self.index(id, next, tenant).await.ok()?))
@@ -176,8 +201,10 @@ impl Bucket {
         let absent = chunks[first..]
             .iter()
             .take(AHEAD_CHUNKS)
-            .take_while(|it| is_absent(it));
-        let leases = self.cache.reserve_ahead(tenant, absent.map(|it| it.bytes));
+            .take_while(|chunk| is_absent(chunk));
+        let leases = self
+            .cache
+            .reserve_ahead(tenant, absent.map(|chunk| chunk.bytes));
         let (bucket, run) = (self.clone(), chunks[first..][..leases.len()].to_vec());
         let download = async move {
             let name = names::segment(run[0].partition, segment.data.id);
@@ -202,9 +229,13 @@ impl Bucket {
     }
 
     /// Like [`Bucket::get_manifest`], through the cache.
+    ///
+    /// # Errors
+    /// See [`Bucket::get_manifest`]. A failure is not cached, so the next call tries again.
     pub async fn manifest(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         tenant: &Tenant,
     ) -> Result<Arc<Manifest>, BucketError> {
         let Some(object) = log.manifest else {
@@ -219,7 +250,7 @@ impl Bucket {
             }
             .boxed()
         };
-        self.cache.get((object, 0), (tenant, 0), load).await
+        self.cache.get((object, 0), tenant, 0, load).await
     }
 
     async fn page(
@@ -237,7 +268,7 @@ impl Bucket {
             }
             .boxed()
         };
-        self.cache.get((page.id, 0), (tenant, 0), load).await
+        self.cache.get((page.id, 0), tenant, 0, load).await
     }
 
     async fn index(
@@ -257,7 +288,7 @@ impl Bucket {
             .boxed()
         };
         self.cache
-            .get((data.id, data.batch_bytes), (tenant, CHUNK_BYTES / 4), load)
+            .get((data.id, data.batch_bytes), tenant, CHUNK_BYTES / 4, load)
             .await
     }
 
@@ -271,7 +302,7 @@ impl Bucket {
         let (key, load) = ((segment.data.id, chunk.position), || {
             self.load_chunk(segment, chunk)
         });
-        let batches = self.cache.get(key, (tenant, chunk.bytes), load).await?;
+        let batches = self.cache.get(key, tenant, chunk.bytes, load).await?;
         Ok(RemoteChunk {
             batches: Bytes::clone(&batches),
             start: chunk.start,

@@ -50,7 +50,7 @@ async fn segment(bucket: &Bucket, offsets: std::ops::Range<i64>) -> Result<Segme
         writer.push(id(), at(offset), batch(offset));
     }
     bucket
-        .put_segment((id(), 1), writer, Vec::new(), WallClockMs(5))
+        .put_segment(id(), 1, writer, Vec::new(), WallClockMs(5))
         .await
 }
 
@@ -68,10 +68,10 @@ async fn log_of(bucket: &Bucket, segments: Vec<Segment>) -> (Manifest, RemoteLog
 async fn a_manifest_of_100_000_segments_is_searched_and_changed_in_little_memory() {
     let (store, bucket, tenant) = rig(1 << 20);
     let model = segment(&bucket, 0..2).await.unwrap();
-    let all = (0..100_000).map(|it| Segment {
-        start: at(2 * it),
-        end: at(2 * it + 2),
-        max_timestamp: it,
+    let all = (0..100_000).map(|index| Segment {
+        start: at(2 * index),
+        end: at(2 * index + 2),
+        max_timestamp: index,
         ..model
     });
     let (mut manifest, log) = log_of(&bucket, all.collect()).await;
@@ -79,7 +79,7 @@ async fn a_manifest_of_100_000_segments_is_searched_and_changed_in_little_memory
     assert!(manifest.memory_bytes() < 64 << 10);
     for time in (0..100_000).step_by(2_999) {
         let found = bucket
-            .find_segment((id(), &log), at(0), time, &tenant)
+            .find_segment(id(), &log, at(0), time, &tenant)
             .await
             .unwrap();
         assert_eq!(found.unwrap().start, at(2 * time));
@@ -101,7 +101,7 @@ async fn a_manifest_of_100_000_segments_is_searched_and_changed_in_little_memory
         "one page is rewritten"
     );
     let left = bucket.get_segments(id(), &manifest).await.unwrap();
-    assert!(left.windows(2).all(|it| it[0].end == it[1].start));
+    assert!(left.windows(2).all(|pair| pair[0].end == pair[1].start));
     assert_eq!(
         (left[0].start, left[left.len() - 1].end),
         (at(5_000), at(150_001))
@@ -119,7 +119,7 @@ async fn a_sequential_read_takes_many_chunks_per_request() {
         stamp(&mut batch, at(offset), LeaderEpoch::ZERO);
         writer.push(id(), at(offset), batch.freeze());
     }
-    let put = bucket.put_segment((id(), 1), writer, Vec::new(), WallClockMs(5));
+    let put = bucket.put_segment(id(), 1, writer, Vec::new(), WallClockMs(5));
     let (_, log) = log_of(&bucket, vec![put.await.unwrap()]).await;
     let requests = || bucket.traffic().requests[Operation::Get as usize].load(Relaxed);
     let before = requests();

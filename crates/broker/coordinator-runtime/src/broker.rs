@@ -12,6 +12,7 @@ use ottla_broker::{
 use ottla_metadata::{Command, Image, Outcome};
 use ottla_types::{BrokerId, ClusterTime, LeaderEpoch, PartitionId};
 
+/// What a coordinator needs from the broker that hosts it: metadata, the local replicas and the controller.
 pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns the broker's `node.id`.
     fn broker_id(&self) -> BrokerId;

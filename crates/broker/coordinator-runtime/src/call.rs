@@ -82,6 +82,10 @@ macro_rules! deferred {
 pub struct PendingResponse<T, E>(oneshot::Receiver<Result<T, E>>);
 
 impl<T, E: From<CoordinatorError>> PendingResponse<T, E> {
+    /// Returns the response without waiting, or `None` if it has not arrived yet.
+    ///
+    /// # Errors
+    /// The call's own error, or `NotAvailable` if the request was dropped or the response was already taken.
     pub fn take(&mut self) -> Option<Result<T, E>> {
         match self.0.try_recv() {
             Ok(response) => Some(response),

@@ -1,5 +1,6 @@
 //! The settings that the runtime needs for any kind of coordinator.
 
+/// The settings of one coordinator service: its internal topic, its limits and its periodic work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeConfig {
     pub topic: TopicSpec,
@@ -17,6 +18,7 @@ pub struct RuntimeConfig {
     pub checkpoint_records_min: i64,
 }
 
+/// The settings with which a coordinator's internal topic is created if it is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSpec {
     pub name: String,

@@ -33,8 +33,10 @@ pub use ottla_coordinator::{
     Unit, Units, check_group_id, streams,
 };
 
+/// A broker's group coordinator, which serves the partitions of `__consumer_offsets` that it leads.
 pub type Groups = Service<Coordinator>;
 
+/// A cloneable handle through which requests reach this broker's group coordinator.
 pub type GroupsHandle = Handle<Coordinator>;
 
 impl GroupsHandle {

@@ -83,6 +83,9 @@ impl<S: StateMachine> Handle<S> {
     }
 
     /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns.
+    ///
+    /// # Errors
+    /// See [`Handle::call`].
     pub async fn call_as<C: Call<S>>(
         &self,
         tenant: &Tenant,
@@ -94,6 +97,9 @@ impl<S: StateMachine> Handle<S> {
 
     /// Runs calls in concurrent chunks, so that others are served in between. Returns the results
     /// in order.
+    ///
+    /// # Errors
+    /// Each call fails on its own, as in [`Handle::call`]. A failure does not stop the later calls.
     pub async fn call_all<C: Call<S>>(&self, calls: Vec<C>) -> Vec<Result<C::Response, S::Error>> {
         let mut results = Vec::with_capacity(calls.len());
         let mut calls = calls.into_iter();

@@ -37,6 +37,7 @@ const INBOX_REQUESTS_MAX: usize = 2_048;
 /// Maximum number of requests served in one step. Their records share an append.
 const STEP_REQUESTS_MAX: usize = 512;
 
+/// The running tasks of one kind of coordinator on a broker, with the means to call and to stop them.
 pub struct Service<S: StateMachine> {
     handle: Handle<S>,
     stop: CancellationToken,

@@ -42,6 +42,7 @@ pub(crate) struct DecodedBatch<R> {
     pub(crate) entries: Vec<Entry<R>>,
 }
 
+/// The decoded result of reading one partition of the internal topic from its replay position.
 pub struct TailResult<R> {
     pub(crate) id: PartitionId,
     pub(crate) from: Offset,
@@ -90,6 +91,7 @@ impl TailRead {
     }
 
     /// Decodes the fetch responses. Blocks on the disk if a response refers to a file.
+    /// A failed read or a damaged batch is reported in the result of its partition.
     pub fn decode<S: StateMachine>(
         &self,
         responses: Vec<FetchResult>,

@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, Bytes, TryGetError};
 
 use ottla_records::FormatError;
 
+/// Why a record of a coordinator's internal topic cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]

@@ -20,6 +20,7 @@ use crate::{
     share::{ShareRecord, ShareState},
 };
 
+/// What the committed records of `__consumer_offsets` say about one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedGroup {
     /// The latest group metadata record and the time at which this process applied it.
@@ -61,6 +62,7 @@ impl CommittedGroup {
     }
 }
 
+/// The groups of one offsets partition as of its high watermark, and the offsets of open transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedState {
     groups: BTreeMap<String, CommittedGroup>,

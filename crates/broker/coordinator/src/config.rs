@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A server-side assignor for consumer groups (KIP-848).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Assignor {
     /// Balances the number of partitions and moves as few as possible.

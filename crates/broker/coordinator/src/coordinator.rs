@@ -31,6 +31,8 @@ use self::{accounts::Accounts, in_doubt::InDoubtCommits};
 /// Maximum length of a group id that fits in a record key.
 const GROUP_ID_BYTES_MAX: usize = 32_767;
 
+/// The state machine for all groups of one partition of `__consumer_offsets`. It does no I/O: the caller
+/// writes the records and sends the replies that it emits.
 #[derive(Debug)]
 pub struct Coordinator {
     rules: GroupRules,

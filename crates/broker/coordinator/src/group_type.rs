@@ -28,6 +28,7 @@ impl GroupType {
     }
 }
 
+/// The state of a classic group, with Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Empty,

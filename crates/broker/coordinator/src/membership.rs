@@ -69,6 +69,7 @@ pub struct Header {
     pub emptied_at: WallClockMs,
 }
 
+/// The members, epochs and assignments of a consumer, share or streams group.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
     header: Header,

@@ -2,6 +2,7 @@
 
 use ottla_budget::Tenant;
 
+/// A change of a group, reported for the history of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     pub group_id: String,
@@ -10,6 +11,7 @@ pub struct Notice {
     pub change: GroupChange,
 }
 
+/// What has happened to the group of a [`Notice`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
     Rebalance(Rebalance),
@@ -29,6 +31,7 @@ pub struct Rebalance {
     pub others: usize,
 }
 
+/// Why a group began a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RebalanceCause {
     Joined,

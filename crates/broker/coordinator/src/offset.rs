@@ -4,6 +4,7 @@ use ottla_types::{LeaderEpoch, MonotonicMs, TopicId, WallClockMs};
 
 use crate::record::OffsetCommitValue;
 
+/// A group's position in one partition, as the coordinator keeps it in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The offset of the next record to read.

@@ -88,6 +88,10 @@ impl OffsetsRecord {
         }
     }
 
+    /// Returns the record's key and value. A value of `None` is a tombstone.
+    ///
+    /// # Errors
+    /// A string or byte array exceeds the length limit of the record's schema.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(64);
         let value = match self {
@@ -134,6 +138,9 @@ impl OffsetsRecord {
     }
 
     /// Decodes a record. Returns `None` for an unknown key type.
+    ///
+    /// # Errors
+    /// The key or value is truncated or malformed, or the value has an unsupported version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<OffsetsRecord>, DecodeError> {
         let mut reader = Reader::new(key, false);
         let record = match reader.buf.try_get_i16()? {

@@ -17,6 +17,7 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
+/// A JoinGroup request, with which a member of the classic protocol enters the next generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
     pub group_id: String,
@@ -54,6 +55,7 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
+/// A successful JoinGroup response, which describes the generation that the member has joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub generation: GenerationId,
@@ -69,6 +71,7 @@ pub struct Joined {
     pub members: Vec<JoinedMember>,
 }
 
+/// A SyncGroup request, with which a member asks for its assignment and the group leader supplies all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
     pub group_id: String,
@@ -84,6 +87,7 @@ pub struct SyncRequest {
     pub assignments: Vec<(String, Bytes)>,
 }
 
+/// A successful SyncGroup response, which carries the member's own assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     pub protocol_type: Option<String>,
@@ -93,6 +97,7 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
+/// A Heartbeat request of the classic protocol, which keeps a member's session alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatRequest {
     pub group_id: String,
@@ -103,6 +108,7 @@ pub struct HeartbeatRequest {
     pub group_instance_id: Option<String>,
 }
 
+/// Identifies a member that a LeaveGroup request removes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
     /// The member id; `None` if an admin client removes a static member by instance id.
@@ -111,12 +117,14 @@ pub struct LeavingMember {
     pub group_instance_id: Option<String>,
 }
 
+/// A LeaveGroup request, from a member itself or from an admin client that removes several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveRequest {
     pub group_id: String,
     pub members: Vec<LeavingMember>,
 }
 
+/// The offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPartition {
     pub partition: PartitionIndex,
@@ -127,6 +135,7 @@ pub struct CommitPartition {
     pub metadata: String,
 }
 
+/// The offsets to commit for the partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitTopic {
     pub name: String,
@@ -160,6 +169,7 @@ pub struct CommitRequest {
     pub topics: Vec<CommitTopic>,
 }
 
+/// One topic's part of the response to an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedTopic {
     pub name: String,
@@ -167,6 +177,7 @@ pub struct CommittedTopic {
     pub partitions: Vec<(PartitionIndex, Result<(), GroupError>)>,
 }
 
+/// One group's part of an OffsetFetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOffsetsRequest {
     pub group_id: String,
@@ -178,6 +189,7 @@ pub struct FetchOffsetsRequest {
     pub require_stable: bool,
 }
 
+/// One partition of an OffsetFetch response. `committed` is `None` if the group has no offset for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     pub partition: PartitionIndex,
@@ -187,12 +199,14 @@ pub struct FetchedOffset {
     pub unstable: bool,
 }
 
+/// One topic's part of an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedTopic {
     pub name: String,
     pub partitions: Vec<FetchedOffset>,
 }
 
+/// One group of a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group_id: String,
@@ -204,6 +218,7 @@ pub struct GroupListing {
     pub members: usize,
 }
 
+/// One member of a group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
     pub member_id: String,
@@ -218,6 +233,7 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
+/// One group of a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     pub group_id: String,

@@ -22,6 +22,7 @@ pub type OffsetKey = (String, String, PartitionIndex);
 /// With the offset of its record. `None` is a deletion.
 type Stored = (i64, Option<OffsetCommitValue>);
 
+/// An internal topic in which the coordinators of a mirror's source keep their state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateTopic {
     Offsets,
@@ -41,10 +42,11 @@ impl StateTopic {
     }
 
     pub fn named(name: &str) -> Option<StateTopic> {
-        Self::ALL.into_iter().find(|it| it.name() == name)
+        Self::ALL.into_iter().find(|topic| topic.name() == name)
     }
 }
 
+/// Why a batch from a source's internal topic cannot be replayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     #[error(transparent)]
@@ -53,6 +55,8 @@ pub enum ReplayError {
     Record(#[from] DecodeError),
 }
 
+/// The committed offsets, share partitions and transactions of another cluster, which are rebuilt by
+/// replaying copies of its internal topics.
 #[derive(Debug, Default)]
 pub struct SourceState {
     offsets: BTreeMap<OffsetKey, Stored>,
@@ -115,20 +119,28 @@ impl SourceState {
         for record in decode_records(batch, DECODED_BYTES_MAX)? {
             let key = record.key.filter(|_| !header.attributes.is_control());
             let decoded = key.map(|key| TxnRecord::decode(&key, record.value.as_deref()));
-            let value = decoded.transpose()?.flatten().and_then(|it| it.value);
-            has_commit |= value.is_some_and(|it| it.state.decision() == Some(true));
+            let value = decoded
+                .transpose()?
+                .flatten()
+                .and_then(|decoded| decoded.value);
+            has_commit |=
+                value.is_some_and(|transaction| transaction.state.decision() == Some(true));
         }
         Ok(has_commit)
     }
 
     /// Returns the transactions that are committed, but may lack markers.
     pub fn committing(&self) -> impl Iterator<Item = &TxnMetadata> {
-        (self.transactions.values()).filter(|it| it.state == TxnState::PrepareCommit)
+        (self.transactions.values())
+            .filter(|transaction| transaction.state == TxnState::PrepareCommit)
     }
 
     /// Applies the offsets of [`SourceState::committing`], and marks everything as changed.
     pub fn finish(&mut self) {
-        for producer in Vec::from_iter(self.committing().map(|it| it.producer.id.get())) {
+        for producer in Vec::from_iter(
+            self.committing()
+                .map(|transaction| transaction.producer.id.get()),
+        ) {
             for (key, stored) in self.pending.remove(&producer).unwrap_or_default() {
                 self.store(key, stored);
             }
@@ -185,11 +197,15 @@ impl SourceState {
     fn store(&mut self, key: OffsetKey, (at, value): Stored) {
         let before = self.offsets.get(&key);
         // As in Kafka, a transaction's offset does not replace one that was written after it.
-        if before.is_some_and(|it| it.0 > at) {
+        if before.is_some_and(|&(stored_at, _)| stored_at > at) {
             return;
         }
-        let content = |it: &OffsetCommitValue| (it.offset, it.leader_epoch, it.metadata.clone());
-        if before.and_then(|it| it.1.as_ref()).map(content) != value.as_ref().map(content) {
+        let content = |commit: &OffsetCommitValue| {
+            (commit.offset, commit.leader_epoch, commit.metadata.clone())
+        };
+        if before.and_then(|(_, stored)| stored.as_ref()).map(content)
+            != value.as_ref().map(content)
+        {
             self.changed_offsets.insert(key.clone());
         }
         match value {
@@ -209,7 +225,8 @@ impl SourceState {
             partition: PartitionIndex(key.buf.try_get_i32()?),
         };
         let key = (group_id, id);
-        let share = value.map(|it| MirroredShare::from_kafka(self.shares.get(&key), kind == 0, it));
+        let share =
+            value.map(|value| MirroredShare::from_kafka(self.shares.get(&key), kind == 0, value));
         self.store_share(key, share.transpose()?.flatten());
         Ok(())
     }

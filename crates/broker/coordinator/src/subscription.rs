@@ -31,7 +31,8 @@ impl ClassicSubscription {
             ..ClassicSubscription::default()
         };
         if version >= 1 {
-            let _user_data: Vec<i8> = array(&mut reader, |it| Ok(it.buf.try_get_i8()?)).ok()?;
+            let _user_data: Vec<i8> =
+                array(&mut reader, |reader| Ok(reader.buf.try_get_i8()?)).ok()?;
             subscription.owned = partitions(&mut reader)?;
         }
         if version >= 3 {
@@ -94,7 +95,7 @@ fn partitions(reader: &mut Reader<'_>) -> Option<Partitions> {
     array(reader, |reader| {
         Ok((
             reader.string()?,
-            array(reader, |it| Ok(it.buf.try_get_i32()?))?,
+            array(reader, |reader| Ok(reader.buf.try_get_i32()?))?,
         ))
     })
     .ok()

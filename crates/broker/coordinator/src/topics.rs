@@ -2,6 +2,7 @@
 
 use ottla_types::{PartitionIndex, TopicId};
 
+/// The group coordinator's view of the cluster's topics.
 pub trait Topics {
     fn topic_id(&self, name: &str) -> Option<TopicId>;
     fn has_partition(&self, name: &str, partition: PartitionIndex) -> bool {

@@ -9,6 +9,7 @@ const NAME_BYTES_MAX: usize = 32_767;
 /// What an event takes without its text, in memory or as a line of the file.
 const FIXED_BYTES: usize = 320;
 
+/// The category of an event, by what has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -41,6 +42,7 @@ impl Kind {
     }
 }
 
+/// How urgently an event needs an operator's attention.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -73,6 +75,7 @@ pub enum Subject {
     Partitions,
 }
 
+/// One entry of a broker's event history: a change in the cluster, described for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Event {

@@ -149,7 +149,8 @@ impl Events {
     pub(crate) fn after(&self, sequence: u64) -> Vec<(u64, Tenant, Arc<Event>)> {
         let mut entries: Vec<_> = self.with(|history| {
             let entries = history.pools.iter().flat_map(|pool| pool.after(sequence));
-            let copies = entries.map(|(owner, it)| (it.sequence, owner.clone(), it.event.clone()));
+            let copies =
+                entries.map(|(owner, entry)| (entry.sequence, owner.clone(), entry.event.clone()));
             copies.collect()
         });
         entries.sort_unstable_by_key(|(sequence, ..)| *sequence);
@@ -216,7 +217,9 @@ impl fmt::Debug for Events {
 #[allow(clippy::disallowed_methods, reason = "only people read these times")]
 fn now_ms() -> i64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-    elapsed.map_or(0, |it| it.as_millis().try_into().unwrap_or(i64::MAX))
+    elapsed.map_or(0, |elapsed| {
+        elapsed.as_millis().try_into().unwrap_or(i64::MAX)
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
+/// The identity, addresses and timeouts with which a broker connects to the controllers.
 #[derive(Clone, Debug)]
 pub struct LinkConfig {
     /// The broker's `node.id`.
@@ -82,6 +83,7 @@ pub struct SessionState {
     pub term: u64,
 }
 
+/// Counters of the controller link since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkStats {
     pub registrations: u64,
@@ -89,6 +91,8 @@ pub struct LinkStats {
     pub metadata_errors: u64,
 }
 
+/// Why a call to the controllers returned no result. A command that the controller refuses has an
+/// outcome instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
     /// No active controller responded.
@@ -102,6 +106,7 @@ pub enum ControllerError {
     TooLarge,
 }
 
+/// A voter or an observer of the metadata log, as the quorum's leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
     pub node_id: BrokerId,
@@ -114,6 +119,7 @@ pub struct QuorumReplica {
     pub address: Option<ControllerAddress>,
 }
 
+/// The state of the controller quorum as its leader reports it, for DescribeQuorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumDescription {
     pub leader: BrokerId,

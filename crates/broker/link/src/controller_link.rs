@@ -46,6 +46,10 @@ impl ControllerLink {
     }
 
     /// Like [`crate::Link::execute`].
+    ///
+    /// # Errors
+    /// As for [`crate::Link::execute`]. After [`ControllerError::TimedOut`], the command may have been
+    /// applied.
     pub async fn execute(
         &self,
         command: Command,
@@ -55,6 +59,9 @@ impl ControllerLink {
     }
 
     /// Like [`crate::Link::describe_quorum`].
+    ///
+    /// # Errors
+    /// No active controller responded before the deadline.
     pub async fn describe_quorum(
         &self,
         deadline: Instant,

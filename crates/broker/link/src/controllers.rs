@@ -381,7 +381,10 @@ fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
     }
     for (id, address) in &quorum.voters {
         let (id, address) = (Some(*id), address.to_string());
-        if known.iter().all(|it| it.0 != id && it.1 != address) {
+        if known
+            .iter()
+            .all(|(known_id, known_address)| *known_id != id && *known_address != address)
+        {
             known.push((id, address));
         }
     }

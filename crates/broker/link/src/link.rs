@@ -42,6 +42,8 @@ use crate::{
 pub use silent_leaders::SilentLeader;
 pub use staleness::Staleness;
 
+/// A broker's connection to the controller quorum. It registers the broker, sends heartbeats and
+/// reports, and follows the metadata. Clones share one state.
 #[derive(Clone)]
 pub struct Link {
     inner: Arc<Inner>,

@@ -27,6 +27,7 @@ pub(crate) const REQUEST_TIMEOUT_MS: u64 = 2_000;
 const LOG_RETRY_BACKOFF_MS: u64 = 200;
 const PROPOSALS_MAX: usize = 4_096;
 
+/// What a local replica tells the controller about its partition.
 #[derive(Clone, Debug)]
 pub enum Report {
     /// A leader's ISR change (KIP-497). The result arrives through [`crate::Host::on_isr_result`].
@@ -124,7 +125,9 @@ impl Outbox {
                 self.in_flight.remove(&subject);
                 self.complete(subject, response.map(|(_, outcome)| outcome), &mut effects);
             }
-            if let Some(command) = registration.and_then(|sender| self.batch(subject, sender)) {
+            if let Some((broker_id, broker_epoch)) = registration
+                && let Some(command) = self.batch(subject, broker_id, broker_epoch)
+            {
                 self.sequence += 1;
                 let (sequence, deadline) = (self.sequence, now.plus_ms(REQUEST_TIMEOUT_MS));
                 let request = InFlight {
@@ -188,7 +191,8 @@ impl Outbox {
     fn batch(
         &mut self,
         subject: Subject,
-        (broker_id, broker_epoch): (BrokerId, BrokerEpoch),
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
     ) -> Option<Command> {
         Some(match subject {
             Subject::StaleLeader if !self.stale_leaders.is_empty() => Command::ReportStaleLeaders {

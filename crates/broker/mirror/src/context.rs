@@ -19,6 +19,7 @@ use crate::protocol::{Fault, MirrorStatus};
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_BYTES: usize = 1 << 20;
 
+/// Why a step of mirroring failed, classified by whether another attempt can succeed on its own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
     /// A node is down, or something has changed meanwhile. The next attempt may work.
@@ -35,12 +36,14 @@ impl MirrorError {
         let text = format!("cannot {action} on the source: {error}");
         match error {
             // The message of Kafka 4.3.1 is a dump of the request, and differs each time.
-            AdminError::Rejected(it)
-                if it.code == ottla_client::ErrorCode::ClusterAuthorizationFailed =>
+            AdminError::Rejected(rejection)
+                if rejection.code == ottla_client::ErrorCode::ClusterAuthorizationFailed =>
             {
-                MirrorError::Refused(format!("cannot {action} on the source: {}", it.code))
+                MirrorError::Refused(format!("cannot {action} on the source: {}", rejection.code))
             }
-            AdminError::Rejected(it) if !it.code.is_retriable() => MirrorError::Refused(text),
+            AdminError::Rejected(rejection) if !rejection.code.is_retriable() => {
+                MirrorError::Refused(text)
+            }
             AdminError::Request(ottla_client::RequestError::Authentication { .. }) => {
                 MirrorError::Refused(text)
             }
@@ -74,8 +77,8 @@ pub(crate) fn fitting<T: serde::Serialize>(items: &[T]) -> usize {
 
 /// Returns the broker that runs the rounds. For a moment, brokers may disagree.
 pub(crate) fn runner_of(image: &Image) -> Option<BrokerId> {
-    let first = image.live_brokers().find(|it| it.in_service());
-    first.map(|it| it.broker_id)
+    let first = image.live_brokers().find(|broker| broker.in_service());
+    first.map(|broker| broker.broker_id)
 }
 
 impl Context {
@@ -87,13 +90,15 @@ impl Context {
     /// Commits a change, and waits until this broker's metadata has it.
     pub(crate) async fn change(
         &self,
-        (name, mirror): (&str, &Mirror),
+        name: &str,
+        mirror: &Mirror,
         change: MirrorChange,
     ) -> Result<Outcome, MirrorError> {
         let (name, id, deadline) = (name.to_owned(), mirror.id, Instant::now() + CALL_TIMEOUT);
         let command = Command::Mirror(MirrorCommand { name, id, change });
         let executed = self.broker.execute(command, deadline).await;
-        let (index, outcome) = executed.map_err(|it| MirrorError::Interrupted(it.to_string()))?;
+        let (index, outcome) =
+            executed.map_err(|error| MirrorError::Interrupted(error.to_string()))?;
         let is_current = |image: &Image| image.index >= index;
         self.broker.image_until(is_current, deadline).await;
         match outcome {

@@ -102,23 +102,26 @@ impl Candidate {
     pub(crate) async fn commit(
         &self,
         cx: &Context,
-        (name, mirror): (&str, &Mirror),
-        (asked_at, progress): (Instant, &BTreeMap<PartitionId, Progress>),
+        name: &str,
+        mirror: &Mirror,
+        asked_at: Instant,
+        progress: &BTreeMap<PartitionId, Progress>,
     ) -> Result<Verdict, MirrorError> {
         // Without a later fetch, the offsets could be those of records that have replaced the copy's.
         let age = asked_at.saturating_duration_since(self.read_at);
         let has = |(id, end): (&PartitionId, &Offset)| {
             let own = progress
                 .get(id)
-                .filter(|it| it.matched_ago.is_some_and(|ago| ago < age));
-            own.is_some_and(|it| it.high_watermark >= *end)
+                .filter(|own| own.matched_ago.is_some_and(|ago| ago < age));
+            own.is_some_and(|own| own.high_watermark >= *end)
         };
-        if !(self.readings.iter()).all(|it| it.ends.iter().chain(&it.after).all(has)) {
+        if !(self.readings.iter()).all(|reading| reading.ends.iter().chain(&reading.after).all(has))
+        {
             return Ok(Verdict::Waiting);
         }
         for reading in self.readings.iter().rev() {
             let is_compacted = |(id, end): (&PartitionId, &Offset)| {
-                progress.get(id).is_some_and(|it| it.touched > *end)
+                progress.get(id).is_some_and(|own| own.touched > *end)
             };
             if reading.ends.iter().any(is_compacted) || has_commit(cx, reading).await? {
                 continue;
@@ -128,24 +131,26 @@ impl Candidate {
                 start: self
                     .starts
                     .get(&id)
-                    .map_or(old.start, |it| old.start.max(*it)),
+                    .map_or(old.start, |start| old.start.max(*start)),
                 stable: self
                     .stables
                     .get(&id)
-                    .map_or(old.stable, |it| old.stable.max(*it)),
+                    .map_or(old.stable, |stable| old.stable.max(*stable)),
                 // Of a topic that the source no longer has, all that was copied stays.
                 end: reading.ends.get(&id).copied().unwrap_or_else(|| {
                     progress
                         .get(&id)
-                        .map_or(old.end, |it| it.high_watermark.max(old.end))
+                        .map_or(old.end, |own| own.high_watermark.max(old.end))
                 }),
             });
             let (replaces, time) = (self.version, Some(self.time));
             let last = image.mirror_cut(name).time;
-            if !bounds.is_empty() || last.is_none_or(|it| it.0.abs_diff(self.time.0) > UNCHANGED_MS)
+            if !bounds.is_empty()
+                || last.is_none_or(|last| last.0.abs_diff(self.time.0) > UNCHANGED_MS)
             {
                 cx.change(
-                    (name, mirror),
+                    name,
+                    mirror,
                     MirrorChange::Cut {
                         replaces,
                         time,
@@ -166,7 +171,7 @@ async fn has_commit(cx: &Context, reading: &Reading) -> Result<bool, MirrorError
         let before = reading.ends.get(&id).copied().unwrap_or_default();
         let visit = |header: &_, batch: &[u8]| {
             let has_commit = SourceState::has_commit(header, batch);
-            found |= has_commit.map_err(|it| unreadable(StateTopic::Transactions, &it))?;
+            found |= has_commit.map_err(|error| unreadable(StateTopic::Transactions, &error))?;
             Ok(())
         };
         member::scan(cx, id, before..after, visit).await?;

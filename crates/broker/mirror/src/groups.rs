@@ -44,14 +44,15 @@ impl Groups {
     pub(crate) async fn sync(
         &mut self,
         cx: &Context,
-        (mirror, image): (&str, &Image),
+        mirror: &str,
+        image: &Image,
         present: &Partitions,
     ) -> Result<Option<String>, MirrorError> {
         self.replay(cx, mirror, image).await?;
-        self.present = present.keys().map(|it| it.topic_id).collect();
+        self.present = present.keys().map(|id| id.topic_id).collect();
         let topics = image
             .topics_of_mirror(mirror)
-            .map(|(id, it)| (id, it.bounds.len()));
+            .map(|(id, topic)| (id, topic.bounds.len()));
         let topics = BTreeMap::from_iter(topics);
         if topics != self.topics {
             self.state.mark_changed();
@@ -65,7 +66,8 @@ impl Groups {
     pub(crate) async fn finish(
         &mut self,
         cx: &Context,
-        (mirror, image): (&str, &Image),
+        mirror: &str,
+        image: &Image,
         is_final: bool,
     ) -> Result<(Vec<(PartitionId, ProducerId)>, Option<ProducerId>), MirrorError> {
         self.replay(cx, mirror, image).await?;
@@ -75,7 +77,7 @@ impl Groups {
         if is_final {
             self.require_all()?;
         } else {
-            for broker in Vec::from_iter(image.live_brokers().map(|it| it.broker_id)) {
+            for broker in Vec::from_iter(image.live_brokers().map(|broker| broker.broker_id)) {
                 member::call(cx, broker, Call::Rewind(mirror.to_owned())).await?;
             }
         }
@@ -89,7 +91,7 @@ impl Groups {
                 .await;
             let import = ImportProducer::new(id.clone(), state, is_final);
             by_broker
-                .entry(broker.map_err(|it| unavailable(&it))?)
+                .entry(broker.map_err(|error| unavailable(&error))?)
                 .or_default()
                 .push(import);
         }
@@ -115,12 +117,16 @@ impl Groups {
                 committed.extend(ids.map(|id| (id, transaction.producer.id)));
             }
         }
-        let ids = self.state.transactions.values().map(|it| it.producer.id);
+        let ids = self
+            .state
+            .transactions
+            .values()
+            .map(|transaction| transaction.producer.id);
         Ok((committed, ids.max()))
     }
 
     fn require_all(&self) -> Result<(), MirrorError> {
-        self.skipped.values().try_for_each(|it| match it {
+        self.skipped.values().try_for_each(|skipped| match skipped {
             Skipped::InUse => Ok(()),
             Skipped::Refused(message) => Err(MirrorError::Refused(message.clone())),
         })
@@ -163,7 +169,7 @@ impl Groups {
             let apply = |header: &ottla_records::BatchHeader, batch: &[u8]| {
                 state
                     .apply(topic, header, batch)
-                    .map_err(|it| unreadable(topic, &it))?;
+                    .map_err(|error| unreadable(topic, &error))?;
                 *position = header.next_offset();
                 Ok(())
             };
@@ -191,7 +197,7 @@ impl Groups {
             self.skipped.remove(&group_id);
             group.group_id = group_id;
             by_broker
-                .entry(broker.map_err(|it| unavailable(&it))?)
+                .entry(broker.map_err(|error| unavailable(&error))?)
                 .or_default()
                 .push(group);
         }
@@ -210,7 +216,7 @@ impl Groups {
     fn changes(&self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
         let topics = image
             .topics_of_mirror(mirror)
-            .filter(|it| is_data(&it.1.source_name));
+            .filter(|(_, topic)| is_data(&topic.source_name));
         let (mut by_name, mut by_source_id) = (BTreeMap::new(), BTreeMap::new());
         for (topic_id, topic) in topics {
             by_name.insert(&topic.source_name, (topic_id, topic.source_id));
@@ -236,12 +242,12 @@ impl Groups {
             };
             // The offset may be of an earlier topic with this name.
             let value = (self.state.offset(key))
-                .filter(|it| it.topic_id.is_none() || it.topic_id == source_id);
-            let offset = value.map(|it| SourceOffset {
-                offset: it.offset.min(end),
-                leader_epoch: it.leader_epoch.filter(|_| it.offset <= end),
-                metadata: it.metadata.clone(),
-                committed_at: it.commit_timestamp,
+                .filter(|commit| commit.topic_id.is_none() || commit.topic_id == source_id);
+            let offset = value.map(|commit| SourceOffset {
+                offset: commit.offset.min(end),
+                leader_epoch: commit.leader_epoch.filter(|_| commit.offset <= end),
+                metadata: commit.metadata.clone(),
+                committed_at: commit.commit_timestamp,
             });
             if offset.is_none() && !self.present.contains(&topic_id) {
                 continue;
@@ -259,7 +265,7 @@ impl Groups {
             let Some(end) = end_of(topic_id, id.partition) else {
                 continue;
             };
-            let share = self.state.shares.get(key).map(|it| it.up_to(end));
+            let share = self.state.shares.get(key).map(|share| share.up_to(end));
             if share.is_none() && !self.present.contains(&topic_id) {
                 continue;
             }

@@ -26,7 +26,11 @@ pub(crate) async fn store(
     groups: Vec<GroupImport>,
     producers: Vec<ImportProducer>,
 ) -> Result<Vec<(String, Skipped)>, String> {
-    let ids = Vec::from_iter(producers.iter().map(|it| it.transactional_id.clone()));
+    let ids = Vec::from_iter(
+        producers
+            .iter()
+            .map(|producer| producer.transactional_id.clone()),
+    );
     let results = cx.transactions.coordinator().call_all(producers).await;
     let mut skipped = Vec::new();
     for (id, result) in ids.into_iter().zip(results) {
@@ -38,7 +42,7 @@ pub(crate) async fn store(
         skipped.push((id, Skipped::Refused(message)));
     }
     let imports = stream::iter(Vec::from_iter(
-        groups.into_iter().map(|it| import_group(cx, it)),
+        groups.into_iter().map(|group| import_group(cx, group)),
     ));
     let groups: Vec<_> = imports.buffered(GROUPS_AT_A_TIME).try_collect().await?;
     skipped.extend(groups.into_iter().flatten());
@@ -116,19 +120,27 @@ async fn import_offsets(
         let fetch = FetchOffsetsRequest {
             group_id: group_id.clone(),
             member: None,
-            topics: Some(part.iter().map(|it| (it.0.clone(), vec![it.1])).collect()),
+            topics: Some(
+                part.iter()
+                    .map(|(topic, partition, _)| (topic.clone(), vec![*partition]))
+                    .collect(),
+            ),
             require_stable: false,
         };
         let (mut topics, mut deleted) = (Vec::new(), Vec::new());
         for ((name, partition, theirs), mut own) in part.iter().zip(cx.groups.call(fetch).await?) {
-            match (theirs, own.partitions.pop().and_then(|it| it.committed)) {
+            match (
+                theirs,
+                own.partitions.pop().and_then(|fetched| fetched.committed),
+            ) {
                 (Some(theirs), Some(own))
                     if !own.is_mirrored && own.commit_timestamp >= theirs.committed_at =>
                 {
                     is_whole = false;
                 }
                 (Some(theirs), own) => {
-                    *is_behind |= own.is_none_or(|it| it.is_mirrored && it.offset != theirs.offset);
+                    *is_behind |=
+                        own.is_none_or(|own| own.is_mirrored && own.offset != theirs.offset);
                     topics.push(CommitTopic {
                         name: name.clone(),
                         partitions: vec![CommitPartition {
@@ -155,8 +167,8 @@ async fn import_offsets(
         let commit = MirroredCommit(commit(group_id, topics));
         let results = cx.groups.call(commit).await?.into_iter();
         results
-            .flat_map(|it| it.partitions)
-            .try_for_each(|it| it.1)?;
+            .flat_map(|topic| topic.partitions)
+            .try_for_each(|(_, result)| result)?;
     }
     Ok(is_whole)
 }
@@ -180,13 +192,13 @@ async fn import_shares(
         // A leader stores its epoch when it loads the state.
         if own
             .get(id)
-            .is_some_and(|it| it.leader_epoch > LeaderEpoch::ZERO)
+            .is_some_and(|state| state.leader_epoch > LeaderEpoch::ZERO)
         {
             is_whole = false;
         } else if share.is_some() || own.contains_key(id) {
             *is_behind |= share.is_some();
-            offsets.insert(*id, share.as_ref().map(|it| it.0));
-            runs.extend(share.as_ref().map(|it| (*id, it.1.clone())));
+            offsets.insert(*id, share.as_ref().map(|&(start, _)| start));
+            runs.extend(share.as_ref().map(|(_, state)| (*id, state.clone())));
         }
     }
     if !offsets.is_empty() {
@@ -201,11 +213,11 @@ async fn import_shares(
 pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), GroupError> {
     let (image, idle) = (
         cx.broker.image(),
-        cx.groups.list(|it| it.members == 0).await?,
+        cx.groups.list(|group| group.members == 0).await?,
     );
     let all = Vec::from_iter(
         idle.iter()
-            .map(|it| rewind_group(cx, (mirror, &image), &it.group_id)),
+            .map(|group| rewind_group(cx, mirror, &image, &group.group_id)),
     );
     let mut results = stream::iter(all).buffer_unordered(GROUPS_AT_A_TIME);
     while let Some(result) = results.next().await {
@@ -216,7 +228,8 @@ pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), GroupError>
 
 async fn rewind_group(
     cx: &Context,
-    (mirror, image): (&str, &Image),
+    mirror: &str,
+    image: &Image,
     group_id: &str,
 ) -> Result<(), GroupError> {
     let fetch = FetchOffsetsRequest {
@@ -230,13 +243,13 @@ async fn rewind_group(
             image
                 .mirrored
                 .get(*id)
-                .is_some_and(|it| it.mirror == mirror)
+                .is_some_and(|mirrored| mirrored.mirror == mirror)
         };
         let Some(&topic_id) = image.topic_ids.get(&topic.name).filter(is_copy) else {
             continue;
         };
-        let beyond = topic.partitions.into_iter().filter_map(|it| {
-            let (partition, own) = (it.partition, it.committed?);
+        let beyond = topic.partitions.into_iter().filter_map(|fetched| {
+            let (partition, own) = (fetched.partition, fetched.committed?);
             let offset = image
                 .mirror_bounds(PartitionId {
                     topic_id,

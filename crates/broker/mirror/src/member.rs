@@ -42,17 +42,21 @@ pub(crate) async fn progress(cx: &Context, mirror: &str) -> BTreeMap<PartitionId
     let ask = |broker| call(cx, broker, Call::Progress(mirror.to_owned()));
     let mut all = BTreeMap::new();
     for reply in join_all(Vec::from_iter(
-        image.live_brokers().map(|it| ask(it.broker_id)),
+        image.live_brokers().map(|broker| ask(broker.broker_id)),
     ))
     .await
     {
         if let Ok(Reply::Progress(own)) = reply {
-            let is_current = |it: &Progress| {
+            let is_current = |progress: &Progress| {
                 image
-                    .partition(it.id)
-                    .is_some_and(|record| record.leader_epoch == it.leader_epoch)
+                    .partition(progress.id)
+                    .is_some_and(|record| record.leader_epoch == progress.leader_epoch)
             };
-            all.extend(own.into_iter().filter(is_current).map(|it| (it.id, it)));
+            all.extend(
+                own.into_iter()
+                    .filter(is_current)
+                    .map(|progress| (progress.id, progress)),
+            );
         }
     }
     all
@@ -66,7 +70,11 @@ pub(crate) async fn scan(
     mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<(), MirrorError> + Send,
 ) -> Result<(), MirrorError> {
     while !offsets.is_empty() {
-        let leader = cx.broker.image().partition(id).and_then(|it| it.leader);
+        let leader = cx
+            .broker
+            .image()
+            .partition(id)
+            .and_then(|record| record.leader);
         let leader =
             leader.ok_or_else(|| MirrorError::Interrupted("a copy has no leader".to_owned()))?;
         let read = call(cx, leader, Call::Read(id, offsets.start, offsets.end)).await?;
@@ -99,7 +107,7 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, String> {
             let is_open = image
                 .mirrors
                 .get(&mirror)
-                .is_some_and(|it| it.state != MirrorState::Promoted);
+                .is_some_and(|mirror| mirror.state != MirrorState::Promoted);
             if !is_open || image.mirror_cut(&mirror).version > version {
                 return Err("the mirror has changed".to_owned());
             }
@@ -136,7 +144,7 @@ fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
             log_end_offset: log.log_end_offset,
             touched: log.reader.cleaner_marks().touched,
             matched_ago: fault.is_none().then_some(age),
-            fault: fault.filter(|it| !matches!(it, Fault::Failing(_)) || age > FAILING_MIN),
+            fault: fault.filter(|fault| !matches!(fault, Fault::Failing(_)) || age > FAILING_MIN),
         }
     });
     progress.collect()
@@ -146,7 +154,7 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
     let log = cx
         .broker
         .led_log(id)
-        .filter(|it| it.is_mirrored && offsets.end <= it.high_watermark);
+        .filter(|log| log.is_mirrored && offsets.end <= log.high_watermark);
     let log = log.ok_or("it does not lead a copy that has these records")?;
     read_log(cx, log, offsets).await
 }
@@ -163,5 +171,6 @@ pub(crate) async fn read_log(
     }
     let read = move || log.reader.read(start, offsets.end, READ_BYTES, true);
     let read = cx.broker.on_io_pool(read).await.ok_or("it is stopping")?;
-    read.map(|it| it.0).map_err(|error| error.to_string())
+    read.map(|(batches, _)| batches)
+        .map_err(|error| error.to_string())
 }

@@ -26,13 +26,14 @@ const ACLS_PER_REQUEST: usize = 1_000;
 /// Creates or deletes the ACLs on the source that deny all writes to the mirrored topics.
 pub(crate) async fn set_blocked(
     source: &Source,
-    (name, image): (&str, &Image),
+    name: &str,
+    image: &Image,
     blocks: bool,
 ) -> Result<(), MirrorError> {
     let topics = image
         .topics_of_mirror(name)
-        .map(|it| it.1.source_name.as_str());
-    let acls = Vec::from_iter(topics.filter(|it| is_data(it)).map(write_block));
+        .map(|(_, topic)| topic.source_name.as_str());
+    let acls = Vec::from_iter(topics.filter(|topic| is_data(topic)).map(write_block));
     let action = if blocks {
         "block the writers"
     } else {
@@ -56,22 +57,22 @@ pub(crate) async fn set_blocked(
                     .create_acls(part)
                     .await?
                     .into_iter()
-                    .try_for_each(|it| it)?
+                    .try_for_each(|result| result)?
             } else {
                 source
                     .admin
                     .delete_acls(part)
                     .await?
                     .into_iter()
-                    .try_for_each(|it| it.map(drop))?
+                    .try_for_each(|result| result.map(drop))?
             }
             Ok::<_, AdminError>(())
         };
         match change.await {
             // Without an authorizer, none was created.
-            Err(AdminError::Rejected(it))
-                if !blocks && it.code == ottla_client::ErrorCode::SecurityDisabled => {}
-            result => result.map_err(|it| MirrorError::of_source(action, &it))?,
+            Err(AdminError::Rejected(error))
+                if !blocks && error.code == ottla_client::ErrorCode::SecurityDisabled => {}
+            result => result.map_err(|error| MirrorError::of_source(action, &error))?,
         }
     }
     Ok(())
@@ -86,8 +87,10 @@ pub(crate) async fn verify(
     all: &Partitions,
 ) -> Result<(), MirrorError> {
     let comparisons = all.iter().filter_map(|(id, partition)| {
-        let bounds = image.mirror_bounds(*id).filter(|it| it.start < it.end)?;
-        Some(compare(cx, source, (*id, partition), bounds))
+        let bounds = image
+            .mirror_bounds(*id)
+            .filter(|bounds| bounds.start < bounds.end)?;
+        Some(compare(cx, source, *id, partition, bounds))
     });
     stream::iter(Vec::from_iter(comparisons))
         .buffer_unordered(COMPARISONS_AT_A_TIME)
@@ -98,7 +101,8 @@ pub(crate) async fn verify(
 async fn compare(
     cx: &Context,
     source: &Source,
-    (id, partition): (PartitionId, &TopicPartition),
+    id: PartitionId,
+    partition: &TopicPartition,
     bounds: Bounds,
 ) -> Result<(), MirrorError> {
     let (last, mut own) = (bounds.end.plus(-1), None);
@@ -111,11 +115,12 @@ async fn compare(
         .admin
         .fetch_batches(partition, last.get(), 1, IsolationLevel::ReadUncommitted)
         .await;
-    let theirs = theirs.map_err(|it| MirrorError::of_source(&format!("read {partition}"), &it))?;
+    let theirs =
+        theirs.map_err(|error| MirrorError::of_source(&format!("read {partition}"), &error))?;
     let theirs = batches(&theirs.bytes)
         .map_while(Result::ok)
         .next()
-        .map(|it| it.0);
+        .map(|(header, _)| header);
     // Tiering may have moved the batch.
     if own
         .zip(theirs)
@@ -132,12 +137,13 @@ async fn compare(
 /// Imports the source's groups and transactional ids as of the last cut, and makes the topics writable.
 pub(crate) async fn promote(
     cx: &Context,
-    (name, mirror): (&str, &Mirror),
+    name: &str,
+    mirror: &Mirror,
     mode: PromotionMode,
     groups: &mut Groups,
 ) -> Result<(), MirrorError> {
     if mode == PromotionMode::Incomplete {
-        cut_at_ends(cx, (name, mirror)).await?;
+        cut_at_ends(cx, name, mirror).await?;
     } else if cx.broker.image().mirror_cut(name).time.is_none() {
         return Err(MirrorError::Refused(
             "the mirror has no consistent cut".to_owned(),
@@ -145,10 +151,11 @@ pub(crate) async fn promote(
     }
     let image = cx.broker.image();
     let is_final = matches!(mode, PromotionMode::Planned | PromotionMode::BlockWriters);
-    let (committed, producer_id) = groups.finish(cx, (name, &image), is_final).await?;
+    let (committed, producer_id) = groups.finish(cx, name, &image, is_final).await?;
     let (state, version) = (mirror.state, image.mirror_cut(name).version);
     cx.change(
-        (name, mirror),
+        name,
+        mirror,
         MirrorChange::Promote {
             state,
             version,
@@ -161,7 +168,7 @@ pub(crate) async fn promote(
     Ok(())
 }
 
-async fn cut_at_ends(cx: &Context, (name, mirror): (&str, &Mirror)) -> Result<(), MirrorError> {
+async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), MirrorError> {
     let (image, progress) = (cx.broker.image(), member::progress(cx, name).await);
     if partitions(&image, name, |_| true)
         .keys()
@@ -172,7 +179,7 @@ async fn cut_at_ends(cx: &Context, (name, mirror): (&str, &Mirror)) -> Result<()
         ));
     }
     let bounds = changed_bounds(&image, name, |id, old| {
-        let end = progress.get(&id).map_or(old.end, |it| it.high_watermark);
+        let end = progress.get(&id).map_or(old.end, |own| own.high_watermark);
         Bounds {
             end: end.max(old.start),
             ..old
@@ -180,7 +187,8 @@ async fn cut_at_ends(cx: &Context, (name, mirror): (&str, &Mirror)) -> Result<()
     });
     let (replaces, time) = (image.mirror_cut(name).version, None);
     cx.change(
-        (name, mirror),
+        name,
+        mirror,
         MirrorChange::Cut {
             replaces,
             time,
@@ -203,7 +211,7 @@ pub(crate) async fn stray_writes(
             .topics
             .get(&topic.name)
             .into_iter()
-            .flat_map(|it| it.partitions.keys());
+            .flat_map(|listed| listed.partitions.keys());
         for &index in theirs {
             let id = PartitionId {
                 topic_id: topic.topic_id,
@@ -216,10 +224,10 @@ pub(crate) async fn stray_writes(
     for (id, end) in source.offsets(&all, Mark::End).await? {
         let copied = image
             .partition(id)
-            .and_then(|it| Some(it.promotion.as_ref()?.bounds.end));
+            .and_then(|record| Some(record.promotion.as_ref()?.bounds.end));
         *surplus.entry(id.topic_id).or_default() += end.since(copied.unwrap_or_default()).max(0);
     }
-    let problems = surplus.into_iter().filter(|it| it.1 > 0).filter_map(|(id, count)| {
+    let problems = surplus.into_iter().filter(|&(_, count)| count > 0).filter_map(|(id, count)| {
         let topic = image.topic_name(id)?;
         Some(format!("the source has {count} records in {topic} that were not copied before the promotion"))
     });

@@ -99,6 +99,7 @@ pub struct MirrorStatus {
     pub notices: Vec<String>,
 }
 
+/// How far the copy of one topic is behind its source, summed over its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicLag {
     pub name: String,
@@ -117,7 +118,7 @@ impl MirrorStatus {
 
     /// Returns the sum of the topics' lags, if all are known.
     pub fn lag_records(&self) -> Option<u64> {
-        let sum: Option<u64> = self.topics.iter().map(|it| it.records).sum();
+        let sum: Option<u64> = self.topics.iter().map(|topic| topic.records).sum();
         sum.filter(|_| !self.topics.is_empty() || self.problems.is_empty())
     }
 }

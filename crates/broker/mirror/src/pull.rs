@@ -111,7 +111,11 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         }
         let (ready, is_holding) = puller.take_ready();
         let limits = puller.limits(is_holding);
-        fetches.extend(ready.into_iter().map(|it| fetch(cx, &source, it, limits)));
+        fetches.extend(
+            ready
+                .into_iter()
+                .map(|(leader, cursors)| fetch(cx, &source, leader, cursors, limits)),
+        );
         let next = async {
             tokio::select! {
                 Some(fetched) = fetches.next() => puller.on_fetched(fetched),
@@ -136,14 +140,19 @@ impl<'a> Puller<'a> {
         let is_current = |id: &PartitionId, epoch| {
             image
                 .partition(*id)
-                .is_some_and(|it| it.leader_epoch == epoch)
+                .is_some_and(|record| record.leader_epoch == epoch)
         };
-        self.idle.retain(|id, it| is_current(id, it.leader_epoch));
+        self.idle
+            .retain(|id, cursor| is_current(id, cursor.leader_epoch));
         let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
-        let all = partitions(&image, self.name, |it| self.source.selects(it));
+        let all = partitions(&image, self.name, |topic| self.source.selects(topic));
         let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader);
         let sharers = BTreeSet::from_iter(leaders).len().max(1) as u64;
-        self.rate = self.source.options.throttle.map(|it| (it / sharers).max(1));
+        self.rate = self
+            .source
+            .options
+            .throttle
+            .map(|throttle| (throttle / sharers).max(1));
         for (id, partition) in all {
             let is_known = self.idle.contains_key(&id) || busy.contains(&id);
             if is_known || self.retry_at.contains_key(&id) {
@@ -180,10 +189,11 @@ impl<'a> Puller<'a> {
         (self.is_lost, self.look_up_at) = (false, now + RETRY);
         let (image, source) = (self.cx.broker.image(), self.source);
         let topics = image.topics_of_mirror(self.name);
-        let topics = Vec::from_iter(topics.map(|it| Arc::from(it.1.source_name.as_str())));
+        let topics = Vec::from_iter(topics.map(|(_, topic)| Arc::from(topic.source_name.as_str())));
         Some(async move {
             let leaders = source.admin.refresh_leaders(topics).await;
-            let leaders = leaders.map_err(|it| MirrorError::of_source("find the leaders", &it))?;
+            let leaders =
+                leaders.map_err(|error| MirrorError::of_source("find the leaders", &error))?;
             source.check_identity(&leaders).map(|()| leaders)
         })
     }
@@ -208,14 +218,14 @@ impl<'a> Puller<'a> {
         for (id, mut cursor) in std::mem::take(&mut self.idle) {
             if cursor.appended.len() >= UNCOMMITTED_MAX {
                 let status = self.cx.broker.replica_status(id);
-                let committed = status.map_or(Offset::MAX, |it| it.high_watermark);
+                let committed = status.map_or(Offset::MAX, |status| status.high_watermark);
                 cursor.appended.retain(|end| *end > committed);
             }
             let leader = self.leaders.leader(&cursor.position.partition);
             let is_held = cursor.appended.len() >= UNCOMMITTED_MAX;
             self.is_lost |= leader.is_none();
             is_holding |= is_held;
-            match leader.filter(|it| !is_held && !self.in_flight.contains_key(it)) {
+            match leader.filter(|leader| !is_held && !self.in_flight.contains_key(leader)) {
                 Some(leader) => ready.entry(leader).or_default().push((id, cursor)),
                 None => drop(self.idle.insert(id, cursor)),
             }
@@ -226,7 +236,7 @@ impl<'a> Puller<'a> {
             let first = self.turn.wrapping_mul(0x9e37_79b9) % cursors.len();
             cursors.rotate_left(first);
             self.in_flight
-                .insert(*leader, cursors.iter().map(|it| it.0).collect());
+                .insert(*leader, cursors.iter().map(|&(id, _)| id).collect());
         }
         (ready, is_holding)
     }
@@ -234,7 +244,7 @@ impl<'a> Puller<'a> {
     fn limits(&self, is_holding: bool) -> FetchLimits {
         let bytes = self
             .rate
-            .map_or(FETCH_BYTES, |it| (it / 8).clamp(1, FETCH_BYTES));
+            .map_or(FETCH_BYTES, |rate| (rate / 8).clamp(1, FETCH_BYTES));
         FetchLimits {
             bytes: bytes.try_into().unwrap_or(i32::MAX),
             partition_bytes: bytes.min(PARTITION_BYTES).try_into().unwrap_or(i32::MAX),
@@ -266,21 +276,22 @@ impl<'a> Puller<'a> {
 async fn fetch(
     cx: &Context,
     source: &Source,
-    (leader, cursors): (BrokerId, Vec<(PartitionId, Cursor)>),
+    leader: BrokerId,
+    cursors: Vec<(PartitionId, Cursor)>,
     limits: FetchLimits,
 ) -> Fetched {
-    let positions = Vec::from_iter(cursors.iter().map(|it| it.1.position.clone()));
+    let positions = Vec::from_iter(cursors.iter().map(|(_, cursor)| cursor.position.clone()));
     let results = match source.admin.fetch_logs(leader, &positions, limits).await {
         Ok(results) => results,
         Err(error) => {
             let fault = Fault::Failing(MirrorError::of_source("fetch", &error).to_string());
             cursors
                 .iter()
-                .for_each(|it| set_fault(cx, it.0, Some(fault.clone())));
+                .for_each(|&(id, _)| set_fault(cx, id, Some(fault.clone())));
             return (leader, Vec::new(), 0);
         }
     };
-    let bytes = results.iter().flatten().map(|it| it.batches.len()).sum();
+    let bytes = results.iter().flatten().map(|log| log.batches.len()).sum();
     let appends = cursors
         .into_iter()
         .zip(results)
@@ -322,7 +333,7 @@ async fn compare(
     let first = |bytes| {
         BatchHeader::parse(bytes)
             .ok()
-            .filter(|it| it.first_offset() <= last)
+            .filter(|header| header.first_offset() <= last)
     };
     let Some((theirs, log)) = first(&theirs.batches).zip(cx.broker.led_log(id)) else {
         return Ok(());
@@ -339,12 +350,12 @@ async fn compare(
 
 /// Allows for compaction, which rewrites a batch on either side.
 pub(crate) fn is_same_batch(own: &BatchHeader, theirs: &BatchHeader) -> bool {
-    let identity = |it: &BatchHeader| {
+    let identity = |header: &BatchHeader| {
         (
-            it.base_offset,
-            it.next_offset(),
-            it.partition_leader_epoch,
-            it.producer_id,
+            header.base_offset,
+            header.next_offset(),
+            header.partition_leader_epoch,
+            header.producer_id,
         )
     };
     let is_rewritten = (own.attributes, own.record_count)
@@ -434,7 +445,9 @@ fn check_tombstones(cx: &Context, image: &Image, id: PartitionId) -> Result<(), 
     ) else {
         return Ok(());
     };
-    let is_in_cut = image.mirror_bounds(id).is_some_and(|it| it.start < it.end);
+    let is_in_cut = image
+        .mirror_bounds(id)
+        .is_some_and(|bounds| bounds.start < bounds.end);
     let Some(caught_up) = image
         .mirror_cut(&topic.mirror)
         .copied_at
@@ -461,7 +474,7 @@ fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
     let mut fetches = cx.fetches.lock();
     let failing = fetches
         .get(&id)
-        .filter(|it| it.1.is_some() && fault.is_some());
-    let since = failing.map_or_else(Instant::now, |it| it.0);
+        .filter(|(_, previous)| previous.is_some() && fault.is_some());
+    let since = failing.map_or_else(Instant::now, |&(since, _)| since);
     fetches.insert(id, (since, fault));
 }

@@ -60,7 +60,7 @@ struct Runner<'a> {
 }
 
 /// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
-pub(crate) async fn run(cx: &Context, (name, mirror): (&str, &Mirror), memory: &mut Memory) {
+pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut Memory) {
     let mut runner = Runner {
         cx,
         name,
@@ -97,7 +97,7 @@ impl Runner<'_> {
         source: Result<&Source, &MirrorError>,
         status: &mut MirrorStatus,
     ) -> Result<(), MirrorError> {
-        let (cx, own) = (self.cx, (self.name, self.mirror));
+        let (cx, name, mirror) = (self.cx, self.name, self.mirror);
         let mode = match self.mirror.state {
             MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)) => {
                 return self.promote(mode).await;
@@ -122,10 +122,13 @@ impl Runner<'_> {
             .image()
             .mirrors
             .get(self.name)
-            .is_some_and(|it| it.has_blocked_writers);
+            .is_some_and(|mirror| mirror.has_blocked_writers);
         if has_blocked && mode != Some(PromotionMode::BlockWriters) {
-            match promotion::set_blocked(source, (self.name, &cx.broker.image()), false).await {
-                Ok(()) => drop(cx.change(own, MirrorChange::WritersUnblocked).await?),
+            match promotion::set_blocked(source, name, &cx.broker.image(), false).await {
+                Ok(()) => drop(
+                    cx.change(name, mirror, MirrorChange::WritersUnblocked)
+                        .await?,
+                ),
                 Err(error) => status.problems.push(error.to_string()),
             }
         }
@@ -133,11 +136,12 @@ impl Runner<'_> {
         let expected = Vec::from_iter(
             image
                 .topics_of_mirror(self.name)
-                .map(|it| it.1.source_name.as_str()),
+                .map(|(_, topic)| topic.source_name.as_str()),
         );
         let listing = source.list(&expected).await?;
         let is_pulling = self.mirror.state.is_pulling();
-        let may_cut = is_pulling && topics::follow(cx, own, (source, &listing), status).await?;
+        let may_cut =
+            is_pulling && topics::follow(cx, name, mirror, source, &listing, status).await?;
         let image = cx.broker.image();
         let all = present(&image, self.name, &listing);
         let ends = source.offsets(&all, Mark::End).await?;
@@ -147,19 +151,26 @@ impl Runner<'_> {
         if !is_pulling {
             return Ok(());
         }
-        let reports = (&mut *status, &mut self.memory.overtaken);
-        topics::advance(cx, own, (source, &listing, &all), &progress, reports).await?;
-        self.settings.sync(cx, own, (source, &listing)).await;
+        let view = topics::SourceView {
+            source,
+            listing: &listing,
+            partitions: &all,
+        };
+        let overtaken = &mut self.memory.overtaken;
+        topics::advance(cx, name, mirror, view, &progress, status, overtaken).await?;
+        self.settings.sync(cx, name, mirror, source, &listing).await;
         if may_cut {
             self.cut(
                 source,
-                (image.mirror_cut(self.name).version, &all),
-                (asked_at, &progress),
+                image.mirror_cut(name).version,
+                &all,
+                asked_at,
+                &progress,
             )
             .await?;
         }
         let image = cx.broker.image();
-        let moved = self.memory.groups.sync(cx, (self.name, &image), &all).await;
+        let moved = self.memory.groups.sync(cx, name, &image, &all).await;
         let open = obstacle(&image, &all, &ends);
         if moved != Ok(None) || open.is_some() || !may_cut {
             self.moved_at = Instant::now();
@@ -168,7 +179,7 @@ impl Runner<'_> {
         let Some(mode) = mode else { return Ok(()) };
         let count = image.topics_of_mirror(self.name).count();
         if mode == PromotionMode::BlockWriters && self.blocked != count {
-            promotion::set_blocked(source, (self.name, &image), true).await?;
+            promotion::set_blocked(source, name, &image, true).await?;
             (self.blocked, self.moved_at) = (count, Instant::now());
         }
         let is_quiet = self.cut_at.is_some_and(|at| at >= self.moved_at + QUIET);
@@ -189,7 +200,7 @@ impl Runner<'_> {
             return Ok(());
         }
         self.settings.expire();
-        self.settings.sync(cx, own, (source, &listing)).await;
+        self.settings.sync(cx, name, mirror, source, &listing).await;
         self.settings.error.clone().map_or(Ok(()), Err)?;
         promotion::verify(cx, source, &image, &all).await?;
         self.promote(mode).await
@@ -198,7 +209,8 @@ impl Runner<'_> {
     async fn promote(&mut self, mode: PromotionMode) -> Result<(), MirrorError> {
         promotion::promote(
             self.cx,
-            (self.name, self.mirror),
+            self.name,
+            self.mirror,
             mode,
             &mut self.memory.groups,
         )
@@ -209,13 +221,19 @@ impl Runner<'_> {
     async fn cut(
         &mut self,
         source: &Source,
-        (version, all): (u64, &Partitions),
-        progress: (Instant, &BTreeMap<PartitionId, Progress>),
+        version: u64,
+        all: &Partitions,
+        asked_at: Instant,
+        progress: &BTreeMap<PartitionId, Progress>,
     ) -> Result<(), MirrorError> {
         let mut next = version;
-        if let Some((at, candidate)) = self.candidate.take().filter(|it| it.1.fits(version, all)) {
+        if let Some((at, candidate)) = self
+            .candidate
+            .take()
+            .filter(|(_, candidate)| candidate.fits(version, all))
+        {
             match candidate
-                .commit(self.cx, (self.name, self.mirror), progress)
+                .commit(self.cx, self.name, self.mirror, asked_at, progress)
                 .await?
             {
                 Verdict::Waiting => {
@@ -260,7 +278,7 @@ impl Runner<'_> {
                 let is_promoting = matches!(self.mirror.state, MirrorState::Promoting(_));
                 status.waiting_for = is_promoting.then(|| format!("another attempt: {reason}"));
             }
-            error => status.problems.extend(error.map(|it| it.to_string())),
+            error => status.problems.extend(error.map(|error| error.to_string())),
         }
         if status.topics.is_empty() {
             status.topics = lags(&image, name, &Offsets::new(), &BTreeMap::new());
@@ -268,16 +286,14 @@ impl Runner<'_> {
         let confirmed = self
             .memory
             .confirmed
-            .filter(|it| it.0 >= cut.version)
-            .map(|it| it.1);
+            .filter(|&(version, _)| version >= cut.version)
+            .map(|(_, time)| time);
         status.cut_time = cut.time.map(|time| time.max(confirmed.unwrap_or(time)));
         status.notices.extend(self.settings.notices.iter().cloned());
         let overtaken = self.memory.overtaken.iter();
-        status.notices.extend(
-            overtaken.map(|it| {
-                format!("the source has deleted records of {it} before they were copied")
-            }),
-        );
+        status.notices.extend(overtaken.map(|topic| {
+            format!("the source has deleted records of {topic} before they were copied")
+        }));
         status.notices.extend(self.memory.groups.notices());
         for lines in [&mut status.problems, &mut status.notices] {
             let more = lines.drain(lines.len().min(LINES_MAX)..).count();
@@ -288,12 +304,14 @@ impl Runner<'_> {
             line.truncate(
                 line.char_indices()
                     .nth(LINE_CHARS_MAX)
-                    .map_or(line.len(), |it| it.0),
+                    .map_or(line.len(), |(index, _)| index),
             );
         }
         let mut statuses = self.cx.statuses.lock();
         match (
-            statuses.get(name).and_then(|it| it.problems.first()),
+            statuses
+                .get(name)
+                .and_then(|before| before.problems.first()),
             status.problems.first(),
         ) {
             (Some(_), None) => info!(mirror = name, "the mirror works again"),
@@ -313,7 +331,7 @@ fn present(image: &Image, mirror: &str, listing: &Listing) -> Partitions {
         image
             .mirrored
             .get(&id.topic_id)
-            .is_some_and(|it| listing.has(it))
+            .is_some_and(|topic| listing.has(topic))
     });
     all
 }
@@ -321,7 +339,7 @@ fn present(image: &Image, mirror: &str, listing: &Listing) -> Partitions {
 /// Returns why the last cut is not the source's final state.
 fn obstacle(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
     all.iter()
-        .filter(|it| is_data(&it.1.topic))
+        .filter(|(_, partition)| is_data(&partition.topic))
         .find_map(|(id, partition)| {
             let bounds = image.mirror_bounds(*id)?;
             if ends.get(id) != Some(&bounds.end) {

@@ -75,7 +75,7 @@ impl Mirrors {
             let runs_rounds = cx.runs_rounds(&image);
             for (name, mirror) in image.mirrors.iter() {
                 let old = before.remove(name);
-                let key = |it: &Mirror| (it.id, it.state, it.options.clone());
+                let key = |mirror: &Mirror| (mirror.id, mirror.state, mirror.options.clone());
                 match old {
                     Some(old)
                         if old.runs_rounds == runs_rounds && key(&old.mirror) == key(mirror) =>
@@ -85,12 +85,13 @@ impl Mirrors {
                     }
                     _ => drop(cx.statuses.lock().remove(name)),
                 }
-                let is_valid =
-                    |it: &&Running| it.mirror.id == mirror.id && it.runs_rounds == runs_rounds;
+                let is_valid = |running: &&Running| {
+                    running.mirror.id == mirror.id && running.runs_rounds == runs_rounds
+                };
                 let memory = old
                     .as_ref()
                     .filter(is_valid)
-                    .map(|it| Arc::clone(&it.memory));
+                    .map(|running| Arc::clone(&running.memory));
                 let mut running = Running {
                     mirror: Arc::clone(mirror),
                     runs_rounds,
@@ -137,7 +138,7 @@ impl Mirrors {
         if running.runs_rounds {
             let ((cx, name, mirror), memory) = (parts(), Arc::clone(&running.memory));
             let task =
-                async move { runner::run(&cx, (&name, &mirror), &mut *memory.lock().await).await };
+                async move { runner::run(&cx, &name, &mirror, &mut *memory.lock().await).await };
             running
                 .tasks
                 .push(tasks.spawn_on(vital("mirror", task), runtime));
@@ -173,8 +174,13 @@ impl Mirrors {
                 "the source is this cluster itself".to_owned(),
             ));
         }
-        for local in listing.topics.keys().map(|it| local_name(name, it)) {
-            let is_own = |id| image.mirrored.get(id).is_some_and(|it| it.mirror == name);
+        for local in listing.topics.keys().map(|topic| local_name(name, topic)) {
+            let is_own = |id| {
+                image
+                    .mirrored
+                    .get(id)
+                    .is_some_and(|mirrored| mirrored.mirror == name)
+            };
             if !image.mirrors.contains_key(name)
                 && image.topic_ids.get(&local).is_some_and(|id| !is_own(id))
             {

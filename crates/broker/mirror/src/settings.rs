@@ -57,7 +57,7 @@ impl Target {
             .into_iter();
         Target {
             defaults: entries
-                .filter_map(|it| Some((it.name, it.value?)))
+                .filter_map(|entry| Some((entry.name, entry.value?)))
                 .collect(),
             cluster_configs: cluster.cloned().unwrap_or_default(),
             lacks_bucket: cx.server.remote.is_none(),
@@ -95,7 +95,7 @@ pub(crate) async fn read(
     target: &Target,
     topics: &[&str],
 ) -> Result<(Settings, Vec<String>), MirrorError> {
-    let topics = Vec::from_iter(topics.iter().copied().filter(|it| is_data(it)));
+    let topics = Vec::from_iter(topics.iter().copied().filter(|topic| is_data(topic)));
     let (configs, mut notices) = topic_configs(source, target, &topics).await?;
     let mut settings = Settings::new();
     for (topic, configs) in configs {
@@ -124,13 +124,17 @@ pub(crate) async fn topic_configs(
     target: &Target,
     topics: &[&str],
 ) -> Result<(BTreeMap<String, Configs>, Vec<String>), MirrorError> {
-    let resources = Vec::from_iter(topics.iter().map(|it| Resource::Topic((*it).to_owned())));
+    let resources = Vec::from_iter(
+        topics
+            .iter()
+            .map(|topic| Resource::Topic((*topic).to_owned())),
+    );
     let (mut all, mut notices) = (BTreeMap::new(), Vec::new());
     for (topic, entries) in describe(source, &resources).await? {
         let mut configs = Configs::new();
         for (key, entry) in entries
             .into_iter()
-            .filter(|(key, it)| target.needs(key, it))
+            .filter(|(key, entry)| target.needs(key, entry))
         {
             let Some(value) = entry.value else { continue };
             let is_tiering = key.starts_with("remote.") || key.starts_with("local.retention.");
@@ -141,7 +145,9 @@ pub(crate) async fn topic_configs(
                 Ok(()) => configs.insert(key, value).and(None),
                 Err(error) => Some(error.to_string()),
             };
-            notices.extend(left_out.map(|it| format!("not copied for the topic {topic}: {it}")));
+            notices.extend(
+                left_out.map(|reason| format!("not copied for the topic {topic}: {reason}")),
+            );
         }
         all.insert(topic, configs);
     }
@@ -157,13 +163,13 @@ async fn describe(
     for part in resources.chunks(RESOURCES_PER_REQUEST) {
         let described = source.admin.describe_configs_of(part, None, false).await;
         for (resource, result) in
-            described.map_err(|it| MirrorError::of_source("describe configs", &it))?
+            described.map_err(|error| MirrorError::of_source("describe configs", &error))?
         {
             if let Resource::Topic(name) | Resource::Group(name) = resource {
                 let action = format!("describe the configs of {name}");
                 all.push((
                     name,
-                    result.map_err(|it| MirrorError::of_source(&action, &it.into()))?,
+                    result.map_err(|error| MirrorError::of_source(&action, &error.into()))?,
                 ));
             }
         }
@@ -184,24 +190,29 @@ async fn read_groups(
             notices.push(format!("group configs are not copied: {error}"));
             return Ok(());
         }
-        listed => listed.map_err(|it| MirrorError::of_source("list the group configs", &it))?,
+        listed => {
+            listed.map_err(|error| MirrorError::of_source("list the group configs", &error))?
+        }
     };
     if resources
         .iter()
-        .any(|it| matches!(it, Resource::ClientMetrics(_)))
+        .any(|resource| matches!(resource, Resource::ClientMetrics(_)))
     {
         notices.push("subscriptions to client metrics are not copied".to_owned());
     }
-    resources.retain(|it| matches!(it, Resource::Group(_)));
+    resources.retain(|resource| matches!(resource, Resource::Group(_)));
     for (group, entries) in describe(source, &resources).await? {
         let mut configs = Configs::new();
-        for (key, entry) in entries.into_iter().filter(|it| it.1.source == OF_GROUP) {
+        for (key, entry) in entries
+            .into_iter()
+            .filter(|(_, entry)| entry.source == OF_GROUP)
+        {
             let Some(value) = entry.value else { continue };
             let checked = match (&target.server, group_key(&key)) {
                 (Some(server), _) => {
-                    check_group_config(&key, &value, server).map_err(|it| it.to_string())
+                    check_group_config(&key, &value, server).map_err(|error| error.to_string())
                 }
-                (None, Some(known)) => known.check(&value).map_err(|it| it.to_string()),
+                (None, Some(known)) => known.check(&value).map_err(|error| error.to_string()),
                 (None, None) => Err(format!("{key}: unknown group config")),
             };
             match checked {
@@ -209,8 +220,10 @@ async fn read_groups(
                 Err(reason) => notices.push(format!("not copied for the group {group}: {reason}")),
             }
         }
-        let dead = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty());
-        if let Some(obstacle) = dead.and_then(|it| target.dead_letter_obstacle(it, topics)) {
+        let dead = configs
+            .get(DEAD_LETTER_TOPIC)
+            .filter(|topic| !topic.is_empty());
+        if let Some(obstacle) = dead.and_then(|topic| target.dead_letter_obstacle(topic, topics)) {
             notices.push(format!(
                 "the dead letters of the group {group} need {obstacle}"
             ));
@@ -240,7 +253,7 @@ async fn read_acls(
 ) -> Result<(), MirrorError> {
     let acls = match source.admin.acls().await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => Vec::new(),
-        acls => acls.map_err(|it| MirrorError::of_source("list the ACLs", &it))?,
+        acls => acls.map_err(|error| MirrorError::of_source("list the ACLs", &error))?,
     };
     for acl in acls {
         // Operators stop the source's writers with these, and the writers then move here.
@@ -263,8 +276,14 @@ async fn read_quotas(
     notices: &mut Vec<String>,
 ) -> Result<(), MirrorError> {
     let quotas = source.admin.quotas().await;
-    for (parts, values) in quotas.map_err(|it| MirrorError::of_source("list the quotas", &it))? {
-        let parts = Vec::from_iter(parts.iter().map(|it| (it.0.as_str(), it.1.as_deref())));
+    for (parts, values) in
+        quotas.map_err(|error| MirrorError::of_source("list the quotas", &error))?
+    {
+        let parts = Vec::from_iter(
+            parts
+                .iter()
+                .map(|(entity_type, name)| (entity_type.as_str(), name.as_deref())),
+        );
         for (key, value) in values {
             let parse = || {
                 let (entity, kind) = (

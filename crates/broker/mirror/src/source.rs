@@ -40,7 +40,7 @@ pub(crate) struct Listing {
 impl Listing {
     /// Returns false if the source has deleted or recreated the topic, or it is no longer selected.
     pub(crate) fn has(&self, own: &MirroredTopic) -> bool {
-        (self.topics.get(&own.source_name)).is_some_and(|it| it.id == own.source_id)
+        (self.topics.get(&own.source_name)).is_some_and(|topic| topic.id == own.source_id)
     }
 
     pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
@@ -50,11 +50,13 @@ impl Listing {
                 "the source has a mirror: its read-only topics lose their transactions in a forced promotion",
             ),
             (
-                !self.topics.keys().any(|it| is_data(it)),
+                !self.topics.keys().any(|name| is_data(name)),
                 "no topic is selected, or none may be described",
             ),
         ];
-        all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned())
+        all.into_iter()
+            .filter(|&(applies, _)| applies)
+            .map(|(_, notice)| notice.to_owned())
     }
 }
 
@@ -78,7 +80,11 @@ impl Source {
     pub(crate) fn selects(&self, name: &str) -> bool {
         let is_excluded = name == REMOTE_LOG_METADATA || name.starts_with(MIRROR_TOPIC_PREFIX);
         StateTopic::named(name).is_some()
-            || (!is_excluded && self.pattern.as_ref().is_none_or(|it| it.is_match(name)))
+            || (!is_excluded
+                && self
+                    .pattern
+                    .as_ref()
+                    .is_none_or(|pattern| pattern.is_match(name)))
     }
 
     /// Fails if this is another cluster than the one that the mirror was created from.
@@ -103,7 +109,7 @@ impl Source {
             .iter()
             .copied()
             .chain(StateTopic::ALL.map(StateTopic::name));
-        let absent = Vec::from_iter(expected.filter(|it| !all.topics.contains_key(*it)));
+        let absent = Vec::from_iter(expected.filter(|name| !all.topics.contains_key(*name)));
         if !absent.is_empty() {
             all.topics.extend(describe(Some(&absent)).await?.topics);
         }
@@ -113,9 +119,13 @@ impl Source {
             is_mirror: all
                 .topics
                 .keys()
-                .any(|it| it.starts_with(MIRROR_TOPIC_PREFIX)),
+                .any(|name| name.starts_with(MIRROR_TOPIC_PREFIX)),
         };
-        for (name, topic) in all.topics.into_iter().filter(|it| self.selects(&it.0)) {
+        for (name, topic) in all
+            .topics
+            .into_iter()
+            .filter(|(name, _)| self.selects(name))
+        {
             let describe = |code| format!("cannot describe the topic {name} on the source: {code}");
             match topic.error {
                 None => drop(listing.topics.insert(name.to_string(), topic)),
@@ -140,13 +150,15 @@ impl Source {
             Mark::Stable => (OffsetSpec::Latest, IsolationLevel::ReadCommitted),
             Mark::End => (OffsetSpec::Latest, IsolationLevel::ReadUncommitted),
         };
-        let wanted = partitions.values().map(|it| (it.clone(), spec));
+        let wanted = partitions
+            .values()
+            .map(|partition| (partition.clone(), spec));
         let found = self.admin.list_offsets(wanted.collect(), isolation).await;
         let offset = |(key, partition): (&K, &TopicPartition)| {
             let action = || format!("list the offsets of {partition}");
             let listed = found.get(partition).map(Result::as_ref).transpose();
             let listed = listed.map_err(|error| MirrorError::of_source(&action(), error))?;
-            let offset = listed.and_then(|it| Offset::new(it.offset?));
+            let offset = listed.and_then(|listed| Offset::new(listed.offset?));
             Ok((
                 *key,
                 offset.ok_or_else(|| MirrorError::Interrupted(format!("cannot {}", action())))?,
@@ -169,8 +181,9 @@ pub(crate) fn connect(
     options: &MirrorOptions,
     prefix: &str,
 ) -> Result<Admin, MirrorError> {
-    let refused =
-        |it: &dyn ToString| MirrorError::Refused(format!("source config: {}", it.to_string()));
+    let refused = |error: &dyn ToString| {
+        MirrorError::Refused(format!("source config: {}", error.to_string()))
+    };
     let all = (options.properties.iter())
         .map(|(key, value)| (key.as_str(), String::from_utf8_lossy(&value.0).into_owned()));
     let own = all
@@ -180,16 +193,17 @@ pub(crate) fn connect(
     // A broker would send that file to whichever source it is given.
     if properties
         .get(TOKEN_URL)
-        .is_some_and(|it| it.starts_with("file:"))
+        .is_some_and(|url| url.starts_with("file:"))
     {
         return Err(refused(&format!("{TOKEN_URL} must be an HTTP URL")));
     }
     let mut config = ClientConfig::new(addresses);
     config.client_id = "ottla-mirror".to_owned();
-    config.security = ClientSecurity::from_properties(&properties).map_err(|it| refused(&it))?;
+    config.security =
+        ClientSecurity::from_properties(&properties).map_err(|error| refused(&error))?;
     config.retry_backoff_max = Duration::from_millis(500);
     Ok(Admin::new(config)
-        .map_err(|it| refused(&it))?
+        .map_err(|error| refused(&error))?
         .timeout(TIMEOUT))
 }
 
@@ -202,7 +216,7 @@ pub(crate) fn partitions(
     let mut all = Partitions::new();
     for (topic_id, topic) in image
         .topics_of_mirror(mirror)
-        .filter(|it| selects(&it.1.source_name))
+        .filter(|(_, topic)| selects(&topic.source_name))
     {
         let name = TopicPartition::new(topic.source_name.as_str(), 0).topic;
         for index in (0..).take(topic.bounds.len()) {

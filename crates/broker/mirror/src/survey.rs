@@ -19,6 +19,7 @@ use crate::{
 
 const PROBES_AT_A_TIME: usize = 16;
 
+/// What a mirror would find on a source cluster, and what would keep it from copying that.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     pub cluster_id: Option<String>,
@@ -36,6 +37,7 @@ pub struct Survey {
     pub notices: Vec<String>,
 }
 
+/// The size of a source topic that a mirror would copy.
 #[derive(Clone, Debug)]
 pub struct SurveyedTopic {
     pub name: String,
@@ -52,20 +54,24 @@ pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
     let source = Source::open(options)?;
     let (listing, mut survey) = inspect(&source, &Target::default()).await?;
     let admin = &source.admin;
-    survey.groups = admin.list_groups().await.map_or(0, |it| it.len());
-    survey.transactional_ids = admin.list_transactions().await.map_or(0, |it| it.len());
+    survey.groups = admin.list_groups().await.map_or(0, |groups| groups.len());
+    survey.transactional_ids = admin
+        .list_transactions()
+        .await
+        .map_or(0, |transactions| transactions.len());
     let (brokers, mut sizes) = (
         admin.broker_ids().await.unwrap_or_default(),
         BTreeMap::new(),
     );
     for &broker in &brokers {
         let dirs = admin.describe_log_dirs(broker).await.unwrap_or_default();
-        let replicas = dirs.into_iter().flat_map(|it| it.replicas);
+        let replicas = dirs.into_iter().flat_map(|dir| dir.replicas);
         let is_led = |partition: &TopicPartition| {
             let topic = listing.topics.get(&*partition.topic);
-            topic.and_then(|it| it.partitions.get(&partition.partition)?.leader) == Some(broker)
+            topic.and_then(|topic| topic.partitions.get(&partition.partition)?.leader)
+                == Some(broker)
         };
-        for (partition, replica) in replicas.filter(|it| is_led(&it.0)) {
+        for (partition, replica) in replicas.filter(|(partition, _)| is_led(partition)) {
             *sizes.entry(partition.topic).or_default() += replica.size_bytes.unsigned_abs();
         }
     }
@@ -78,9 +84,11 @@ pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
             .await
         {
             Ok(entries) => {
-                let changed = entries.iter().filter(|it| it.1.source != BY_DEFAULT);
+                let changed = entries
+                    .iter()
+                    .filter(|(_, entry)| entry.source != BY_DEFAULT);
                 let notices =
-                    changed.filter_map(|(key, it)| broker_notice(key, it.value.as_deref()?));
+                    changed.filter_map(|(key, entry)| broker_notice(key, entry.value.as_deref()?));
                 survey.notices.extend(notices);
             }
             Err(error) => survey
@@ -144,7 +152,7 @@ pub(crate) async fn inspect(
         survey.topics.extend(is_data(name).then(|| SurveyedTopic {
             name: name.clone(),
             partitions: topic.partitions.len(),
-            records: counts.map(|it| it.0).sum(),
+            records: counts.map(|(count, _)| count).sum(),
             bytes: None,
         }));
     }
@@ -183,7 +191,7 @@ async fn probe(
         .admin
         .fetch_logs(leader, &[position], limits)
         .await
-        .map(|mut it| it.pop())
+        .map(|mut results| results.pop())
     {
         Ok(Some(Ok(log))) => match BatchHeader::parse(&log.batches) {
             Ok(_) | Err(BatchError::Short { .. }) => return None,
@@ -205,24 +213,24 @@ async fn count_settings(
     survey: &mut Survey,
 ) -> Result<(), MirrorError> {
     let names = Vec::from_iter(listing.topics.keys().map(String::as_str));
-    let states = Vec::from_iter(names.iter().copied().filter(|it| !is_data(it)));
+    let states = Vec::from_iter(names.iter().copied().filter(|name| !is_data(name)));
     settings::topic_configs(source, target, &states).await?;
     let (settings, notices) = settings::read(source, target, &names).await?;
     survey.notices.extend(notices);
     survey.acls = settings
         .keys()
-        .filter(|it| matches!(it, Setting::Acl(_)))
+        .filter(|setting| matches!(setting, Setting::Acl(_)))
         .count();
     survey.quotas = settings
         .keys()
-        .filter(|it| matches!(it, Setting::Quota(..)))
+        .filter(|setting| matches!(setting, Setting::Quota(..)))
         .count();
     if !source.options.skips_access {
         let readable = BTreeSet::from_iter(users::read(&source.options).await?.into_keys());
         survey.users = readable.len();
         let missing = &users::names(source).await? - &readable;
-        survey.notices.extend(missing.iter().map(|it| {
-            format!("the SCRAM user {it} is copied only from a Kafka controller listener")
+        survey.notices.extend(missing.iter().map(|user| {
+            format!("the SCRAM user {user} is copied only from a Kafka controller listener")
         }));
     }
     Ok(())

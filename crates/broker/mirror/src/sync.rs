@@ -36,12 +36,14 @@ impl Synced {
     pub(crate) async fn sync(
         &mut self,
         cx: &Context,
-        own: (&str, &Mirror),
-        source: (&Source, &Listing),
+        name: &str,
+        mirror: &Mirror,
+        source: &Source,
+        listing: &Listing,
     ) {
         let (began, (least, multiple)) = (Instant::now(), INTERVAL);
         if self.due.is_none_or(|due| due <= began) {
-            self.error = self.send(cx, own, source).await.err();
+            self.error = self.send(cx, name, mirror, source, listing).await.err();
             let pause = self.error.is_none().then(|| began.elapsed() * multiple);
             self.due = Some(Instant::now() + least.max(pause.unwrap_or_default()));
         }
@@ -50,18 +52,23 @@ impl Synced {
     async fn send(
         &mut self,
         cx: &Context,
-        (name, mirror): (&str, &Mirror),
-        (source, listing): (&Source, &Listing),
+        name: &str,
+        mirror: &Mirror,
+        source: &Source,
+        listing: &Listing,
     ) -> Result<(), MirrorError> {
         // A copy keeps its configs if the source has deleted or recreated the topic.
         let image = cx.broker.image();
-        let topics = image.topics_of_mirror(name).filter(|it| listing.has(it.1));
-        let topics = BTreeSet::from_iter(topics.map(|it| it.1.source_name.as_str()));
+        let topics = image
+            .topics_of_mirror(name)
+            .filter(|(_, topic)| listing.has(topic));
+        let topics = BTreeSet::from_iter(topics.map(|(_, topic)| topic.source_name.as_str()));
         let names = Vec::from_iter(topics.iter().copied());
         let (mut settings, mut notices) = settings::read(source, &Target::of(cx), &names).await?;
         let again = source.list(&names).await?;
-        if names.iter().any(|it| {
-            again.topics.get(*it).map(|it| it.id) != listing.topics.get(*it).map(|it| it.id)
+        if names.iter().any(|name| {
+            again.topics.get(*name).map(|topic| topic.id)
+                != listing.topics.get(*name).map(|topic| topic.id)
         }) {
             return Err(MirrorError::Interrupted(
                 "the source has deleted a topic".to_owned(),
@@ -69,7 +76,7 @@ impl Synced {
         }
         let mut users = self.add_users(source, &mut settings).await?;
         if self.sent.as_ref() != Some(&settings) {
-            let copied = image.mirrors.get(name).map(|it| &it.copied);
+            let copied = image.mirrors.get(name).map(|mirror| &mirror.copied);
             let follows = |key: &&Setting| match key {
                 Setting::Config(ConfigResource::Topic(topic), _) => topics.contains(topic.as_str()),
                 _ => true,
@@ -80,25 +87,26 @@ impl Synced {
                     .chain(copied.into_iter().flat_map(Settings::keys)),
             );
             let changed = (keys.into_iter().filter(follows))
-                .filter(|key| copied.and_then(|it| it.get(*key)) != settings.get(*key));
+                .filter(|key| copied.and_then(|copied| copied.get(*key)) != settings.get(*key));
             let mut changes =
                 Vec::from_iter(changed.map(|key| (key.clone(), settings.get(key).cloned())));
             while !changes.is_empty() {
                 let part = Vec::from_iter(changes.drain(..fitting(&changes)));
-                cx.change((name, mirror), MirrorChange::Sync(part)).await?;
+                cx.change(name, mirror, MirrorChange::Sync(part)).await?;
             }
         }
         let image = cx.broker.image();
         let differing =
             (settings.iter()).filter(|(key, value)| image.setting(key).as_ref() != Some(value));
-        notices.extend(differing.filter_map(|it| settings::differs(&image, it.0)));
+        notices.extend(differing.filter_map(|(key, _)| settings::differs(&image, key)));
         users.retain(|name| !image.scram.users.contains_key(name));
         notices.extend(
             users
                 .iter()
                 .map(|name| format!("the SCRAM user {name} is missing here")),
         );
-        if cx.server.authorizer.is_none() && settings.keys().any(|it| matches!(it, Setting::Acl(_)))
+        if cx.server.authorizer.is_none()
+            && settings.keys().any(|key| matches!(key, Setting::Acl(_)))
         {
             notices.push(
                 "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
@@ -121,7 +129,7 @@ impl Synced {
         let known = match self
             .users
             .take()
-            .filter(|it| it.1 == names && it.0.elapsed() < USERS_INTERVAL)
+            .filter(|(read_at, known, _)| *known == names && read_at.elapsed() < USERS_INTERVAL)
         {
             Some(known) => known,
             None => (

@@ -40,14 +40,19 @@ pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
 /// Adds the topics and partitions that are new on the source. Returns whether a cut may be taken.
 pub(crate) async fn follow(
     cx: &Context,
-    (name, mirror): (&str, &Mirror),
-    (source, listing): (&Source, &Listing),
+    name: &str,
+    mirror: &Mirror,
+    source: &Source,
+    listing: &Listing,
     status: &mut MirrorStatus,
 ) -> Result<bool, MirrorError> {
     let image = cx.broker.image();
     let (mut missing, mut count, mut is_whole) = (Vec::new(), 0, true);
     status.notices.extend(listing.notices());
-    for (_, own) in image.topics_of_mirror(name).filter(|it| !listing.has(it.1)) {
+    for (_, own) in image
+        .topics_of_mirror(name)
+        .filter(|(_, topic)| !listing.has(topic))
+    {
         let topic = &own.source_name;
         // Following it now would also remove the copied ACLs and users.
         if !is_data(topic) {
@@ -65,7 +70,7 @@ pub(crate) async fn follow(
     for (source_name, topic) in &listing.topics {
         let local = local_name(name, source_name);
         let id = image.topic_ids.get(&local);
-        match id.map(|id| image.mirrored.get(id).filter(|it| it.mirror == name)) {
+        match id.map(|id| image.mirrored.get(id).filter(|own| own.mirror == name)) {
             Some(None) => {
                 status.problems.push(format!(
                     "the topic {local} is not copied, because this cluster has one of that name"
@@ -87,11 +92,11 @@ pub(crate) async fn follow(
     if missing.is_empty() {
         return Ok(is_whole);
     }
-    let mut topics = describe(cx, (name, source), &missing).await?;
+    let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
     is_whole &= topics.len() == missing.len();
     let Outcome::CreatedPartitions(results) = cx
-        .change((name, mirror), MirrorChange::AddTopics(topics))
+        .change(name, mirror, MirrorChange::AddTopics(topics))
         .await?
     else {
         return Ok(false);
@@ -112,10 +117,11 @@ pub(crate) async fn follow(
 
 async fn describe(
     cx: &Context,
-    (mirror, source): (&str, &Source),
+    mirror: &str,
+    source: &Source,
     topics: &[(&str, &Topic)],
 ) -> Result<Vec<SourceTopic>, MirrorError> {
-    let names = Vec::from_iter(topics.iter().map(|it| it.0));
+    let names = Vec::from_iter(topics.iter().map(|&(name, _)| name));
     let (mut configs, _) = topic_configs(source, &Target::of(cx), &names).await?;
     let indexes = |topic: &Topic| (0..).take(topic.partitions.len());
     let all = topics.iter().flat_map(|&(name, topic)| {
@@ -140,7 +146,10 @@ async fn describe(
             configs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
         let partitions = indexes(topic).map(|index| {
-            let epoch = topic.partitions.get(&index).and_then(|it| it.leader_epoch);
+            let epoch = topic
+                .partitions
+                .get(&index)
+                .and_then(|partition| partition.leader_epoch);
             (
                 starts[&(name, index)],
                 stables[&(name, index)],
@@ -172,19 +181,37 @@ async fn describe(
     described.ok_or_else(|| MirrorError::Interrupted("no topic id".to_owned()))
 }
 
+/// The source as one round sees it.
+#[derive(Clone, Copy)]
+pub(crate) struct SourceView<'a> {
+    /// The client for further requests.
+    pub(crate) source: &'a Source,
+    /// The selected topics, as listed at the start of the round.
+    pub(crate) listing: &'a Listing,
+    /// The mirrored partitions whose topic the source still has.
+    pub(crate) partitions: &'a Partitions,
+}
+
 /// Reports the partitions that cannot be fetched, and moves those on that the source has left behind.
 pub(crate) async fn advance(
     cx: &Context,
-    (name, mirror): (&str, &Mirror),
-    (source, listing, partitions): (&Source, &Listing, &Partitions),
+    name: &str,
+    mirror: &Mirror,
+    view: SourceView<'_>,
     progress: &BTreeMap<PartitionId, Progress>,
-    (status, overtaken): (&mut MirrorStatus, &mut BTreeSet<String>),
+    status: &mut MirrorStatus,
+    overtaken: &mut BTreeSet<String>,
 ) -> Result<(), MirrorError> {
+    let SourceView {
+        source,
+        listing,
+        partitions,
+    } = view;
     let mut outside = partitions.clone();
     outside.retain(|id, _| {
         progress
             .get(id)
-            .is_some_and(|it| it.fault == Some(Fault::OutOfRange))
+            .is_some_and(|own| own.fault == Some(Fault::OutOfRange))
     });
     let starts = source.offsets(&outside, Mark::Start).await?;
     let (image, mut advanced, mut reported) = (cx.broker.image(), Vec::new(), BTreeSet::new());
@@ -195,8 +222,9 @@ pub(crate) async fn advance(
         let theirs = listing
             .topics
             .get(&*partition.topic)
-            .and_then(|it| it.partitions.get(&partition.partition));
-        let epoch = LeaderEpoch::saturating(theirs.and_then(|it| it.leader_epoch).unwrap_or(0));
+            .and_then(|topic| topic.partitions.get(&partition.partition));
+        let epoch =
+            LeaderEpoch::saturating(theirs.and_then(|theirs| theirs.leader_epoch).unwrap_or(0));
         let start = starts
             .get(id)
             .copied()
@@ -226,7 +254,7 @@ pub(crate) async fn advance(
         }
     }
     if !advanced.is_empty() {
-        cx.change((name, mirror), MirrorChange::Advance(advanced))
+        cx.change(name, mirror, MirrorChange::Advance(advanced))
             .await?;
     }
     Ok(())
@@ -236,5 +264,5 @@ fn is_at_start(image: &Image, own: &Progress) -> bool {
     own.log_end_offset
         <= image
             .mirror_bounds(own.id)
-            .map_or(Offset::ZERO, |it| it.start)
+            .map_or(Offset::ZERO, |bounds| bounds.start)
 }

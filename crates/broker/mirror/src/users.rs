@@ -24,11 +24,11 @@ pub(crate) type Users = BTreeMap<String, ScramUser>;
 pub(crate) async fn names(source: &Source) -> Result<BTreeSet<String>, MirrorError> {
     match source.admin.scram_users().await {
         Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => Ok(BTreeSet::new()),
-        Err(AdminError::Rejected(it)) if it.code == ErrorCode::UnsupportedVersion => {
+        Err(AdminError::Rejected(error)) if error.code == ErrorCode::UnsupportedVersion => {
             Ok(BTreeSet::new())
         }
         listed => Ok(listed
-            .map_err(|it| MirrorError::of_source("list the users", &it))?
+            .map_err(|error| MirrorError::of_source("list the users", &error))?
             .into_keys()
             .collect()),
     }
@@ -63,7 +63,7 @@ fn apply_batch(users: &mut Users, batch: &[u8]) -> Option<()> {
     let records = decode_records(batch, DECODED_BYTES_MAX).ok()?;
     records
         .iter()
-        .try_for_each(|it| apply(users, it.value.as_deref()?))
+        .try_for_each(|record| apply(users, record.value.as_deref()?))
 }
 
 /// A value is three varints (1, its type, its version) and a flexible body.

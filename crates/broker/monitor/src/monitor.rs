@@ -100,7 +100,7 @@ impl Monitor {
     /// level 2.
     pub async fn reaches(&self, peer: BrokerId, epoch: BrokerEpoch) -> bool {
         let report = self.query(peer, Query::BrokerEpoch, GATHER_TIMEOUT).await;
-        report.is_some_and(|it| it.broker_epoch == Some(epoch))
+        report.is_some_and(|report| report.broker_epoch == Some(epoch))
     }
 
     /// Queries a broker, which may be this one. The future is boxed because a response to one query

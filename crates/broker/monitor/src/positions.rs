@@ -38,7 +38,9 @@ impl Positions {
             ))
         };
         let located: Vec<_> = positions.iter().map(locate).collect();
-        let is_missing = |range: &(Position, Offset)| self.get(*range, now).is_none();
+        let is_missing = |&(position, high_watermark): &(Position, Offset)| {
+            self.get(position, high_watermark, now).is_none()
+        };
         let missing: Vec<_> = located
             .iter()
             .flatten()
@@ -61,7 +63,9 @@ impl Positions {
         }
         located
             .into_iter()
-            .map(|range| self.get(range?, now))
+            .map(|range| {
+                range.and_then(|(position, high_watermark)| self.get(position, high_watermark, now))
+            })
             .collect()
     }
 
@@ -72,7 +76,7 @@ impl Positions {
     }
 
     /// Returns the backlog from a position to a high watermark, if that needs no read.
-    fn get(&self, (position, high_watermark): (Position, Offset), now: Instant) -> Option<Backlog> {
+    fn get(&self, position: Position, high_watermark: Offset, now: Instant) -> Option<Backlog> {
         let mut timestamp = None;
         if position.1 < high_watermark {
             let mut cache = self.0.lock();

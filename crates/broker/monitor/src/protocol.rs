@@ -89,10 +89,10 @@ impl Query {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Query, QueryError> {
-        let position = |it: proto::Position| -> Result<Position, Malformed> {
+        let position = |position: proto::Position| -> Result<Position, Malformed> {
             Ok((
-                partition_id(&it.topic_id, it.partition)?,
-                Offset::saturating(it.offset),
+                partition_id(&position.topic_id, position.partition)?,
+                Offset::saturating(position.offset),
             ))
         };
         let kind = proto::Query::decode(bytes)?.kind;
@@ -114,26 +114,26 @@ impl Query {
 
 impl Report {
     pub(crate) fn encode(self) -> Bytes {
-        let rates = |it: Rates| proto::Rates {
-            records_in: it.records_in,
-            bytes_in: it.bytes_in,
-            bytes_out: it.bytes_out,
-            follower_bytes_out: it.follower_bytes_out,
+        let rates = |rates: Rates| proto::Rates {
+            records_in: rates.records_in,
+            bytes_in: rates.bytes_in,
+            bytes_out: rates.bytes_out,
+            follower_bytes_out: rates.follower_bytes_out,
         };
         let report = proto::Report {
-            backlogs: map(self.backlogs, |it| proto::Backlog {
-                high_watermark: it.map(|it| it.high_watermark.get()),
-                timestamp: it.and_then(|it| it.timestamp),
+            backlogs: map(self.backlogs, |backlog| proto::Backlog {
+                high_watermark: backlog.map(|known| known.high_watermark.get()),
+                timestamp: backlog.and_then(|known| known.timestamp),
             }),
-            throughput: map(self.throughput, |(time_ms, it)| proto::Throughput {
+            throughput: map(self.throughput, |(time_ms, sample)| proto::Throughput {
                 time_ms,
-                rates: Some(rates(it)),
+                rates: Some(rates(sample)),
             }),
-            topics: map(self.topics, |(name, it)| proto::Topic {
+            topics: map(self.topics, |(name, stats)| proto::Topic {
                 name,
-                records: it.records,
-                size_bytes: it.size_bytes,
-                rates: Some(rates(it.rates)),
+                records: stats.records,
+                size_bytes: stats.size_bytes,
+                rates: Some(rates(stats.rates)),
             }),
             groups: map(self.groups, encode_group),
             watermarks: map(self.watermarks, |(id, (start, end))| proto::Watermarks {
@@ -149,36 +149,38 @@ impl Report {
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Report, QueryError> {
         let report = proto::Report::decode(bytes)?;
-        let rates = |it: Option<proto::Rates>| {
-            it.map_or_else(Rates::default, |it| Rates {
-                records_in: it.records_in,
-                bytes_in: it.bytes_in,
-                bytes_out: it.bytes_out,
-                follower_bytes_out: it.follower_bytes_out,
+        let rates = |encoded: Option<proto::Rates>| {
+            encoded.map_or_else(Rates::default, |rates| Rates {
+                records_in: rates.records_in,
+                bytes_in: rates.bytes_in,
+                bytes_out: rates.bytes_out,
+                follower_bytes_out: rates.follower_bytes_out,
             })
         };
-        let watermarks = report.watermarks.into_iter().map(|it| {
+        let watermarks = report.watermarks.into_iter().map(|watermarks| {
             let offsets = (
-                Offset::saturating(it.log_start_offset),
-                Offset::saturating(it.high_watermark),
+                Offset::saturating(watermarks.log_start_offset),
+                Offset::saturating(watermarks.high_watermark),
             );
-            partition_id(&it.topic_id, it.partition).map(|id| (id, offsets))
+            partition_id(&watermarks.topic_id, watermarks.partition).map(|id| (id, offsets))
         });
         Ok(Report {
-            backlogs: map(report.backlogs, |it| {
-                it.high_watermark.map(|offset| Backlog {
+            backlogs: map(report.backlogs, |backlog| {
+                backlog.high_watermark.map(|offset| Backlog {
                     high_watermark: Offset::saturating(offset),
-                    timestamp: it.timestamp,
+                    timestamp: backlog.timestamp,
                 })
             }),
-            throughput: map(report.throughput, |it| (it.time_ms, rates(it.rates))),
-            topics: map(report.topics, |it| {
+            throughput: map(report.throughput, |sample| {
+                (sample.time_ms, rates(sample.rates))
+            }),
+            topics: map(report.topics, |topic| {
                 let stats = TopicStats {
-                    records: it.records,
-                    size_bytes: it.size_bytes,
-                    rates: rates(it.rates),
+                    records: topic.records,
+                    size_bytes: topic.size_bytes,
+                    rates: rates(topic.rates),
                 };
-                (it.name, stats)
+                (topic.name, stats)
             }),
             groups: map(report.groups, decode_group),
             watermarks: watermarks.collect::<Result<_, _>>()?,
@@ -189,14 +191,14 @@ impl Report {
 
 fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
     let lag = |Lag { records, seconds }| proto::Lag { records, seconds };
-    let rows = group.partitions.into_iter().map(|it| proto::PartitionLag {
-        topic: it.topic.as_ref().into(),
-        partition: it.partition,
-        committed: it.committed.unwrap_or(NO_OFFSET),
-        high_watermark: it.high_watermark,
-        lag: it.lag.map(lag),
+    let rows = group.partitions.into_iter().map(|row| proto::PartitionLag {
+        topic: row.topic.as_ref().into(),
+        partition: row.partition,
+        committed: row.committed.unwrap_or(NO_OFFSET),
+        high_watermark: row.high_watermark,
+        lag: row.lag.map(lag),
     });
-    let (uncommitted, partitions) = rows.partition(|it| it.committed == NO_OFFSET);
+    let (uncommitted, partitions) = rows.partition(|row| row.committed == NO_OFFSET);
     proto::Group {
         id,
         kind: group.kind,
@@ -207,9 +209,9 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
         unknown_partitions: group.unknown_partitions as u64,
         partitions,
         uncommitted,
-        history: map(group.history, |it| proto::LagSample {
-            time_ms: it.time_ms,
-            lag: Some(lag(it.lag)),
+        history: map(group.history, |sample| proto::LagSample {
+            time_ms: sample.time_ms,
+            lag: Some(lag(sample.lag)),
         }),
     }
 }
@@ -225,16 +227,16 @@ fn decode_group(mut group: proto::Group) -> (String, GroupLag) {
         topics: map(group.topics, Into::into),
         lag: lag(group.lag.unwrap_or_default()),
         unknown_partitions: group.unknown_partitions.try_into().unwrap_or(usize::MAX),
-        partitions: map(group.partitions, |it| PartitionLag {
-            topic: it.topic.into(),
-            partition: it.partition,
-            committed: (it.committed != NO_OFFSET).then_some(it.committed),
-            high_watermark: it.high_watermark,
-            lag: it.lag.map(lag),
+        partitions: map(group.partitions, |row| PartitionLag {
+            topic: row.topic.into(),
+            partition: row.partition,
+            committed: (row.committed != NO_OFFSET).then_some(row.committed),
+            high_watermark: row.high_watermark,
+            lag: row.lag.map(lag),
         }),
-        history: map(group.history, |it| LagSample {
-            time_ms: it.time_ms,
-            lag: lag(it.lag.unwrap_or_default()),
+        history: map(group.history, |sample| LagSample {
+            time_ms: sample.time_ms,
+            lag: lag(sample.lag.unwrap_or_default()),
         }),
     };
     (group.id, decoded)

@@ -67,7 +67,7 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
 
 /// Fails if a broker takes no part in rounds. If it is the first, there are none that could fail.
 fn check_intervals(image: &Image) -> Result<(), RemoteError> {
-    let is_live = |id: BrokerId| image.live_brokers().any(|it| it.broker_id == id);
+    let is_live = |id: BrokerId| image.live_brokers().any(|broker| broker.broker_id == id);
     // A broker registers its retention only if it has an interval.
     let mut files = image.broker_files();
     match files.find(|(id, file)| !file.contains_key(BACKUP_RETENTION_MS) && is_live(*id)) {
@@ -83,14 +83,16 @@ fn check_restore(image: &Image) -> Result<(), RemoteError> {
     if image.restored.is_none() {
         return Ok(());
     }
-    let is_live = |id: &BrokerId| image.live_brokers().any(|it| it.broker_id == *id);
-    let mut waiting = image.partitions().filter(|(_, it)| it.restoring.is_some());
-    match waiting.find(|(_, it)| !it.replicas.iter().any(is_live)) {
+    let is_live = |id: &BrokerId| image.live_brokers().any(|broker| broker.broker_id == *id);
+    let mut waiting = image
+        .partitions()
+        .filter(|(_, record)| record.restoring.is_some());
+    match waiting.find(|(_, record)| !record.replicas.iter().any(is_live)) {
         Some((id, record)) => Err(RemoteError::Refused(format!(
             "{}-{} is not restored until one of the brokers {:?} starts: see ottla.restore.broker.ids",
             image.topic_name(id.topic_id).unwrap_or_default(),
             id.partition,
-            Vec::from_iter(record.replicas.iter().map(|it| it.get())),
+            Vec::from_iter(record.replicas.iter().map(|replica| replica.get())),
         ))),
         None => Ok(()),
     }
@@ -101,7 +103,7 @@ fn is_being_restored(image: &Image) -> bool {
         record
             .restoring
             .as_ref()
-            .is_some_and(|it| it.topic_id == id.topic_id)
+            .is_some_and(|source| source.topic_id == id.topic_id)
     };
     image.restored.is_some() && image.partitions().any(is_in_place)
 }
@@ -111,11 +113,11 @@ impl<'a> Rounds<'a> {
         let points = cx.bucket.points().await?;
         // The points of earlier eras may be from a future that this cluster has not had.
         let floor = names::era_start(cx.era().unwrap_or(0));
-        let own = Vec::from_iter(points.iter().copied().filter(|it| it.number > floor));
-        let last = own
-            .last()
-            .copied()
-            .or(cx.broker.image().restored.map(|it| it.point));
+        let own = Vec::from_iter(points.iter().copied().filter(|point| point.number > floor));
+        let last =
+            own.last()
+                .copied()
+                .or(cx.broker.image().restored.map(|restored| restored.point));
         let mut previous = None;
         if let Some(last) = last {
             previous = cx
@@ -125,7 +127,10 @@ impl<'a> Rounds<'a> {
                 .inspect_err(|error| warn!(%error, "ignoring the last restore point"))
                 .ok();
         }
-        let newest = own.iter().rfind(|it| it.is_complete).map(|it| it.time);
+        let newest = own
+            .iter()
+            .rfind(|point| point.is_complete)
+            .map(|point| point.time);
         let status = BackupStatus {
             newest,
             ..BackupStatus::default()
@@ -133,7 +138,7 @@ impl<'a> Rounds<'a> {
         Ok(Rounds {
             cx,
             member,
-            last_number: points.last().map_or(0, |it| it.number),
+            last_number: points.last().map_or(0, |point| point.number),
             previous,
             status,
         })
@@ -142,7 +147,7 @@ impl<'a> Rounds<'a> {
     async fn publish(&mut self, era: u64) -> Result<(), RemoteError> {
         let mut attempt = self.take_point(era).await;
         for _ in 1..ATTEMPTS {
-            let was_missing = self.previous.as_ref().map(|it| &it.missing);
+            let was_missing = self.previous.as_ref().map(|point| &point.missing);
             match &attempt {
                 Ok(point) if point.missing.is_empty() || Some(&point.missing) == was_missing => {
                     break;
@@ -160,7 +165,7 @@ impl<'a> Rounds<'a> {
             && self
                 .previous
                 .as_ref()
-                .is_none_or(|it| it.erasure_conflicts != point.erasure_conflicts)
+                .is_none_or(|previous| previous.erasure_conflicts != point.erasure_conflicts)
         {
             let topics = &point.erasure_conflicts[..point.erasure_conflicts.len().min(20)];
             warn!(
@@ -177,7 +182,7 @@ impl<'a> Rounds<'a> {
             incomplete_partitions: point.missing.len(),
             erasure_conflicts: point.erasure_conflicts.len(),
         };
-        let brokers = Vec::from_iter(point.image.live_brokers().map(|it| it.broker_id));
+        let brokers = Vec::from_iter(point.image.live_brokers().map(|broker| broker.broker_id));
         self.previous = Some(point);
         // A broker that misses this shows an older point until the next round.
         drop(
@@ -192,7 +197,12 @@ impl<'a> Rounds<'a> {
         let (cx, time) = (self.cx, self.cx.broker.time().timestamp);
         let number = names::next_number(self.last_number, era, time);
         self.last_number = number;
-        let brokers = Vec::from_iter(cx.broker.image().live_brokers().map(|it| it.broker_id));
+        let brokers = Vec::from_iter(
+            cx.broker
+                .image()
+                .live_brokers()
+                .map(|broker| broker.broker_id),
+        );
         for step in Step::ALL {
             self.call_all(&brokers, Call::Cut { number, step }, STEP_TIMEOUT)
                 .await?;
@@ -206,7 +216,9 @@ impl<'a> Rounds<'a> {
             ));
         }
         // A topic that is still being restored by itself would make every point incomplete.
-        let copies = image.partitions().filter(|(_, it)| it.restoring.is_some());
+        let copies = image
+            .partitions()
+            .filter(|(_, record)| record.restoring.is_some());
         let deleted = image.deleted_topics.clone();
         for topic_id in BTreeSet::from_iter(copies.map(|(id, _)| id.topic_id)) {
             image.apply(&Record::RemoveTopic { topic_id });
@@ -223,17 +235,17 @@ impl<'a> Rounds<'a> {
         let earlier = self
             .previous
             .iter()
-            .flat_map(|it| &it.parts)
+            .flat_map(|point| &point.parts)
             .map(|part| Part {
                 tails: part.tails.clone(),
                 partitions: Vec::from_iter(
                     part.partitions
                         .iter()
                         .copied()
-                        .filter(|it| is_missing.contains(&it.id)),
+                        .filter(|partition| is_missing.contains(&partition.id)),
                 ),
             });
-        parts.extend(earlier.filter(|it| !it.partitions.is_empty()));
+        parts.extend(earlier.filter(|part| !part.partitions.is_empty()));
         image.remote_logs = Arc::default();
         Ok(Point {
             id: PointId {
@@ -258,9 +270,14 @@ impl<'a> Rounds<'a> {
         let known = self
             .previous
             .as_ref()
-            .map_or(0, |it| it.id.number)
+            .map_or(0, |point| point.id.number)
             .max(floor);
-        if let Some(last) = bucket.points().await?.pop().filter(|it| it.number > known) {
+        if let Some(last) = bucket
+            .points()
+            .await?
+            .pop()
+            .filter(|point| point.number > known)
+        {
             self.previous = match bucket.get_point(last).await {
                 Err(BucketError::Corrupt { .. }) => None,
                 point => Some(point?),
@@ -307,16 +324,16 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
     let (mut parts, mut known, mut failed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let asked = BTreeSet::from_iter(reports.iter().map(|(broker, _)| *broker));
     for (broker, Report { mut part, unknown }) in reports {
-        part.partitions.retain(|it| {
-            let record = image.partition(it.id);
+        part.partitions.retain(|partition| {
+            let record = image.partition(partition.id);
             record.is_some_and(|record| {
-                (record.leader, record.leader_epoch) == (Some(broker), it.leader_epoch)
+                (record.leader, record.leader_epoch) == (Some(broker), partition.leader_epoch)
             })
         });
-        known.extend(part.partitions.iter().map(|it| it.id));
+        known.extend(part.partitions.iter().map(|partition| partition.id));
         failed.extend(unknown);
         part.partitions
-            .retain(|it| it.end > Offset::ZERO || it.remote.version > 0);
+            .retain(|partition| partition.end > Offset::ZERO || partition.remote.version > 0);
         parts.push(part);
     }
     // The first leader of a partition has no records before it has opened the log.
@@ -343,7 +360,7 @@ fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {
         let retention_ms = log.retention_ms.filter(|_| log.cleanup_delete);
         let mut deadlines = retention_ms
             .into_iter()
-            .chain(log.compaction.and_then(|it| it.max_lag_ms));
+            .chain(log.compaction.and_then(|compaction| compaction.max_lag_ms));
         deadlines.any(|ms| ms < kept_ms)
     };
     image

@@ -76,17 +76,21 @@ impl Collector {
             return Ok(());
         };
         let basis = cx.bucket.get_point(oldest).await?;
-        let expired = points.iter().filter(|it| it.number < oldest.number);
+        let expired = points.iter().filter(|point| point.number < oldest.number);
         cx.bucket
-            .delete(&Vec::from_iter(expired.map(|it| names::point(*it))))
+            .delete(&Vec::from_iter(expired.map(|point| names::point(*point))))
             .await?;
         let tails = basis
             .parts
             .iter()
             .flat_map(|part| &part.tails)
-            .map(|it| it.id);
+            .map(|tail| tail.id);
         sweep(cx, names::TAILS, oldest.number - 1, &tails.collect()).await?;
-        let logs = Vec::from_iter(basis.partitions().map(|(_, it)| (it.id, it.remote)));
+        let logs = Vec::from_iter(
+            basis
+                .partitions()
+                .map(|(_, partition)| (partition.id, partition.remote)),
+        );
         self.sweep_logs(cx, era, &basis.image, logs).await
     }
 
@@ -121,7 +125,7 @@ impl Collector {
                 // Restored controllers may have gone back to a version before the basis.
                 if let Some(own) = current
                     .remote_log(id)
-                    .filter(|it| it.version != log.version || it.start < log.start)
+                    .filter(|own| own.version != log.version || own.start < log.start)
                 {
                     needed.extend(cx.bucket.objects_of(id, &own).await?);
                 }
@@ -156,8 +160,9 @@ async fn sweep_abandoned(
     let mut listed = cx.bucket.list(&names::topic(topic_id)).await?;
     listed.retain(|name| {
         name.rsplit_once('/')
-            .is_some_and(|it| !known.contains(it.0))
-            && names::parse_object(name).is_some_and(|it| it.version <= names::era_start(era))
+            .is_some_and(|(directory, _)| !known.contains(directory))
+            && names::parse_object(name)
+                .is_some_and(|object| object.version <= names::era_start(era))
     });
     Ok(cx.bucket.delete(&listed).await?)
 }
@@ -174,11 +179,13 @@ fn oldest_to_keep(
         time.latest,
         time.earliest.0.saturating_sub_unsigned(retention_ms),
     );
-    let own = points.iter().filter(|it| it.number > names::era_start(era));
+    let own = points
+        .iter()
+        .filter(|point| point.number > names::era_start(era));
     // A point from a clock that was behind must not make those before it expire.
-    let expired = own.take_while(|it| it.time.0 <= cutoff || it.time > now);
+    let expired = own.take_while(|point| point.time.0 <= cutoff || point.time > now);
     expired
-        .filter(|it| it.is_complete && it.time <= now)
+        .filter(|point| point.is_complete && point.time <= now)
         .last()
         .copied()
 }
@@ -192,7 +199,8 @@ async fn sweep(
 ) -> Result<(), RemoteError> {
     let mut listed = cx.bucket.list(directory).await?;
     listed.retain(|name| {
-        names::parse_object(name).is_some_and(|it| it.version <= version && !needed.contains(&it))
+        names::parse_object(name)
+            .is_some_and(|object| object.version <= version && !needed.contains(&object))
     });
     Ok(cx.bucket.delete(&listed).await?)
 }
@@ -213,7 +221,7 @@ mod tests {
                 is_complete: true,
             };
             let points = Vec::from_iter((1..).zip(times).map(point));
-            oldest_to_keep(&points, 0, time, 100).map(|it| it.number)
+            oldest_to_keep(&points, 0, time, 100).map(|point| point.number)
         };
         assert_eq!(oldest(&[800, 900, 950]), Some(2));
         assert_eq!(oldest(&[800, 950, 5, 960]), Some(1));

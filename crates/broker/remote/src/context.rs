@@ -22,6 +22,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_INTERVAL_MS: u64 = 30_000;
 const INTERRUPTIONS_MAX: u32 = 5;
 
+/// Why a step of tiering, backup or restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteError {
     #[error(transparent)]
@@ -109,15 +110,18 @@ impl Context {
     /// Returns the era in which this cluster owns the bucket; `None` if it does not, or that is unknown.
     pub(crate) fn era(&self) -> Option<u64> {
         let (claim_id, state) = (self.broker.image().bucket?, self.state.lock());
-        let owner = state.owner.as_ref().filter(|it| it.claim_id == claim_id);
-        owner.filter(|_| !state.is_copy).map(|it| it.era)
+        let owner = state
+            .owner
+            .as_ref()
+            .filter(|owner| owner.claim_id == claim_id);
+        owner.filter(|_| !state.is_copy).map(|owner| owner.era)
     }
 
     /// Returns the longest retention of any broker, so that one broker's file does not decide (P-35).
     pub(crate) fn backup_retention_ms(&self) -> u64 {
         let image = self.broker.image();
         let files = image.broker_files();
-        let theirs = files.filter_map(|(_, it)| it.get(BACKUP_RETENTION_MS)?.parse().ok());
+        let theirs = files.filter_map(|(_, file)| file.get(BACKUP_RETENTION_MS)?.parse().ok());
         theirs.fold(self.config.backup_retention_ms, u64::max)
     }
 
@@ -136,8 +140,8 @@ impl Context {
 
     /// Returns whether this broker acts for the cluster. For a moment, two brokers may think so.
     pub(crate) fn is_first_broker(&self, image: &Image) -> bool {
-        let first = image.live_brokers().find(|it| it.in_service());
-        first.is_some_and(|it| it.broker_id == self.broker.broker_id())
+        let first = image.live_brokers().find(|broker| broker.in_service());
+        first.is_some_and(|broker| broker.broker_id == self.broker.broker_id())
             && self.broker.state() == BrokerState::Running
             && self.broker.staleness().is_none()
     }
@@ -181,10 +185,12 @@ impl Context {
 
 /// Returns the tenant that pays for the work on a topic.
 pub(crate) fn owner_of(image: &Image, topic_id: TopicId) -> Tenant {
-    Tenant::named(image.topics.get(&topic_id).map_or("", |it| &it.owner))
+    Tenant::named(image.topics.get(&topic_id).map_or("", |topic| &topic.owner))
 }
 
 /// Returns whether the cluster was restored without claiming the bucket.
 pub(crate) fn is_drill(image: &Image) -> bool {
-    image.restored.is_some_and(|it| it.era.is_none())
+    image
+        .restored
+        .is_some_and(|restored| restored.era.is_none())
 }

@@ -84,12 +84,12 @@ async fn exchange_heartbeats(
     if cx.broker.staleness().is_some() {
         return Ok(());
     }
-    let (image, newest) = (cx.broker.image(), listed.last().map(|it| it.0));
-    let newest = newest.filter(|it| it.version > names::era_start(era));
-    let is_own = |it: ObjectId| {
+    let (image, newest) = (cx.broker.image(), listed.last().map(|&(id, _)| id));
+    let newest = newest.filter(|heartbeat| heartbeat.version > names::era_start(era));
+    let is_own = |heartbeat: ObjectId| {
         image
             .live_brokers()
-            .any(|broker| broker.incarnation == it.unique)
+            .any(|broker| broker.incarnation == heartbeat.unique)
     };
     let verdict = heartbeats.observe(newest, newest.is_some_and(is_own));
     {
@@ -105,14 +105,14 @@ async fn exchange_heartbeats(
     let Some((own, position)) = own.filter(|_| cx.is_in_charge(&image)) else {
         return Ok(());
     };
-    let last = newest.map_or(0, |it| it.version);
+    let last = newest.map_or(0, |heartbeat| heartbeat.version);
     let id = ObjectId {
         version: names::next_number(last, era, cx.broker.time().timestamp),
         unique: own.incarnation,
     };
     let (foreign, old): (Vec<_>, Vec<_>) =
-        (listed.into_iter()).partition(|it| is_foreign(&image, era, it));
-    cx.bucket.replace_heartbeats(&old, (id, position)).await?;
+        (listed.into_iter()).partition(|heartbeat| is_foreign(&image, era, heartbeat));
+    cx.bucket.replace_heartbeats(&old, id, position).await?;
     check_history(cx, era, &foreign).await
 }
 
@@ -128,7 +128,8 @@ pub(crate) async fn check_history(
     era: u64,
     heartbeats: &[(ObjectId, Position)],
 ) -> Result<(), RemoteError> {
-    let find = || (heartbeats.iter()).find(|it| is_foreign(&cx.broker.image(), era, it));
+    let find =
+        || (heartbeats.iter()).find(|heartbeat| is_foreign(&cx.broker.image(), era, heartbeat));
     if find().is_some() {
         // Another broker may merely have been ahead.
         let barrier = cx.broker.barrier(cx.after(TIMEOUT / 3)).await;
@@ -166,18 +167,18 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
         };
         owner = cx.bucket.claim(&claim).await?;
     }
-    let is_own = |it: &&Owner| it.formation_id == image.formation_id;
+    let is_own = |owner: &&Owner| owner.formation_id == image.formation_id;
     let own = owner.as_ref().filter(is_own);
     {
         let mut state = cx.state.lock();
         state.owner = own.cloned();
         state.has_owned |= own.is_some();
     }
-    if let Some(own) = own.filter(|it| is_first && image.bucket != Some(it.claim_id)) {
+    if let Some(own) = own.filter(|own| is_first && image.bucket != Some(own.claim_id)) {
         cx.change(RemoteCommand::UseBucket(own.claim_id)).await?;
     }
     cx.era().ok_or_else(|| {
-        RemoteError::Refused(match owner.filter(|it| !is_own(&it)) {
+        RemoteError::Refused(match owner.filter(|owner| !is_own(&owner)) {
             Some(owner) if Some(&owner.cluster_id) == image.cluster_id.as_ref() => {
                 "the bucket belongs to another cluster with this id, after a takeover".to_owned()
             }

@@ -111,7 +111,7 @@ impl Remote {
         let (cx, image) = (&self.0.cx, self.0.cx.broker.image());
         let (era, state) = (cx.era(), cx.state.lock());
         let problems = (state.tasks.iter())
-            .filter_map(|(task, it)| Some(format!("{task}: {}", it.problem.as_ref()?)));
+            .filter_map(|(task, attempts)| Some(format!("{task}: {}", attempts.problem.as_ref()?)));
         let is_drill = is_drill(&image) || !cx.config.is_writable;
         let mut status = Status {
             problems: problems.collect(),
@@ -146,7 +146,7 @@ impl Remote {
             .broker
             .led_logs(|_| true)
             .iter()
-            .filter(|it| it.remote.is_some())
+            .filter(|log| log.remote.is_some())
         {
             let remote = remote_log(log);
             status.size_bytes += remote.size_bytes;

@@ -72,15 +72,15 @@ impl Tiering {
             let (image, now) = (cx.broker.image(), cx.broker.clock().now());
             let mut logs = cx.broker.led_logs(|_| true);
             logs.retain(|log| log.remote.is_some());
-            all.retain(|id, it| {
-                it.is_running || logs.binary_search_by_key(id, |log| log.id).is_ok()
+            all.retain(|id, progress| {
+                progress.is_running || logs.binary_search_by_key(id, |log| log.id).is_ok()
             });
             let mut starts = Vec::new();
             for log in logs {
                 let settings = cx.broker.topic_settings(&image, &log.topic);
                 starts.extend(
                     retention::local_start(&log, &settings)
-                        .map(|it| (log.id, log.leader_epoch, it)),
+                        .map(|start| (log.id, log.leader_epoch, start)),
                 );
                 let fresh = || Progress {
                     leader_epoch: log.leader_epoch,
@@ -99,8 +99,12 @@ impl Tiering {
                     progress.is_running = true;
                 }
             }
-            let attempts = all.values().flat_map(|it| [&it.uploads, &it.maintenance]);
-            let problem = attempts.filter_map(|it| it.problem.clone()).next();
+            let attempts = all
+                .values()
+                .flat_map(|progress| [&progress.uploads, &progress.maintenance]);
+            let problem = attempts
+                .filter_map(|attempts| attempts.problem.clone())
+                .next();
             cx.conclude(
                 "upload",
                 problem.map(RemoteError::Refused).map_or(Ok(()), Err),
@@ -254,8 +258,9 @@ impl Progress {
     fn has_work(&self, cx: &Context, log: &LedLog, settings: &TopicSettings) -> bool {
         let from = remote_log(log).end.max(log.local_start);
         let has_grown = || {
-            self.measured_at
-                .is_none_or(|it| it.abs_diff(log.reader.size_bytes()) >= CHUNK_BYTES as u64)
+            self.measured_at.is_none_or(|measured_bytes| {
+                measured_bytes.abs_diff(log.reader.size_bytes()) >= CHUNK_BYTES as u64
+            })
         };
         let may_upload = settings.is_uploaded
             && from < log.last_stable_offset
@@ -280,7 +285,7 @@ impl Progress {
                 && cx.era().is_some()
                 && may_be_forgotten(log));
         has_history
-            && log.remote.is_some_and(|it| it.is_verified)
+            && log.remote.is_some_and(|remote| remote.is_verified)
             && (self.maintained_at)
                 .is_none_or(|at| cx.broker.clock().now().ms_since(at) >= interval_ms)
     }
@@ -309,7 +314,7 @@ fn is_needless(log: &LedLog, settings: &TopicSettings) -> bool {
 /// Returns whether the bucket may hold records that do not belong before the local ones.
 fn needs_repair(log: &LedLog) -> bool {
     let remote = remote_log(log);
-    let is_verified = log.remote.is_none_or(|it| it.is_verified);
+    let is_verified = log.remote.is_none_or(|remote| remote.is_verified);
     let is_ahead = remote.end > log.log_end_offset.max(remote.start);
     !is_verified || is_ahead || may_miss_tombstones(log)
 }

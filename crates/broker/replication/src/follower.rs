@@ -52,6 +52,8 @@ enum Phase {
     },
 }
 
+/// The state of a replica that follows in one leader epoch: its subscription to the leader, which
+/// decides how each frame is handled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     leader: Option<BrokerId>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch};
 
+/// The configs of a topic and its broker that replication depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
     /// Whether a record counts as replicated after fsync, or once it is in the page cache.
@@ -59,6 +60,7 @@ pub struct FollowerReport {
     pub stalled: bool,
 }
 
+/// Why the leader did not accept a follower's report of its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportRejected {
     /// The report belongs to a different leader epoch (KIP-101, R-11).
@@ -73,6 +75,7 @@ pub enum ReportRejected {
     BeyondLogEnd,
 }
 
+/// The controller's answer to a leader's proposal to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum IsrResponse {
     Committed {
@@ -87,6 +90,7 @@ pub enum IsrResponse {
     Unknown,
 }
 
+/// What a frame from the leader carries or tells the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FrameKind {
     Data {
@@ -123,6 +127,8 @@ pub struct FrameHeader {
     pub kind: FrameKind,
 }
 
+/// The offsets of the local log that replication depends on. The records below `flushed_offset` are on
+/// disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogMarks {
     pub log_start_offset: Offset,

@@ -51,6 +51,8 @@ struct Stored {
     log_start_offset: Option<Offset>,
 }
 
+/// The state of a replica that leads in one leader epoch: the progress of its followers, the ISR and
+/// the high watermark.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     local: BrokerId,

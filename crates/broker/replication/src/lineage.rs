@@ -12,6 +12,7 @@ use ottla_types::{LeaderEpoch, Offset};
 /// A leader epoch and the offset of its first record.
 pub type EpochStart = (LeaderEpoch, Offset);
 
+/// How a follower's log relates to the leader's, judged by leader epochs (KIP-101).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
     /// The follower's log is a prefix of the leader's.
@@ -118,11 +119,12 @@ pub fn compare(
 }
 
 /// Returns whether a log has every record of another log, except those that it has deleted below its
-/// log start offset. `other` is that log's last epoch and end offset.
+/// log start offset. `other_epoch` and `other_end` are that log's last epoch and end offset.
 pub fn contains(
     epochs: &[EpochStart],
     log: Range<Offset>,
-    (other_epoch, other_end): (Option<LeaderEpoch>, Offset),
+    other_epoch: Option<LeaderEpoch>,
+    other_end: Offset,
 ) -> bool {
     match compare(epochs, log.start, log.end, other_epoch, other_end) {
         Position::Matches => true,
@@ -206,7 +208,7 @@ mod tests {
     #[test]
     fn r26_a_log_contains_only_its_prefixes() {
         let epochs = [(e(2), o(10)), (e(4), o(20))];
-        let has = |epoch, end| contains(&epochs, o(10)..o(30), (LeaderEpoch::new(epoch), o(end)));
+        let has = |epoch, end| contains(&epochs, o(10)..o(30), LeaderEpoch::new(epoch), o(end));
         assert!(has(2, 15) && has(2, 20) && has(4, 30) && has(-1, 0));
         assert!(!has(2, 21) && !has(3, 21) && !has(4, 31) && !has(5, 25) && !has(-1, 31));
         assert!(has(1, 5) && has(2, 5), "deleted by retention");

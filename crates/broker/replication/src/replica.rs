@@ -13,6 +13,7 @@ use crate::{
     IsrResponse, Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
 };
 
+/// The part that a replica plays in the current leader epoch, with the state of that part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// The replica has no metadata yet, is no longer assigned, or its log has failed.
@@ -21,6 +22,8 @@ pub enum Role {
     Follower(Follower),
 }
 
+/// The replication state machine of one replica. It does no I/O: inputs produce effects, which the
+/// broker performs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
     local: BrokerId,

@@ -113,8 +113,13 @@ impl Tail<'_> {
     fn contains(&self, leader: &LeaderLog) -> bool {
         // A log whose records were all deleted does not show which lineage it had.
         let is_comparable = leader.last_epoch.is_some() || leader.log_end_offset == Offset::ZERO;
-        let end = (leader.last_epoch, leader.log_end_offset);
-        is_comparable && lineage::contains(self.epochs, self.log.clone(), end)
+        is_comparable
+            && lineage::contains(
+                self.epochs,
+                self.log.clone(),
+                leader.last_epoch,
+                leader.log_end_offset,
+            )
     }
 }
 

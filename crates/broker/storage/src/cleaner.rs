@@ -58,6 +58,7 @@ pub struct CleanPlan {
     pub purge_end: Offset,
 }
 
+/// The memory and disk space that one compaction pass may use.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanLimits {
     /// Memory for the key map. Keys beyond it are left for the next pass.
@@ -68,6 +69,7 @@ pub struct CleanLimits {
     pub free_bytes_min: u64,
 }
 
+/// What a compaction pass needs after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanStep {
     Continue,
@@ -76,6 +78,7 @@ pub enum CleanStep {
     Done,
 }
 
+/// The work that a compaction pass has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanStats {
     /// Bytes read; the dirty range is read twice.

@@ -96,7 +96,7 @@ impl CleanerCheckpoint {
         let mut body = CLEANER_MARKS
             .open(bytes)
             .ok()
-            .filter(|it| it.len() == BODY_BYTES)?;
+            .filter(|body| body.len() == BODY_BYTES)?;
         let marks = CleanerMarks {
             purged: Offset::new(body.get_i64())?,
             clean: Offset::new(body.get_i64())?,

@@ -46,6 +46,7 @@ pub struct LogConfig {
     pub file_delete_delay_ms: u64,
 }
 
+/// The topic configs that decide when a log is compacted and how long tombstones stay.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactionConfig {
     /// `min.cleanable.dirty.ratio`, from 0 to 1: a pass starts when the dirty share exceeds it.
@@ -95,6 +96,7 @@ impl LogConfig {
     }
 }
 
+/// The size and the limits of a log directory's write-ahead journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
     /// Size of each journal file, a multiple of 4096.

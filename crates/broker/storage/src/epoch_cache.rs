@@ -15,6 +15,7 @@ pub struct EpochEntry {
     pub start_offset: Offset,
 }
 
+/// The start offset of each leader epoch in a log, used to find where replicas diverge (KIP-101).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochCache {
     entries: Vec<EpochEntry>,

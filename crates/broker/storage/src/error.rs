@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ottla_records::BatchError;
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, UnsupportedLevel};
 
+/// A failed file operation in a log directory, classified by whether a retry can succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// The disk is full. Nothing changed, and the operation can be retried once there is space
@@ -104,6 +105,7 @@ impl From<DiskError> for AppendError {
     }
 }
 
+/// Why a log could not be opened, or changed other than by an append.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     #[error(transparent)]
@@ -144,6 +146,7 @@ impl LogError {
     }
 }
 
+/// Why a read or a lookup in a log failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("offset {offset} is outside {log_start_offset}..{log_end_offset}")]
@@ -166,6 +169,7 @@ pub enum ReadError {
     Io(#[source] io::Error),
 }
 
+/// Why a compaction pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, trimmed, reconfigured, found damaged or deleted during the pass.
@@ -184,6 +188,7 @@ pub enum CleanError {
     SegmentTooLarge,
 }
 
+/// Why an operation on a log directory as a whole failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {
     #[error(transparent)]

@@ -26,6 +26,7 @@ const SLICES_MAX: usize = 1024;
 /// The unit of direct I/O, and of salvaging the readable data around a bad sector.
 pub(crate) const PAGE_BYTES: usize = 4096;
 
+/// The mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Open an existing file read-only.
@@ -39,6 +40,7 @@ pub enum Access {
     Replace,
 }
 
+/// A file or a subdirectory in a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The file name, without its parent path.
@@ -47,6 +49,7 @@ pub struct Entry {
     pub is_directory: bool,
 }
 
+/// The free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes that an unprivileged process may still write.
@@ -66,6 +69,8 @@ pub trait Lock: Send + Sync + fmt::Debug {
     }
 }
 
+/// The file system operations that storage uses, so that tests can substitute an in-memory disk that
+/// injects faults.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Opens a file. Symbolic links are not followed.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;

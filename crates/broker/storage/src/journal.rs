@@ -36,6 +36,7 @@ pub(crate) use link::Link;
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
 
+/// The size of a write-ahead journal and the counters of its writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
     /// Disk space of the journal's files.

@@ -76,6 +76,8 @@ pub struct OpenedDir {
     pub boot_id_changed: bool,
 }
 
+/// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs of
+/// its partitions, and is locked against other processes until it is dropped (S-10).
 #[derive(Debug)]
 pub struct LogDir {
     state: Arc<DirState>,
@@ -112,6 +114,9 @@ impl LogDir {
     }
 
     /// Like [`LogDir::open`], for one of `count` directories that share the limit on open files.
+    ///
+    /// # Errors
+    /// The directory is locked, belongs to another node, or cannot be read or written.
     pub fn open_one_of(
         count: usize,
         path: &Path,
@@ -199,6 +204,10 @@ impl LogDir {
     }
 
     /// Returns the free and total space of the directory's file system.
+    ///
+    /// # Errors
+    /// The file system cannot be queried, or the directory was moved, replaced, emptied or unmounted.
+    /// The latter takes it offline.
     pub fn space(&self) -> Result<DiskSpace, LogDirError> {
         self.ensure_in_place()?;
         let path = self.path();

@@ -186,14 +186,18 @@ impl Producers {
         for (id, mut producer) in self.producers.clone() {
             // Without a batch, an entry expects sequence 0. An unknown producer may start anywhere.
             let oldest = producer.batches().first();
-            if oldest.is_some_and(|it| it.last_offset >= offset.get() && it.first_sequence() != 0) {
+            if oldest.is_some_and(|batch| {
+                batch.last_offset >= offset.get() && batch.first_sequence() != 0
+            }) {
                 continue;
             }
             let batches = producer.batches.iter().copied();
-            producer.batches = batches.filter(|it| it.last_offset < offset.get()).collect();
+            producer.batches = batches
+                .filter(|batch| batch.last_offset < offset.get())
+                .collect();
             producer.last_marker = producer
                 .last_marker()
-                .filter(|it| *it < offset.get())
+                .filter(|marker| *marker < offset.get())
                 .unwrap_or(-1);
             producer.transaction_start = -1;
             if producer.last_offset().is_some() {

@@ -89,6 +89,7 @@ pub(crate) struct Shared {
     pub(crate) aborted: AbortedIndex,
 }
 
+/// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later appends.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,

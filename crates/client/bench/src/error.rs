@@ -4,6 +4,7 @@ use std::{io, sync::Arc};
 
 use ottla_client::{ConfigError, ConsumerError, ReplayError, SendError, TransactionError};
 
+/// Why a benchmark run produced no report.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error(transparent)]

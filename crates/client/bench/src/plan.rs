@@ -21,6 +21,7 @@ pub enum Workload {
     Replay,
 }
 
+/// The workload, clients and limits of one benchmark run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub workload: Workload,

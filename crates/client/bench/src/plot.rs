@@ -10,6 +10,9 @@ const WIDTH: u32 = 1000;
 const HEIGHT: u32 = 730;
 
 /// Renders `report` as an SVG document.
+///
+/// # Errors
+/// The plotting library cannot draw one of the charts.
 pub fn plot(title: &str, report: &Report) -> io::Result<String> {
     let mut svg = String::new();
     draw(&mut svg, title, report).map_err(io::Error::other)?;
@@ -35,7 +38,8 @@ fn draw(
     let nines = latency.len().div_ceil(POINTS_PER_NINE.into()).max(2);
     line_chart(
         &top,
-        ("percentile", "latency (ms)"),
+        "percentile",
+        "latency (ms)",
         &latency,
         nines,
         &percentile,
@@ -47,7 +51,8 @@ fn draw(
         .collect();
     line_chart(
         &bottom,
-        ("time (s)", "records/s"),
+        "time (s)",
+        "records/s",
         &throughput,
         11,
         &|seconds| format!("{seconds:.1}"),
@@ -57,7 +62,8 @@ fn draw(
 
 fn line_chart(
     area: &DrawingArea<SVGBackend<'_>, Shift>,
-    (x_title, y_title): (&str, &str),
+    x_title: &str,
+    y_title: &str,
     points: &[(f64, f64)],
     x_labels_max: usize,
     x_label: &dyn Fn(&f64) -> String,

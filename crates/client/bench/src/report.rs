@@ -34,6 +34,7 @@ pub struct Report {
     pub timeline: Vec<ThroughputSample>,
 }
 
+/// How many transactions the producers committed, and how steadily.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct TransactionReport {
     pub commits: u64,
@@ -42,6 +43,7 @@ pub struct TransactionReport {
     pub longest_gap_ms: f64,
 }
 
+/// One point of the latency distribution.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Percentile {
     /// Percentile, from 0 to 100.
@@ -50,6 +52,7 @@ pub struct Percentile {
     pub ms: f64,
 }
 
+/// The throughput during one interval of the measurement.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ThroughputSample {
     /// End of the interval, in seconds since measurement began.

@@ -13,6 +13,8 @@ const INTERVALS: u64 = 100;
 /// Minimum length of a timeline interval. Shorter intervals would only show batching noise.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// The state that the clients of one run share: its clock, its measurement window and its counters.
+/// Another thread can use it to watch the progress or to stop the run early.
 #[derive(Debug)]
 pub struct Run {
     began: Instant,

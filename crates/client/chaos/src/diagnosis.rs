@@ -115,7 +115,10 @@ fn untested(trace: &Trace, reports: &[Report<'_>], faults: &[Window]) -> Option<
         .iter()
         .map(|report| report.unchecked_acknowledged)
         .sum();
-    let mut attempts = trace.partitions.values().flat_map(|it| &it.attempts);
+    let mut attempts = trace
+        .partitions
+        .values()
+        .flat_map(|partition| &partition.attempts);
     let has_records = acknowledged > 0
         || attempts.any(|sent| sent.acks == 0)
         || reports.iter().any(|report| report.delivered > 0);

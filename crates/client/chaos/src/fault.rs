@@ -83,6 +83,7 @@ pub enum Moment {
     AfterCommit,
 }
 
+/// A kind of fault, such as `kill`: what it does, which nodes it can hit, and what it may destroy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
     pub name: &'static str,
@@ -254,6 +255,10 @@ impl Kind {
     }
 
     /// Parses a target that this kind can hit.
+    ///
+    /// # Errors
+    /// The text is not a target, or names one that this kind cannot hit. The message is meant for the
+    /// user.
     pub fn target(&self, text: &str) -> Result<Target, String> {
         let (name, target) = (self.name, text.parse()?);
         match (self.scope, &target) {
@@ -275,7 +280,9 @@ impl Kind {
     }
 
     pub(crate) fn shares_resource(&self, other: &Kind) -> bool {
-        self.resources.iter().any(|it| other.resources.contains(it))
+        self.resources
+            .iter()
+            .any(|resource| other.resources.contains(resource))
     }
 }
 
@@ -356,6 +363,7 @@ impl fmt::Display for Target {
     }
 }
 
+/// One planned fault of a round: its kind, its target and its timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub kind: &'static Kind,

@@ -13,6 +13,7 @@ use crate::{
     starvation::Load,
 };
 
+/// Whether the cluster and the application passed a chaos run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -24,6 +25,7 @@ pub enum Verdict {
     Inconclusive,
 }
 
+/// The verdict of a chaos run with its evidence. It is serialized as the JSON report.
 #[derive(Debug, Default, Serialize)]
 pub struct Outcome {
     pub verdict: Verdict,

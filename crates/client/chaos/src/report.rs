@@ -60,6 +60,9 @@ pub fn junit(runs: &[(Outcome, String)]) -> Result<String> {
 }
 
 /// Renders the report of one run.
+///
+/// # Errors
+/// The template fails to render.
 pub fn html(outcome: &Outcome) -> Result<String> {
     let chart = Chart::of(outcome);
     Page { outcome, chart }.render().context("write the report")

@@ -287,7 +287,11 @@ impl Run<'_> {
     async fn create(&self, topic: NewTopic) -> Result {
         let step = format!("create the topic {}", topic.name);
         match self.admin.create_topic(topic).await {
-            Err(AdminError::Rejected(it)) if it.code == ErrorCode::TopicAlreadyExists => Ok(()),
+            Err(AdminError::Rejected(rejection))
+                if rejection.code == ErrorCode::TopicAlreadyExists =>
+            {
+                Ok(())
+            }
             created => created.context(step),
         }
     }

@@ -26,6 +26,9 @@ pub struct Choice {
 
 impl Choice {
     /// Parses `FAULT[:TARGET]`.
+    ///
+    /// # Errors
+    /// The fault is not among `kinds`, or the target is malformed or cannot be hit by that fault.
     pub fn parse(text: &str, kinds: &'static [Kind]) -> Result<Choice, String> {
         let (name, target) = text.split_once(':').unzip();
         let kind = Kind::named(name.unwrap_or(text), kinds)?;
@@ -82,8 +85,12 @@ impl Choice {
         {
             return false;
         }
-        let wipes = both.iter().filter(|it| it.kind.loss == Loss::Disk).count();
-        let has_all = (both.iter()).any(|it| it.target_or(Target::Controller) == Target::All);
+        let wipes = both
+            .iter()
+            .filter(|choice| choice.kind.loss == Loss::Disk)
+            .count();
+        let has_all =
+            (both.iter()).any(|choice| choice.target_or(Target::Controller) == Target::All);
         let shares = self.kind.shares_resource(other.kind);
         if is_harsh {
             wipes < 2 && !(has_all && shares)
@@ -137,13 +144,14 @@ impl Schedule {
     }
 
     /// Draws a duration between two numbers of seconds, in steps of 100 ms.
-    fn between(&mut self, (from, to): (u64, u64)) -> Duration {
+    fn between(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_millis(100 * self.random.random_range(from * 10..=to * 10))
     }
 
     fn fault(&mut self, choice: Choice) -> Option<Fault> {
         let drawn = self.targets.choose(&mut self.random)?.clone();
-        let duration = self.between(choice.kind.seconds);
+        let (shortest, longest) = choice.kind.seconds;
+        let duration = self.between(shortest, longest);
         Some(Fault {
             kind: choice.kind,
             target: choice.target_or(drawn),
@@ -165,8 +173,11 @@ impl Iterator for Schedule {
         let (is_harsh, mut dealt) = (self.is_harsh, vec![self.deck.pop()?]);
         while dealt.len() < 2 + usize::from(is_harsh)
             && self.random.random_bool(0.5)
-            && let Some(next) =
-                (self.deck).pop_if(|next| dealt.iter().all(|it| it.may_overlap(next, is_harsh)))
+            && let Some(next) = (self.deck).pop_if(|next| {
+                dealt
+                    .iter()
+                    .all(|choice| choice.may_overlap(next, is_harsh))
+            })
         {
             dealt.push(next);
         }
@@ -175,9 +186,9 @@ impl Iterator for Schedule {
         // The probe of a network fault needs a running node, so that fault goes first.
         faults.sort_by_key(|fault| !fault.kind.affects_network());
         for fault in &mut faults[1..] {
-            fault.after = self.between((0, 2));
+            fault.after = self.between(0, 2);
         }
-        let wait = self.between((1, 3));
+        let wait = self.between(1, 3);
         Some(Round { wait, faults })
     }
 }
@@ -234,12 +245,12 @@ mod tests {
         assert!(
             rounds
                 .iter()
-                .all(|it| it.faults.len() <= 3 && wipes(it) < 2)
+                .all(|round| round.faults.len() <= 3 && wipes(round) < 2)
         );
         assert!(
             rounds
                 .iter()
-                .any(|it| it.faults.len() == 3 && wipes(it) == 1)
+                .any(|round| round.faults.len() == 3 && wipes(round) == 1)
         );
         // The parser refuses faults that need the same resource of one node.
         scenario::parse(&scenario::print(&rounds), KINDS).unwrap();

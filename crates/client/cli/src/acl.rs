@@ -91,7 +91,10 @@ fn parse_host(text: &str) -> Result<String, String> {
     let host: IpAddr = text.parse().map_err(|error| format!("{error}"))?;
     Ok(match host.to_canonical() {
         // Kafka compares hosts as text, and Java does not abbreviate IPv6 addresses.
-        IpAddr::V6(host) => host.segments().map(|it| format!("{it:x}")).join(":"),
+        IpAddr::V6(host) => host
+            .segments()
+            .map(|segment| format!("{segment:x}"))
+            .join(":"),
         IpAddr::V4(host) => host.to_string(),
     })
 }

@@ -87,6 +87,7 @@ struct RestoreArguments {
 /// Reads a bucket, and blocks meanwhile. An error must hold no credentials.
 pub type ReadBucket = fn(&BucketArguments, Reading) -> Result<BucketReport, String>;
 
+/// How much of a bucket a backup command reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// Reports all points.
@@ -95,6 +96,7 @@ pub enum Reading {
     Verify,
 }
 
+/// The restore points that were found in a bucket, and the problems that reading them revealed.
 #[derive(Debug, Default)]
 pub struct BucketReport {
     /// Oldest first.
@@ -106,6 +108,8 @@ pub struct BucketReport {
     pub errors: Vec<String>,
 }
 
+/// A point in time to which a backup can be restored, once it is complete. `time_ms` is in Unix
+/// milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct RestorePoint {
     pub time_ms: i64,

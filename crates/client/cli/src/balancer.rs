@@ -66,7 +66,7 @@ fn check(status: &BalancerStatus) -> Outcome {
     let blocked = status
         .partitions
         .iter()
-        .filter(|it| &*it.state == "blocked");
+        .filter(|partition| &*partition.state == "blocked");
     for row in blocked.take(ROWS_MAX) {
         let line = format!("{}-{}: {}", row.topic, row.partition, row.reason);
         eprintln!("ottla: {}", one_line(&line));
@@ -83,7 +83,7 @@ fn summary(status: &BalancerStatus) -> String {
         (0, _) => "nothing to move".to_owned(),
         (_, waiting) => {
             let waiting = waiting.as_ref().filter(|_| moving == 0 && planned > 0);
-            let waiting = waiting.map(|it| format!("; {}", one_line(it)));
+            let waiting = waiting.map(|reason| format!("; {}", one_line(reason)));
             format!(
                 "{} moving, {planned} planned, {blocked} blocked; {bytes} to copy{}",
                 show_partitions(moving),
@@ -107,7 +107,8 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
         "DISK#",
     ]);
     for broker in &status.brokers {
-        let conditions = Vec::from_iter(broker.conditions.iter().map(|it| it.as_str())).join(", ");
+        let conditions =
+            Vec::from_iter(broker.conditions.iter().map(|condition| condition.as_str())).join(", ");
         let percent = (broker.disk_percent >= 0).then(|| format!("{}%", broker.disk_percent));
         columns.row([
             broker.id.to_string(),
@@ -128,7 +129,11 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
         text += &format!("\n{}", partitions(&status.partitions));
     }
     text += &format!("\n{}\n", summary(status));
-    for outlook in status.brokers.iter().filter_map(|it| it.outlook.as_deref()) {
+    for outlook in status
+        .brokers
+        .iter()
+        .filter_map(|broker| broker.outlook.as_deref())
+    {
         text += &format!("{}\n", one_line(outlook));
     }
     if status.paused {
@@ -174,27 +179,27 @@ fn partitions(rows: &[BalancedPartition]) -> String {
 }
 
 fn to_json(status: &BalancerStatus) -> serde_json::Value {
-    let brokers = status.brokers.iter().map(|it| {
+    let brokers = status.brokers.iter().map(|broker| {
         json!({
-            "id": it.id,
-            "rack": it.rack.as_deref(),
-            "conditions": Vec::from_iter(it.conditions.iter().map(|it| it.as_str())),
-            "replicas": it.replicas,
-            "leaders": it.leaders,
-            "size_bytes": it.size_bytes,
-            "disk_percent": (it.disk_percent >= 0).then_some(it.disk_percent),
-            "outlook": it.outlook.as_deref(),
+            "id": broker.id,
+            "rack": broker.rack.as_deref(),
+            "conditions": Vec::from_iter(broker.conditions.iter().map(|condition| condition.as_str())),
+            "replicas": broker.replicas,
+            "leaders": broker.leaders,
+            "size_bytes": broker.size_bytes,
+            "disk_percent": (broker.disk_percent >= 0).then_some(broker.disk_percent),
+            "outlook": broker.outlook.as_deref(),
         })
     });
-    let partitions = status.partitions.iter().map(|it| {
+    let partitions = status.partitions.iter().map(|partition| {
         json!({
-            "topic": it.topic.as_str(),
-            "partition": it.partition,
-            "state": it.state.as_str(),
-            "replicas": it.replicas,
-            "target": it.target,
-            "copy_bytes": it.copy_bytes,
-            "reason": it.reason.as_str(),
+            "topic": partition.topic.as_str(),
+            "partition": partition.partition,
+            "state": partition.state.as_str(),
+            "replicas": partition.replicas,
+            "target": partition.target,
+            "copy_bytes": partition.copy_bytes,
+            "reason": partition.reason.as_str(),
         })
     });
     json!({

@@ -80,7 +80,9 @@ enum Mode {
 pub(crate) async fn run(arguments: BrokerArguments) -> Outcome {
     let session = Session::open(&arguments.common).await?;
     let (broker, result) = match arguments.command {
-        BrokerCommand::Decommission(it) => (it.broker, decommission(&session, &it).await),
+        BrokerCommand::Decommission(options) => {
+            (options.broker, decommission(&session, &options).await)
+        }
         BrokerCommand::Maintenance { broker, mode } => {
             (broker, maintenance(&session, broker, mode).await)
         }
@@ -110,10 +112,14 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
         session.admin.set_decommissioning(broker, true).await?;
     }
     let status = follow(session, BalancerScope::Broker(broker), arguments.wait).await?;
-    let Some(row) = status.brokers.iter().find(|it| it.id == broker.get()) else {
+    let Some(row) = status.brokers.iter().find(|row| row.id == broker.get()) else {
         return Ok("is decommissioned".to_owned());
     };
-    let is = |condition: &str| row.conditions.iter().any(|it| it.as_str() == condition);
+    let is = |condition: &str| {
+        row.conditions
+            .iter()
+            .any(|reported| reported.as_str() == condition)
+    };
     warn_of_last_in_rack(&status, broker);
     if is("has deleted topics") {
         eprintln!(
@@ -135,16 +141,16 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
 }
 
 fn warn_of_last_in_rack(status: &BalancerStatus, broker: BrokerId) {
-    let own = status.brokers.iter().find(|it| it.id == broker.get());
-    let Some(rack) = own.and_then(|it| it.rack.as_ref()) else {
+    let own = status.brokers.iter().find(|row| row.id == broker.get());
+    let Some(rack) = own.and_then(|row| row.rack.as_ref()) else {
         return;
     };
     let mut mates = status
         .brokers
         .iter()
-        .filter(|it| it.rack.as_ref() == Some(rack));
+        .filter(|row| row.rack.as_ref() == Some(rack));
     let leaves = |condition: &str| ["decommissioning", "lost"].contains(&condition);
-    if mates.all(|mate| mate.conditions.iter().any(|it| leaves(it))) {
+    if mates.all(|mate| mate.conditions.iter().any(|condition| leaves(condition))) {
         let rack = crate::text::one_line(rack);
         eprintln!(
             "ottla: warning: no broker stays in rack {rack}, so replicas may have to share a rack"

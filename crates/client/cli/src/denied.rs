@@ -54,7 +54,7 @@ pub(crate) fn explain(failure: Failure, mut matches: &ArgMatches) -> Failure {
     let has_source = matches.subcommand_name() == Some("mirror");
     let is_reported = |needs: &&Needs| {
         let position = failure.message.find(&needs.0.to_string());
-        position.is_some_and(|it| it == 0 || !has_source)
+        position.is_some_and(|position| position == 0 || !has_source)
     };
     let Some((_, kind, ids, operations)) = NEEDS.iter().find(is_reported) else {
         return failure;

@@ -123,7 +123,7 @@ pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
 /// Parses a number of bytes, which may have a unit as in a config.
 pub(crate) fn parse_bytes(text: &str) -> Result<i64, String> {
     let (_, number) = parse_config(&format!("bytes={text}"))?;
-    let bytes = number.parse().ok().filter(|it| *it >= 0);
+    let bytes = number.parse().ok().filter(|bytes| *bytes >= 0);
     bytes.ok_or_else(|| format!("{text:?} is not a number of bytes, such as 1000000 or 50MiB"))
 }
 

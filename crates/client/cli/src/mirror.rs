@@ -62,7 +62,7 @@ enum MirrorCommand {
     /// Report what a mirror would copy, and what would keep it from working
     Check(check::CheckArguments),
     /// Start to copy a cluster's topics, groups and settings
-    #[command(after_help = SOURCE_EXAMPLES, mut_arg("source", |it| it.required(true)))]
+    #[command(after_help = SOURCE_EXAMPLES, mut_arg("source", |argument| argument.required(true)))]
     Create {
         #[command(flatten)]
         options: Options,
@@ -117,9 +117,9 @@ struct Options {
 
 pub(crate) async fn run(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
     // A message may quote the source, which is not trusted.
-    execute(arguments, survey).await.map_err(|it| Failure {
-        message: one_line(&it.message),
-        ..it
+    execute(arguments, survey).await.map_err(|failure| Failure {
+        message: one_line(&failure.message),
+        ..failure
     })
 }
 
@@ -127,7 +127,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
     let common = &arguments.common;
     let open = || Session::open(common);
     match arguments.command {
-        MirrorCommand::Check(it) => check::run(it, common.output, survey).await,
+        MirrorCommand::Check(options) => check::run(options, common.output, survey).await,
         MirrorCommand::Create { options, selection } => {
             let request = request(&options.name, "create")
                 .with_topics(selection.topics.map(Into::into))
@@ -148,14 +148,14 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             let request = request(&options.name, "alter").with_topics(topics.map(Into::into));
             configure(common, &options, request, "altered").await
         }
-        MirrorCommand::Status(it) => status::run(&open().await?, &it).await,
-        MirrorCommand::Pause(it) => {
-            send(&open().await?, request(&it.name, "pause"), "paused").await
+        MirrorCommand::Status(options) => status::run(&open().await?, &options).await,
+        MirrorCommand::Pause(options) => {
+            send(&open().await?, request(&options.name, "pause"), "paused").await
         }
-        MirrorCommand::Resume(it) => {
-            send(&open().await?, request(&it.name, "resume"), "resumed").await
+        MirrorCommand::Resume(options) => {
+            send(&open().await?, request(&options.name, "resume"), "resumed").await
         }
-        MirrorCommand::Promote(it) => promote::run(&open().await?, &it).await,
+        MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
             let (session, name) = (open().await?, &mirror.name);
             if status::find(&session, name).await?.state.as_str() != "promoted" {
@@ -221,5 +221,5 @@ fn report(format: Format, name: &str, done: &str) -> Outcome {
 /// Formats each text as a line that starts with `label`.
 fn lines(label: &str, texts: &[impl AsRef<str>]) -> String {
     let line = |text: &str| format!("{label}: {}\n", one_line(text));
-    texts.iter().map(|it| line(it.as_ref())).collect()
+    texts.iter().map(|text| line(text.as_ref())).collect()
 }

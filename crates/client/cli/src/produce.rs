@@ -125,7 +125,7 @@ enum Input {
 
 impl ProduceArguments {
     fn delivery_timeout(&self) -> Duration {
-        let lowered = Some(self.common.connection.timeout).filter(|it| it.as_secs() < 30);
+        let lowered = Some(self.common.connection.timeout).filter(|timeout| timeout.as_secs() < 30);
         self.delivery_timeout
             .or(lowered)
             .unwrap_or(Duration::from_secs(120))

@@ -48,9 +48,13 @@ impl Session {
     /// Warns if partitions of a coordinator's topic are offline, since no broker lists their state.
     pub(crate) async fn warn_if_offline(&self, topic: &str) {
         let metadata = self.admin.describe_topics(Some(&[topic])).await;
-        let topics = metadata.iter().filter_map(|it| it.topics.get(topic));
+        let topics = metadata
+            .iter()
+            .filter_map(|metadata| metadata.topics.get(topic));
         let partitions = topics.flat_map(|topic| topic.partitions.values());
-        let offline = partitions.filter(|it| it.leader.is_none()).count();
+        let offline = partitions
+            .filter(|partition| partition.leader.is_none())
+            .count();
         if offline > 0 {
             eprintln!(
                 "ottla: warning: the list may be incomplete: {topic} has {offline} offline partitions"

@@ -196,13 +196,13 @@ impl Health {
         controllers.retain(|(_, id)| {
             self.brokers
                 .get(id)
-                .is_none_or(|it| *it > NodeStatus::Stale)
+                .is_none_or(|status| *status > NodeStatus::Stale)
         });
         problems.extend(group(brokers, Problem::Brokers));
         problems.extend(group(controllers, Problem::Controllers));
         let partitions = (self.partitions.iter())
-            .filter(|it| it.status < PartitionStatus::Reassigning)
-            .map(|it| (it.status, it.partition.clone()));
+            .filter(|partition| partition.status < PartitionStatus::Reassigning)
+            .map(|partition| (partition.status, partition.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
         if !self.possible_losses.is_empty() {
             problems.push(Problem::PossibleLoss(self.possible_losses.clone()));
@@ -228,9 +228,10 @@ impl Health {
                 "node {node}: the cluster has no such node"
             )));
         }
-        let voters = || (self.controllers.iter()).filter(|(_, it)| **it != NodeStatus::NotVoter);
+        let voters =
+            || (self.controllers.iter()).filter(|(_, status)| **status != NodeStatus::NotVoter);
         let leaves = |id| id == node || self.brokers.get(&id) == Some(&NodeStatus::ShuttingDown);
-        let remaining = voters().filter(|(id, it)| !leaves(**id) && **it == NodeStatus::Up);
+        let remaining = voters().filter(|(id, status)| !leaves(**id) && **status == NodeStatus::Up);
         let (remaining, voters) = (remaining.count(), voters().count());
         if !self.lacks_quorum && self.controllers.contains_key(&node) && 2 * remaining <= voters {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });
@@ -238,14 +239,21 @@ impl Health {
         // An impaired broker is about to leave every ISR that still lists it.
         let stays = |id: &&BrokerId| **id != node && self.brokers.get(id) == Some(&NodeStatus::Up);
         let (mut impaired, mut unknown) = (Vec::new(), None);
-        for it in self.partitions.iter().filter(|it| it.isr.contains(&node)) {
-            match (it.isr.iter().filter(stays).count(), it.min_isr) {
-                (0, _) => impaired.push((PartitionStatus::Offline, it.partition.clone())),
+        for partition in self
+            .partitions
+            .iter()
+            .filter(|partition| partition.isr.contains(&node))
+        {
+            match (
+                partition.isr.iter().filter(stays).count(),
+                partition.min_isr,
+            ) {
+                (0, _) => impaired.push((PartitionStatus::Offline, partition.partition.clone())),
                 (left, Some(min_isr)) if left < min_isr => {
-                    impaired.push((PartitionStatus::BelowMinIsr, it.partition.clone()));
+                    impaired.push((PartitionStatus::BelowMinIsr, partition.partition.clone()));
                 }
                 (_, Some(_)) => {}
-                (_, None) => unknown = Some(&it.partition.topic),
+                (_, None) => unknown = Some(&partition.partition.topic),
             }
         }
         risks.extend(group(impaired, Problem::WouldImpair));
@@ -261,8 +269,10 @@ impl Health {
     pub fn has_majority(controllers: &BTreeMap<BrokerId, NodeStatus>) -> bool {
         let voters = controllers
             .values()
-            .filter(|it| **it != NodeStatus::NotVoter);
-        let silent = voters.clone().filter(|it| **it == NodeStatus::Unreachable);
+            .filter(|status| **status != NodeStatus::NotVoter);
+        let silent = voters
+            .clone()
+            .filter(|status| **status == NodeStatus::Unreachable);
         2 * silent.count() < voters.count()
     }
 }

@@ -34,7 +34,7 @@ pub use transactional::{
 };
 
 use self::{
-    accumulator::{Accumulator, Closed},
+    accumulator::{Accumulator, Closed, SendTimes},
     partitioner::Partitioner,
     queue::QueueRules,
 };
@@ -129,7 +129,10 @@ impl Producer {
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
         record.partition = Some(partition.partition);
         let (waiter, receiver) = oneshot::channel();
-        let times = (now, now + config.delivery_timeout);
+        let times = SendTimes {
+            now,
+            deadline: now + config.delivery_timeout,
+        };
         let mut accumulator = handle.shared.accumulator.lock();
         match accumulator.append(partition, record, timestamp, permit, times, waiter) {
             Ok(true) => handle.shared.wake.notify_one(),

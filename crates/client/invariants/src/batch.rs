@@ -48,6 +48,9 @@ impl BatchFacts {
 }
 
 /// Parses the batches in `bytes` and appends their identities to `into`.
+///
+/// # Errors
+/// A batch is truncated or has an invalid header. The batches before it have been appended.
 pub fn batch_facts(bytes: &[u8], into: &mut Vec<BatchFacts>) -> Result<(), BatchError> {
     for batch in batches(bytes) {
         let (header, _) = batch?;

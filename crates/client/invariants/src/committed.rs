@@ -35,6 +35,8 @@ impl Ledger {
     }
 }
 
+/// The batches that leaders have committed in each partition, against which later observations are
+/// checked.
 #[derive(Clone, Debug, Default)]
 pub struct Committed {
     ledgers: BTreeMap<PartitionId, Ledger>,

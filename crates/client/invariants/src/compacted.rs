@@ -27,6 +27,9 @@ pub struct RecordFacts {
 }
 
 /// Appends the records of whole batches to `into`, without transaction markers.
+///
+/// # Errors
+/// A batch is truncated or cannot be decoded. The records of the batches before it have been appended.
 pub fn record_facts(bytes: &[u8], into: &mut Vec<RecordFacts>) -> Result<(), BatchError> {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     for batch in batches(bytes) {
@@ -57,6 +60,9 @@ pub struct CommittedRecords {
 
 impl CommittedRecords {
     /// Adds the next whole batches of the log.
+    ///
+    /// # Errors
+    /// A batch is truncated or cannot be decoded. The batches before it have been added.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         for batch in batches(bytes) {
             let (header, batch) = batch?;

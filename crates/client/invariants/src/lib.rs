@@ -29,6 +29,7 @@ pub use compacted::{
 pub use replica::{ReplicaFacts, check_batches, check_marks, check_pair, check_replica};
 pub use watch::Watch;
 
+/// An observed state that breaks an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The invariant's id in `docs/reference/reliability.md`.

@@ -8,6 +8,9 @@ use crate::{
 };
 
 /// Formats the verdict as one JSON object.
+///
+/// # Errors
+/// `serde_json` fails to serialize the verdict.
 pub fn json(verdict: &Verdict) -> Result<String, serde_json::Error> {
     serde_json::to_string_pretty(verdict)
 }

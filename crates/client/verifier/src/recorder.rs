@@ -41,6 +41,9 @@ pub struct OperationId(u64);
 
 impl<W: Write> Recorder<W> {
     /// Creates a recorder and writes the history's header line.
+    ///
+    /// # Errors
+    /// Writing to `out` failed. The header may be partly written.
     pub fn new(out: W, header: &Header) -> io::Result<Self> {
         let mut recorder = Self::appending(out);
         recorder.write(header)?;
@@ -58,6 +61,10 @@ impl<W: Write> Recorder<W> {
     }
 
     /// Records the start of an operation, setting the line's `kind` and `id`.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
+    /// comes from the writer, and the line may be partly written.
     pub fn invoke(&mut self, line: &Line<'_>) -> io::Result<OperationId> {
         let id = self.next_id;
         self.line(Line {
@@ -71,6 +78,10 @@ impl<W: Write> Recorder<W> {
 
     /// Records an operation's outcome. The line must have the same process and op as the
     /// invocation.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
+    /// comes from the writer, and the line may be partly written.
     pub fn complete(&mut self, id: OperationId, kind: Kind, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind,
@@ -80,6 +91,10 @@ impl<W: Write> Recorder<W> {
     }
 
     /// Records a single-line event, such as a fault or a seek.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the fields do not fit the operation; nothing is written then. Any other error
+    /// comes from the writer, and the line may be partly written.
     pub fn note(&mut self, line: &Line<'_>) -> io::Result<()> {
         self.line(Line {
             kind: Kind::Info,

@@ -59,8 +59,9 @@ impl Acls {
 
     pub fn contains(&self, acl: &Acl) -> bool {
         let names = self.index.get(&(acl.resource_type, acl.pattern_type));
-        let pattern = names.and_then(|it| it.get(acl.resource_name.as_str()));
-        (pattern.and_then(|it| it.get(&acl.principal))).is_some_and(|it| it.contains(acl))
+        let pattern = names.and_then(|by_name| by_name.get(acl.resource_name.as_str()));
+        (pattern.and_then(|by_principal| by_principal.get(&acl.principal)))
+            .is_some_and(|acls| acls.contains(acl))
     }
 
     /// Adds an ACL, unless it is already present.

@@ -14,6 +14,7 @@ const EVERYONE: &str = "User:*";
 /// the offsets of all groups, so the ACLs of `__consumer_offsets` apply to them.
 pub const MIRROR_TOPIC_PREFIX: &str = "__mirror.";
 
+/// The settings that decide, together with the ACLs, whether a client may perform an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorizer {
     /// `super.users`: principals that bypass all ACLs.
@@ -22,6 +23,7 @@ pub struct Authorizer {
     pub allow_if_no_acl: bool,
 }
 
+/// The client whose access is checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The authenticated principal, such as `User:alice` or `User:ANONYMOUS`.
@@ -30,6 +32,7 @@ pub struct Subject<'a> {
     pub address: IpAddr,
 }
 
+/// Whether an operation is allowed, and on what grounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
     /// Allowed, because the principal is a super user.

@@ -95,6 +95,7 @@ pub enum EntityName {
     Named(Arc<str>),
 }
 
+/// The clients or addresses to which a quota applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum QuotaEntity {
@@ -126,7 +127,9 @@ impl QuotaEntity {
                 "ip" if parts.len() == 1 => {
                     let address = name.map(str::parse::<IpAddr>).transpose();
                     let address = address.map_err(|_| "the entity name is not an IP address")?;
-                    return Ok(QuotaEntity::Ip(address.map(|it| it.to_canonical())));
+                    return Ok(QuotaEntity::Ip(
+                        address.map(|address| address.to_canonical()),
+                    ));
                 }
                 _ => return Err("the entity must be a user, a client-id, both, or an ip"),
             };

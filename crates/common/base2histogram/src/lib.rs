@@ -8,6 +8,7 @@
 
 use std::{fmt, marker::PhantomData};
 
+/// A stand-in for a histogram, which discards its samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
@@ -25,6 +26,7 @@ impl Histogram {
     }
 }
 
+/// The percentiles that openraft expects of a histogram. No samples are kept to compute them from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -44,6 +46,7 @@ impl fmt::Display for PercentileStats {
     }
 }
 
+/// A stand-in for the text chart of a histogram. It holds no data.
 #[derive(Default)]
 pub struct AsciiChart;
 

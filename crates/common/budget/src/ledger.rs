@@ -31,6 +31,7 @@ pub struct Exhausted {
     pub amount: usize,
 }
 
+/// A snapshot of how much of one limited resource is in use, in the unit of that resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The resource's row in `docs/reference/limits.md`.

@@ -14,6 +14,7 @@ use crate::{
 /// Maximum length of a config value, as in Kafka.
 const VALUE_CHARACTERS_MAX: usize = 32_767;
 
+/// Whether a dynamic broker config is set for one broker, or as the default of all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerScope {
     One,
@@ -31,6 +32,11 @@ pub enum AlterBrokerError {
     InvalidConfig(ConfigError),
 }
 
+/// Validates the name and value of one topic config, regardless of the topic's other configs.
+///
+/// # Errors
+/// The key is unknown, or the value is too long or invalid. For an unknown key, the error suggests a
+/// similar one if there is any.
 pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     check_length(name, value)?;
     match topic_key(name) {
@@ -43,6 +49,10 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), ConfigError> {
     }
 }
 
+/// Validates a topic's configs, each by itself and against each other.
+///
+/// # Errors
+/// A config fails [`check_topic_config`], or `min.compaction.lag.ms` exceeds `max.compaction.lag.ms`.
 pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in configs {
         check_topic_config(name, value)?;
@@ -64,6 +74,10 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Con
 
 /// Validates a dynamic broker config, given the current cluster-wide defaults. Unknown keys are
 /// accepted unchecked, as Kafka does for plug-ins.
+///
+/// # Errors
+/// The value is too long or invalid, the key cannot be set in this scope or without a listener prefix,
+/// or the change needs a restart. The variant gives Kafka's error code.
 pub fn check_broker_config(
     name: &str,
     value: &str,
@@ -120,6 +134,9 @@ pub fn check_broker_config(
 
 /// Validates the removal of a dynamic broker config. As in Kafka, removing a key that is not set
 /// succeeds.
+///
+/// # Errors
+/// The key is `min.insync.replicas`, on which eligible leader replicas depend (KIP-966).
 pub fn check_broker_config_removal(name: &str, scope: BrokerScope) -> Result<(), AlterBrokerError> {
     if name == "min.insync.replicas" {
         let reason = match scope {

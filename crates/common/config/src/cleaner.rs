@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{server::ServerConfig, text::parse_bool};
 
+/// The threads, buffers and I/O limit of log compaction on one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanerConfig {
     /// `log.cleaner.threads`, or 0 with `log.cleaner.enable=false`.

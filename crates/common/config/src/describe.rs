@@ -10,6 +10,7 @@ use crate::{
     tables::{broker_key, broker_keys, dynamic_key, topic_keys},
 };
 
+/// One config of a resource, as DescribeConfigs reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     pub name: String,
@@ -36,11 +37,11 @@ impl ConfigEntry {
     /// Describes a key of a group or subscription. Without `synonyms`, it has its own default.
     pub(crate) fn of_key(key: &ConfigKey, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
         let first = synonyms.first();
-        let value = first.map_or(key.default_text(), |it| it.value.as_deref());
+        let value = first.map_or(key.default_text(), |synonym| synonym.value.as_deref());
         ConfigEntry {
             name: key.name.to_owned(),
-            value: value.map(|it| it.trim().to_owned()),
-            source: first.map_or(ConfigSource::Default, |it| it.source),
+            value: value.map(|value| value.trim().to_owned()),
+            source: first.map_or(ConfigSource::Default, |synonym| synonym.source),
             synonyms,
             kind: Some(key.kind),
             read_only: false,

@@ -111,6 +111,10 @@ impl ServerConfig {
 
     /// Checks that all TLS listeners work after the broker's dynamic configs change from `current`
     /// to `new`, and that the other brokers still reach it. Reads files.
+    ///
+    /// # Errors
+    /// The new settings of a TLS listener are invalid or name a store that does not load, or a
+    /// handshake between the new and the current settings of the inter-broker listener fails.
     pub fn check_tls(
         &self,
         current: &BTreeMap<String, String>,

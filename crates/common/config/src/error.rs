@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+/// A rejected config, with what the user needs to find and correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigError {
     /// The key as the user wrote it.

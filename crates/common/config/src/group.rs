@@ -101,6 +101,10 @@ impl<'a> GroupSettings<'a> {
 }
 
 /// Validates the name and value of one group config, including the broker's bounds for it.
+///
+/// # Errors
+/// The key is unknown or has been replaced, or the value is too long, invalid or outside the broker's
+/// bounds.
 pub fn check_group_config(
     name: &str,
     value: &str,

@@ -73,6 +73,7 @@ pub enum Effect {
     DefaultOnly,
 }
 
+/// What applies when a key is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
     Null,
@@ -83,6 +84,7 @@ pub enum DefaultValue {
     Value(&'static str),
 }
 
+/// The definition of a config key: its type, default, valid values and documentation.
 #[derive(Clone, Debug)]
 pub struct ConfigKey {
     /// Key name, such as `log.retention.ms`.
@@ -124,6 +126,10 @@ impl ConfigKey {
     }
 
     /// Validates a value's type and range, and that it does not enable an unavailable feature.
+    ///
+    /// # Errors
+    /// The value has the wrong type or is out of range, or differs from the default of a key for which
+    /// Ottla supports only the default.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         self.check_form(value)?;

@@ -8,6 +8,7 @@ use crate::{
     tables::broker_key,
 };
 
+/// The level at which a config's value is set, as DescribeConfigs reports it (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     DynamicTopic,

@@ -14,6 +14,7 @@ use crate::{
     text::split_list,
 };
 
+/// One entry of `listeners`, with its security protocol and its advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// Listener name in upper case.
@@ -28,6 +29,7 @@ pub struct Listener {
     pub advertised: Option<(String, u16)>,
 }
 
+/// All endpoints on which a node accepts connections, by purpose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listeners {
     /// Kafka protocol listeners; empty on a controller-only node.
@@ -88,7 +90,9 @@ impl Listeners {
         if let (Some((host, _)), None) = (&mut http, statics.explicit("http.listener")) {
             let everywhere = others.iter().find(|listener| is_wildcard(&listener.host));
             let model = everywhere.or(others.first()).or(controllers.first());
-            *host = model.map(|it| it.host.clone()).unwrap_or_default();
+            *host = model
+                .map(|listener| listener.host.clone())
+                .unwrap_or_default();
         }
         Ok(Listeners {
             clients: others,

@@ -17,6 +17,7 @@ use crate::{
     unknown, zookeeper,
 };
 
+/// The text of a properties file, and the name under which messages refer to it.
 #[derive(Clone, Default)]
 pub struct ConfigFile {
     pub name: String,

@@ -4,6 +4,7 @@ use regex::{Regex, RegexBuilder};
 
 use crate::{error::ConfigError, statics::StaticConfig};
 
+/// Which series the `/metrics` page includes, and how often they are sampled.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetricsConfig {
     /// `ottla.metrics.exclude.topics`.

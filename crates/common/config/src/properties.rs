@@ -3,6 +3,7 @@
 
 use java_properties::{LineContent, PropertiesError, PropertiesIter};
 
+/// One entry of a `.properties` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
     /// Number of the line on which the entry starts, counted from 1.

@@ -14,6 +14,7 @@ use crate::{
 pub(crate) const VOTERS: &str = "controller.quorum.voters";
 pub(crate) const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
+/// How a node finds the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumConfig {
     /// `controller.quorum.voters`, which takes precedence as in Kafka.

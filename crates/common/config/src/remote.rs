@@ -16,6 +16,7 @@ const RESTORE_URL: &str = "ottla.restore.url";
 const INTERVAL: &str = "ottla.backup.interval.ms";
 const INTERVAL_MS_MIN: u64 = 100;
 
+/// The bucket that tiered storage, backups and restores use, and their settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RemoteConfig {
     /// `ottla.remote.storage.url`, or else `ottla.restore.url`.
@@ -51,24 +52,29 @@ impl RemoteConfig {
         let number = |key| {
             statics
                 .value(key)
-                .and_then(|it| it.trim().parse().ok())
+                .and_then(|value| value.trim().parse().ok())
                 .unwrap_or(0_u64)
         };
-        let flag = |key| statics.value(key).and_then(|it| parse_bool(it.trim())) == Some(true);
+        let flag = |key| {
+            statics
+                .value(key)
+                .and_then(|value| parse_bool(value.trim()))
+                == Some(true)
+        };
         let url = |key| {
             statics
                 .non_empty(key)
-                .map(|it| it.trim().trim_end_matches('/'))
+                .map(|value| value.trim().trim_end_matches('/'))
         };
         // A URL is not shown, because it may hold credentials by mistake.
         let refuse = |key, reason: &str| Err(ConfigError::without_value(key, reason.to_owned()));
         let (own, source) = (url(URL), url(RESTORE_URL));
         let is_takeover = statics
             .value("ottla.restore.mode")
-            .is_some_and(|it| it.trim() == "takeover");
+            .is_some_and(|mode| mode.trim() == "takeover");
         if let Some(key) = [URL, RESTORE_URL]
             .into_iter()
-            .find(|key| url(key).is_some_and(|it| it.contains(['@', '?'])))
+            .find(|key| url(key).is_some_and(|url| url.contains(['@', '?'])))
         {
             return refuse(
                 key,
@@ -133,9 +139,12 @@ fn broker_ids(statics: &StaticConfig) -> Result<BTreeSet<BrokerId>, ConfigError>
 }
 
 /// Parses a time in RFC 3339, or in milliseconds since the epoch.
+///
+/// # Errors
+/// The text is in neither form. The error is a reason to show to the user.
 pub fn parse_time(text: &str) -> Result<WallClockMs, &'static str> {
     let dated =
-        || chrono::DateTime::parse_from_rfc3339(text.trim()).map(|it| it.timestamp_millis());
+        || chrono::DateTime::parse_from_rfc3339(text.trim()).map(|time| time.timestamp_millis());
     let ms = text.trim().parse().or_else(|_| dated());
     ms.map(WallClockMs)
         .map_err(|_| "must be a time such as 2026-03-01T12:00:00Z, or milliseconds since the epoch")

@@ -13,6 +13,7 @@ use crate::{
     quorum::QuorumConfig, roles::Roles, statics::StaticConfig, text::split_list,
 };
 
+/// The validated static configuration of a node, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServerConfig {
     /// `process.roles`.
@@ -77,6 +78,7 @@ pub struct ClusterConfig {
     pub supported_levels: Levels,
 }
 
+/// Whether the web console is served, and what anonymous requests may do.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsoleConfig {
     /// `ottla.console.enable`.
@@ -87,6 +89,7 @@ pub struct ConsoleConfig {
     pub allowed_hosts: Vec<String>,
 }
 
+/// Socket options, and limits on connections and requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NetworkConfig {
     /// `socket.request.max.bytes`.
@@ -118,6 +121,7 @@ pub struct NetworkConfig {
     pub request_timeout_ms: u64,
 }
 
+/// Limits on the number of connections, and on the rate at which they are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// `max.connections`.
@@ -139,6 +143,7 @@ pub struct ListenerLimits {
     pub max_connection_creation_rate: usize,
 }
 
+/// Whether topics may be created automatically or deleted, and the defaults for new topics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicCreationConfig {
     /// `auto.create.topics.enable`.
@@ -151,6 +156,7 @@ pub struct TopicCreationConfig {
     pub default_replication_factor: Option<i16>,
 }
 
+/// The settings of the group coordinator and of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupConfig {
     /// `group.initial.rebalance.delay.ms`.
@@ -183,6 +189,7 @@ pub struct GroupConfig {
     pub offsets_topic_segment_bytes: u32,
 }
 
+/// The settings of the transaction coordinator and of `__transaction_state`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.
@@ -203,6 +210,8 @@ pub struct TransactionConfig {
     pub state_log_segment_bytes: u64,
 }
 
+/// The broker-wide settings of log directories: free space, background checks, recovery and state
+/// limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StorageConfig {
     /// `log.retention.check.interval.ms`.
@@ -229,6 +238,8 @@ pub struct StorageConfig {
     pub state_bytes_max: usize,
 }
 
+/// The settings with which a leader serves and monitors its followers, and selects replicas for
+/// consumers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicationConfig {
     /// `replica.lag.time.max.ms`.

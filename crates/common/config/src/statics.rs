@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{error::ConfigError, tables::broker_key};
 
+/// Where a static setting came from, so that messages can point to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Derived from other settings, or from their absence.

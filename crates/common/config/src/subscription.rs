@@ -26,6 +26,7 @@ const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 type Configs = BTreeMap<String, String>;
 
+/// Which metrics the matching clients push to the broker, and how often (KIP-714).
 #[derive(Debug)]
 pub struct Subscription {
     /// Prefixes of metric names; `*` is all.
@@ -69,9 +70,11 @@ impl Subscription {
 fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, String> {
     let mut texts = BTreeMap::new();
     for item in split_list(value) {
-        let pair = item.split_once('=').filter(|(_, it)| !it.is_empty());
+        let pair = item
+            .split_once('=')
+            .filter(|(_, pattern)| !pattern.is_empty());
         let (selector, pattern) = pair.ok_or("expected SELECTOR=PATTERN")?;
-        let at = SELECTORS.iter().position(|it| *it == selector.trim());
+        let at = SELECTORS.iter().position(|known| *known == selector.trim());
         let unknown = || format!("the selectors are {}", SELECTORS.join(", "));
         texts.insert(at.ok_or_else(unknown)?, pattern.trim());
     }
@@ -82,6 +85,11 @@ fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, String> {
     texts.into_iter().map(compile).collect()
 }
 
+/// Validates the name and value of one config of a client metrics subscription (KIP-714).
+///
+/// # Errors
+/// `InvalidRequest` if the key is unknown or a number is out of range. `InvalidConfig` if the value is
+/// too long or malformed, including the patterns of `match`.
 pub fn check_subscription_config(name: &str, value: &str) -> Result<(), SubscriptionError> {
     use SubscriptionError::{InvalidConfig, InvalidRequest};
     crate::alter::check_length(name, value).map_err(InvalidConfig)?;
@@ -110,7 +118,7 @@ pub fn is_subscription_list(name: &str) -> bool {
 /// Returns the DescribeConfigs entries. A subscription that does not exist has the defaults.
 pub fn describe_subscription(configs: Option<&Configs>) -> Vec<ConfigEntry> {
     let entries = SUBSCRIPTION.iter().map(|key| {
-        let own = configs.and_then(|it| it.get(key.name));
+        let own = configs.and_then(|configs| configs.get(key.name));
         let own = own.map(|value| ConfigSynonym {
             name: key.name.to_owned(),
             value: Some(value.clone()),

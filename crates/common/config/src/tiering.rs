@@ -7,6 +7,11 @@ pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 impl TopicConfig {
     /// Checks a new or changed topic as Kafka does, except that it may be compacted. `obstacle` says
     /// why tiering cannot be turned on.
+    ///
+    /// # Errors
+    /// Tiering is turned off without `remote.log.delete.on.disable`, or turned on despite `obstacle`.
+    /// Or a local retention limit exceeds the total one, or differs from it while
+    /// `remote.log.copy.disable` is set.
     pub fn check_tiering(
         &self,
         was_tiered: bool,
@@ -55,7 +60,7 @@ mod tests {
 
     /// Returns the key that is refused, or an empty string.
     fn refused(configs: &str, was_tiered: bool, obstacle: Option<&str>) -> String {
-        let pairs = configs.split(' ').filter_map(|it| it.split_once('='));
+        let pairs = configs.split(' ').filter_map(|pair| pair.split_once('='));
         let configs =
             BTreeMap::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
         let topic = TopicConfig::resolve(&configs, None, None, &server_with(""));

@@ -68,6 +68,7 @@ pub enum SubjectStrategy {
     TopicRecord,
 }
 
+/// How the broker checks the keys or the values of produced records against the schema registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SchemaValidation {
     /// Selects the subject under which the schema must be registered.

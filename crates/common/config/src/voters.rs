@@ -10,6 +10,7 @@ use crate::{
     text::split_list,
 };
 
+/// A controller of the quorum, as listed in `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
     /// The voter's `node.id`.
@@ -27,6 +28,10 @@ impl fmt::Display for Voter {
 
 /// Reads `1@host:9093,2@host:9093`. A trailing `:directory-id`, as in Kafka's
 /// `--initial-controllers`, is ignored.
+///
+/// # Errors
+/// The list is empty, an entry is malformed, a node id occurs twice, or an address has a wildcard host
+/// or port 0.
 pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
     const KEY: &str = "controller.quorum.voters";
     const ACCEPTED: &str = "id@host:port, comma separated";

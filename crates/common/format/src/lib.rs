@@ -51,6 +51,7 @@ pub struct Format {
     pub level: Level,
 }
 
+/// Why a file cannot be opened in the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// The file is intact as far as this binary can tell. It must not be deleted or rebuilt.
@@ -90,6 +91,9 @@ impl Format {
     }
 
     /// Like [`Format::open`], for a body of text.
+    ///
+    /// # Errors
+    /// The file is newer than this format or is corrupt. A body that is not UTF-8 counts as corrupt.
     pub fn open_text(self, file: &[u8]) -> Result<&str, FormatError> {
         std::str::from_utf8(self.open(file)?).map_err(|_| FormatError::Corrupt)
     }

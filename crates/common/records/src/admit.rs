@@ -84,14 +84,7 @@ pub fn admit_client_batch_in_place(
         if budget.is_inline() {
             return Err(InvalidBatch::BudgetExceeded);
         }
-        *batch = rebuild(
-            batch,
-            &header,
-            rules,
-            (wanted, level),
-            batch_summary,
-            budget,
-        )?;
+        *batch = rebuild(batch, &header, rules, wanted, level, batch_summary, budget)?;
     } else if attributes == header.attributes && batch_summary.max_timestamp == header.max_timestamp
     {
         return Ok(header);
@@ -107,7 +100,8 @@ fn rebuild(
     batch: &[u8],
     header: &BatchHeader,
     rules: &ProduceRules,
-    (wanted, level): (Codec, Option<i32>),
+    wanted: Codec,
+    level: Option<i32>,
     batch_summary: BatchSummary,
     budget: &mut DecompressionBudget,
 ) -> Result<BytesMut, InvalidBatch> {

@@ -10,6 +10,8 @@ pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
 
+/// An iterator over the header and the bytes of each batch in a buffer. It does not check CRCs, and
+/// ends after the first invalid header or truncated batch, which it yields as an error.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],

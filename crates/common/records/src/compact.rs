@@ -84,15 +84,16 @@ impl<'a> OpenBatch<'a> {
         retained: &[bool],
         delete_horizon: Option<i64>,
     ) -> Result<Vec<u8>, BatchError> {
-        let base = (delete_horizon, delete_horizon.is_some());
-        self.encode(retained, base, DECOMPRESSED_BYTES_MAX)
+        let is_horizon = delete_horizon.is_some();
+        self.encode(retained, delete_horizon, is_horizon, DECOMPRESSED_BYTES_MAX)
     }
 
     /// Without a `base_timestamp`, takes that of the first retained record.
     fn encode(
         &self,
         retained: &[bool],
-        (mut base_timestamp, is_horizon): (Option<i64>, bool),
+        mut base_timestamp: Option<i64>,
+        is_horizon: bool,
         bytes_max: usize,
     ) -> Result<Vec<u8>, BatchError> {
         let mut header = self.header;
@@ -112,7 +113,8 @@ impl<'a> OpenBatch<'a> {
                 let is_horizon = header.attributes.has_delete_horizon();
                 return self.encode(
                     retained,
-                    (Some(header.base_timestamp), is_horizon),
+                    Some(header.base_timestamp),
+                    is_horizon,
                     usize::MAX,
                 );
             }
@@ -213,7 +215,7 @@ mod tests {
         builder.push(100, Some(b"key"), None, &[]);
         let batch = builder.build();
         let open = OpenBatch::new(&BatchHeader::parse(&batch).unwrap(), &batch).unwrap();
-        let encoded = open.encode(&[true], (Some(i64::MAX), true), open.records.len());
+        let encoded = open.encode(&[true], Some(i64::MAX), true, open.records.len());
         assert_eq!(encoded.unwrap(), batch);
     }
 

@@ -73,6 +73,9 @@ thread_local! {
 }
 
 /// Compresses the records of a batch as Kafka's own producer does.
+///
+/// # Errors
+/// The codec fails. This is reported as `BatchError::Decompress`.
 pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, BatchError> {
     let size_bytes = Some(bytes.len());
     let written = match codec {

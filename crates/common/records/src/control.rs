@@ -11,6 +11,7 @@ use crate::header::{BatchError, BatchHeader};
 /// Size limit for decoding a control batch. A real control record takes only a few bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
+/// The type of a control record, which is stored in its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
     Abort,
@@ -21,6 +22,10 @@ pub enum ControlType {
 
 /// Returns the control type, or `None` if `batch` is not a control batch or was emptied by Kafka's
 /// log cleaner.
+///
+/// # Errors
+/// The header is invalid, or the record of a control batch cannot be decoded or has no control type in
+/// its key.
 pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if !header.attributes.is_control() || header.record_count == 0 {
@@ -46,6 +51,8 @@ pub fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     }))
 }
 
+/// A transaction marker, which commits or aborts a producer's open transaction in one partition
+/// (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
     pub commit: bool,
@@ -54,6 +61,10 @@ pub struct EndTransaction {
 }
 
 /// Parses a commit or abort marker. Returns `None` for any other batch.
+///
+/// # Errors
+/// The header is invalid, the record of a control batch is malformed, or a marker has no coordinator
+/// epoch.
 pub fn end_transaction(batch: &[u8]) -> Result<Option<EndTransaction>, BatchError> {
     let commit = match control_type(batch)? {
         Some(ControlType::Commit) => true,

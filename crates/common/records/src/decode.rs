@@ -7,6 +7,7 @@ use crate::compression::decompress;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use crate::record::RecordIter;
 
+/// A record header that can outlive the buffer from which it was decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedHeader {
     /// The header key, UTF-8 by convention.

@@ -56,6 +56,7 @@ pub enum BatchError {
     Record { index: usize, reason: &'static str },
 }
 
+/// The compression of a batch's records, as stored in the lowest three bits of its attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
     None,
@@ -106,6 +107,8 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
+/// The attribute bits of a batch: the codec (bits 0 to 2), the timestamp type (3), and whether the
+/// batch is transactional (4), is a control batch (5) or has a delete horizon (6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub u16);
 
@@ -117,6 +120,9 @@ impl Attributes {
     const DELETE_HORIZON: u16 = 1 << 6;
 
     /// Returns the compression codec.
+    ///
+    /// # Errors
+    /// The codec id is 5, 6 or 7, which Kafka does not define.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & Self::CODEC {
             0 => Ok(Codec::None),

@@ -60,12 +60,19 @@ impl<B: Buf> Reader<B> {
         Reader { buf, flexible }
     }
 
+    /// Discards the next `len` bytes.
+    ///
+    /// # Errors
+    /// Fewer bytes remain. Nothing is consumed then.
     pub fn skip(&mut self, len: usize) -> Result<(), FormatError> {
         self.buf.advance(self.available(len)?);
         Ok(())
     }
 
     /// Reads the length prefix of a string; `None` means null.
+    ///
+    /// # Errors
+    /// The prefix is truncated or malformed, or the length exceeds the remaining input or 32,767 bytes.
     #[inline(always)]
     pub fn string_length(&mut self) -> Result<Option<usize>, FormatError> {
         if !self.flexible {
@@ -79,6 +86,9 @@ impl<B: Buf> Reader<B> {
     }
 
     /// Reads the length prefix of an array or a bytes field; `None` means null.
+    ///
+    /// # Errors
+    /// The prefix is truncated or malformed, or the length exceeds the number of remaining bytes.
     #[inline(always)]
     pub fn length(&mut self) -> Result<Option<usize>, FormatError> {
         let len = if self.flexible {
@@ -90,17 +100,27 @@ impl<B: Buf> Reader<B> {
     }
 
     /// Reads the number of tagged fields that end a struct; always 0 in classic versions.
+    ///
+    /// # Errors
+    /// The varint is truncated or exceeds 32 bits.
     #[inline(always)]
     pub fn tag_count(&mut self) -> Result<u32, FormatError> {
         if self.flexible { self.varint() } else { Ok(0) }
     }
 
     /// Reads the tag number and the value size of one tagged field.
+    ///
+    /// # Errors
+    /// A varint is truncated or exceeds 32 bits, or the size exceeds the remaining input.
     pub fn tag(&mut self) -> Result<(u32, usize), FormatError> {
         let (tag, size) = (self.varint()?, self.varint()?);
         Ok((tag, self.available(size)?))
     }
 
+    /// Discards the tagged fields that end a struct. It reads nothing in classic versions.
+    ///
+    /// # Errors
+    /// A field is truncated, or a varint exceeds 32 bits.
     #[inline(always)]
     pub fn skip_tags(&mut self) -> Result<(), FormatError> {
         for _ in 0..self.tag_count()? {
@@ -127,6 +147,10 @@ impl<B: Buf> Reader<B> {
         }
     }
 
+    /// Reads an unsigned varint of at most five bytes.
+    ///
+    /// # Errors
+    /// The input ends inside the varint, or the value exceeds 32 bits.
     #[inline(always)]
     pub fn varint(&mut self) -> Result<u32, FormatError> {
         let mut value = 0;

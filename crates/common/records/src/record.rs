@@ -6,6 +6,7 @@
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{read_i32, read_i64};
 
+/// A record header that borrows from the bytes of its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
     /// The header key, UTF-8 by convention.

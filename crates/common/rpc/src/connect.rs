@@ -65,6 +65,10 @@ impl Connector {
     }
 
     /// Like [`Connector::connect`], but connects on the first call.
+    ///
+    /// # Errors
+    /// The address is invalid. A failure to connect or to log in is reported by the calls on the
+    /// channel.
     pub fn connect_lazy(
         &self,
         address: &str,

@@ -13,6 +13,9 @@ use crate::controller;
 pub struct Malformed(pub &'static str);
 
 /// Parses a 16-byte field as a UUID.
+///
+/// # Errors
+/// The field does not have exactly 16 bytes. The error names `field`.
 pub fn uuid(bytes: &[u8], field: &'static str) -> Result<Uuid, Malformed> {
     Uuid::from_slice(bytes).map_err(|_| Malformed(field))
 }
@@ -22,6 +25,11 @@ pub fn uuid_bytes(uuid: Uuid) -> Bytes {
     Bytes::copy_from_slice(uuid.as_bytes())
 }
 
+/// Builds a partition's id from the `topic_id` and `partition` fields of a message.
+///
+/// # Errors
+/// The topic id is not a valid 16-byte id, or the partition index is negative. The error names the
+/// field.
 pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malformed> {
     let topic_id = TopicId::new(uuid(topic_id, "topic_id")?).ok_or(Malformed("topic_id"))?;
     let partition = PartitionIndex::new(partition).ok_or(Malformed("partition"))?;

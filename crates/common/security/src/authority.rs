@@ -11,6 +11,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The longest validity that macOS accepts from a private authority.
 const VALID_DAYS: u32 = 825;
 
+/// A self-signed root certificate with its private key, which issues certificates for development
+/// clusters and tests.
 pub struct CertificateAuthority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate for server and client authentication, with its private key.
@@ -22,11 +24,17 @@ pub struct IssuedCertificate {
 
 impl CertificateAuthority {
     /// Generates an authority with the subject `CN=<name>`.
+    ///
+    /// # Errors
+    /// Generating the key or signing the certificate failed.
     pub fn new(name: &str) -> io::Result<CertificateAuthority> {
         CertificateAuthority::with_key(name, &CertificateAuthority::generate_key_pem()?)
     }
 
     /// Generates a private key for [`Self::with_key`].
+    ///
+    /// # Errors
+    /// The cryptographic library fails to generate a key.
     pub fn generate_key_pem() -> io::Result<String> {
         Ok(KeyPair::generate()
             .map_err(io::Error::other)?
@@ -34,6 +42,9 @@ impl CertificateAuthority {
     }
 
     /// Creates an authority that is interchangeable with any other of the same name and key.
+    ///
+    /// # Errors
+    /// `key_pem` is not a supported private key in PEM, or signing the certificate failed.
     pub fn with_key(name: &str, key_pem: &str) -> io::Result<CertificateAuthority> {
         let mut params = params(name, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -48,6 +59,9 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate with the subject `CN=<name>` for these host names and IP addresses.
+    ///
+    /// # Errors
+    /// A host name is not ASCII, or generating the key or signing the certificate failed.
     pub fn issue(&self, name: &str, hosts: &[&str]) -> io::Result<IssuedCertificate> {
         let mut params = params(name, hosts.iter().map(|host| (*host).to_owned()).collect())?;
         params.use_authority_key_identifier_extension = true;

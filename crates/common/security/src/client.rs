@@ -30,6 +30,9 @@ pub struct ClientSecurity {
 
 impl ClientSecurity {
     /// Reads client properties with the key names of the Java client or of librdkafka.
+    ///
+    /// # Errors
+    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be loaded.
     pub fn from_properties(properties: &Properties) -> Result<ClientSecurity, SettingError> {
         let mechanism_key = properties
             .first(&["sasl.mechanism", "sasl.mechanisms"])
@@ -43,6 +46,9 @@ impl ClientSecurity {
 
     /// Reads the settings with which a node connects to the listener `name` of other nodes.
     /// `mechanism_key` is the config key that selects the SASL mechanism.
+    ///
+    /// # Errors
+    /// A setting is missing, invalid or unsupported, or a key store or trust store cannot be loaded.
     pub fn for_listener(
         properties: &Properties,
         name: &str,

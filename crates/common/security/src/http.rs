@@ -89,7 +89,7 @@ impl tower_service::Service<Uri> for HttpConnector {
         let load = || {
             tls::client_config(&Properties::default())
                 .map(Arc::new)
-                .map_err(|it| it.to_string())
+                .map_err(|error| error.to_string())
         };
         let tls = (uri.scheme_str() == Some("https")).then(|| self.0.get_or_init(load).clone());
         Box::pin(async move {

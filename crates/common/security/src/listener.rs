@@ -18,6 +18,7 @@ use crate::{
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
+/// The TLS and SASL settings with which one listener authenticates the connections that it accepts.
 #[derive(Debug, Default)]
 pub struct ListenerSecurity {
     name: String,
@@ -31,6 +32,9 @@ pub struct ListenerSecurity {
 
 impl ListenerSecurity {
     /// Reads the listener's settings and loads its key store, trust store and JAAS file.
+    ///
+    /// # Errors
+    /// A setting is missing, invalid or unsupported, or a file that it names cannot be loaded.
     pub fn new(
         properties: &Properties,
         name: &str,
@@ -110,6 +114,9 @@ impl ListenerSecurity {
     }
 
     /// Checks the TLS settings of the listener `name`, for both ends of a connection. Reads files.
+    ///
+    /// # Errors
+    /// A TLS setting is missing or invalid, or a store cannot be loaded.
     pub fn check_tls(
         properties: &Properties,
         name: &str,
@@ -128,6 +135,9 @@ impl ListenerSecurity {
     /// one with the `current` ones can connect to each other as `host`. Reads files.
     ///
     /// Current settings that do not work with themselves can be replaced by any.
+    ///
+    /// # Errors
+    /// The handshake fails in either direction, or the new settings do not load.
     pub fn check_tls_between_nodes(
         current: &Properties,
         new: &Properties,
@@ -245,6 +255,10 @@ impl ListenerSecurity {
     }
 
     /// Fetches the keys that sign OAUTHBEARER tokens. Call it once before accepting connections.
+    ///
+    /// # Errors
+    /// The key set cannot be loaded. An HTTP endpoint is retried with exponential backoff first; a file
+    /// is not.
     pub async fn load_keys(&self) -> Result<(), SettingError> {
         match self.sasl().and_then(|sasl| sasl.validator()) {
             Some(validator) => validator.load().await,

@@ -40,6 +40,7 @@ impl fmt::Display for Principal {
     }
 }
 
+/// The result of a successful authentication: who the peer is, and for how long that holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub principal: Principal,

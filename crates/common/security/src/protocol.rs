@@ -53,6 +53,7 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
+/// A SASL mechanism that Ottla supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     /// A user name and a clear-text password (RFC 4616).

@@ -19,6 +19,7 @@ const READ_BYTES: usize = 96 * 1024;
 /// Maximum bytes of ciphertext that a connection buffers for writing.
 const WRITE_BYTES: usize = 256 * 1024;
 
+/// Either end of a TLS connection, over a TCP socket with a read buffer.
 pub type TlsStream = tokio_rustls::TlsStream<BufferedSocket>;
 
 /// An established connection. TLS buffers writes, so callers must flush.
@@ -39,6 +40,9 @@ impl Stream {
 
     /// Waits for the first bytes, and returns whether they begin [`HTTP2_PREFACE`]; `None` if the peer
     /// has closed. Consumes nothing. As a Kafka frame length, the preface would mean 1.3 GB.
+    ///
+    /// # Errors
+    /// Reading from the socket or decrypting the first TLS record failed.
     pub async fn starts_with_http2(&mut self) -> io::Result<Option<bool>> {
         let mut peeked = [0; HTTP2_PREFACE.len()];
         let first = match self {

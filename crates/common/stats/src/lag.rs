@@ -20,6 +20,7 @@ impl Sum for Lag {
     }
 }
 
+/// A group's total lag at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LagSample {
     /// Unix milliseconds on the group's coordinator.
@@ -28,6 +29,7 @@ pub struct LagSample {
     pub lag: Lag,
 }
 
+/// How far a group's committed offset is behind the high watermark of one partition.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartitionLag {
     pub topic: Arc<str>,
@@ -40,6 +42,7 @@ pub struct PartitionLag {
     pub lag: Option<Lag>,
 }
 
+/// A group's state, with its lag in total, by partition and over time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupLag {
     /// The type as in ListGroups, such as `classic`.

@@ -7,6 +7,7 @@ use crate::{
     traffic::{ThroughputSample, TopicStats},
 };
 
+/// Statistics collected from all brokers, which are partial if some did not respond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gathered<T> {
     /// The data of the brokers that responded.

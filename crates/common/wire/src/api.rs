@@ -13,6 +13,7 @@ use crate::{
 /// the admin service, because others may print or mishandle keys that they do not know.
 pub const CLIENT_SOFTWARE_NAME: &str = "ottla-client";
 
+/// A request message, tied to its API and to the type of its response.
 pub trait Request: Message {
     const API: Api;
     type Response: Message;

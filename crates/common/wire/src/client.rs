@@ -26,6 +26,7 @@ pub struct RequestFrame {
     tail: Vec<Bytes>,
 }
 
+/// Why a client cannot encode a request or decode a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientCodecError {
     /// The request sets a field that does not exist in the negotiated version.
@@ -133,6 +134,9 @@ pub fn decode_response<R: Request>(
 }
 
 /// Decodes a consumer subscription or assignment, with the same bounds checks as a response.
+///
+/// # Errors
+/// The version is not supported, or the body is malformed or exceeds the limits.
 pub fn decode_embedded<M: Message>(version: i16, body: Bytes) -> Result<M, ClientCodecError> {
     Ok(decode(M::SPEC.layout(version, Limits::RESPONSE), body)?)
 }

@@ -28,6 +28,7 @@ pub struct FetchResponse<F> {
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
+/// The results for the partitions of one topic in a Fetch response.
 #[derive(Debug)]
 pub struct FetchTopicResponse<F> {
     /// The topic name (up to version 12) or topic id (version 13+).
@@ -35,6 +36,7 @@ pub struct FetchTopicResponse<F> {
     pub partitions: Vec<FetchPartitionResponse<F>>,
 }
 
+/// The records and offsets of one partition in a Fetch response, or its error.
 #[derive(Debug)]
 pub struct FetchPartitionResponse<F> {
     pub partition_index: i32,
@@ -58,6 +60,8 @@ pub struct FetchPartitionResponse<F> {
     pub records: Records<F>,
 }
 
+/// The point at which a fetcher's log diverges from the leader's, and to which it must truncate
+/// (KIP-595).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The last leader epoch that the fetcher and the leader have in common.
@@ -83,6 +87,8 @@ pub struct NodeEndpoint {
     pub rack: Option<StrBytes>,
 }
 
+/// The record batches of one partition in a response: none, bytes in memory, or a range of a segment
+/// file. `F` is the caller's handle to such a range, and `bytes` is its length.
 #[derive(Debug)]
 pub enum Records<F> {
     Empty,
@@ -114,6 +120,9 @@ impl<F> Records<F> {
 
 impl<F> FetchResponse<F> {
     /// Encodes the Fetch response, including its length prefix and header.
+    ///
+    /// # Errors
+    /// The response is too large for a frame, or a value overflows its length prefix.
     pub fn encode(self, version: i16, correlation_id: i32) -> Result<Vec<Chunk<F>>, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
         let mut out = begin_response(64 + partitions * 80, Api::Fetch, version, correlation_id);

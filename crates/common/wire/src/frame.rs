@@ -18,6 +18,7 @@ pub enum FrameError {
     TooLarge { bytes: usize, limit_bytes: usize },
 }
 
+/// What a read buffer holds at its start: a complete frame, or only part of one.
 #[derive(Debug)]
 pub enum Frame {
     /// A complete frame without its length prefix, split off the buffer without copying.
@@ -33,6 +34,10 @@ pub enum Frame {
 }
 
 /// Removes the next complete frame from `buffer`, or reports how much more to read.
+///
+/// # Errors
+/// The length prefix is negative or exceeds `limit_bytes`. The buffer is left unchanged, and no later
+/// frame can be read from it.
 pub fn next_frame(buffer: &mut BytesMut, limit_bytes: usize) -> Result<Frame, FrameError> {
     let Some(prefix) = buffer.first_chunk::<4>() else {
         return Ok(Frame::Partial {

@@ -10,6 +10,7 @@ use crate::{
 /// Longer client ids are truncated to this many bytes before they are logged or stored.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
+/// The fields that precede the body of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     pub api: Api,
@@ -19,6 +20,7 @@ pub struct RequestHeader {
     pub client_id: Option<String>,
 }
 
+/// Why a request cannot be dispatched on the basis of its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// The header is truncated, or contains an invalid length or client id.

@@ -25,6 +25,7 @@ pub trait Message: Value + Default + Debug {
     fn visit_errors(&mut self, visit: &mut dyn FnMut(&mut i16));
 }
 
+/// Why a message cannot be encoded in the requested version.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMessage {
     /// The message has no such version.
@@ -38,6 +39,7 @@ pub enum InvalidMessage {
     StringTooLong(usize),
 }
 
+/// Why bytes cannot be decoded as a message of the requested version.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// A value, a length or an element count is invalid or exceeds a limit.
@@ -48,6 +50,7 @@ pub enum DecodeError {
     Version(i16),
 }
 
+/// The schema of a message, the versions that it has, and the first of them that is flexible (KIP-482).
 pub struct MessageSpec {
     pub(crate) versions: Versions,
     pub(crate) first_flexible: i16,

@@ -32,6 +32,7 @@ pub struct ProduceRequest {
     pub expected_offset: Option<i64>,
 }
 
+/// The records for one topic in a decoded Produce request.
 #[derive(Debug)]
 pub struct ProduceTopic {
     /// The topic name (up to version 12) or topic id (version 13+).
@@ -58,6 +59,7 @@ impl TopicKey {
     }
 }
 
+/// The records for one partition in a decoded Produce request.
 #[derive(Debug)]
 pub struct ProducePartition {
     pub index: i32,
@@ -67,6 +69,9 @@ pub struct ProducePartition {
 
 impl ProduceRequest {
     /// Decodes the body of a Produce request without copying its records.
+    ///
+    /// # Errors
+    /// The body is truncated or malformed, or has more topics and partitions than a request may have.
     pub fn decode(body: BytesMut, version: i16) -> Result<ProduceRequest, FormatError> {
         let mut decoder = Decoder {
             reader: Reader::new(body, Api::Produce.is_flexible(version)),

@@ -21,6 +21,7 @@ pub struct ProduceRequestData {
     pub topics: Vec<ProduceTopicData>,
 }
 
+/// The batches for one topic in a Produce request that a client sends.
 #[derive(Clone, Debug)]
 pub struct ProduceTopicData {
     /// The topic name (up to version 12) or topic id (version 13+).

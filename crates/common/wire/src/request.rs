@@ -9,6 +9,9 @@ use crate::{
 };
 
 /// Decodes a request body after checking its lengths and element counts.
+///
+/// # Errors
+/// The version is not supported, or the body is malformed or exceeds the limits for requests.
 pub fn decode_request<R: Request>(version: i16, body: Bytes) -> Result<R, DecodeError> {
     decode(R::API.request_layout(version), body)
 }

@@ -11,6 +11,7 @@ use crate::{
 /// Initial buffer capacity, large enough to encode most responses without reallocating.
 const RESPONSE_BYTES: usize = 256;
 
+/// Why a broker cannot encode its response.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// The response sets a field that does not exist in the requested version.
@@ -32,6 +33,9 @@ impl From<TooLarge> for EncodeError {
 }
 
 /// Encodes a response, including its length prefix and header.
+///
+/// # Errors
+/// The response cannot be expressed in `version`, or is too large for a frame.
 pub fn encode_response<R: Message>(
     api: Api,
     version: i16,

@@ -27,6 +27,8 @@ pub struct ShareFetchResponse<F> {
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
+/// The records that a member acquired in one partition, and the errors of its fetch and its
+/// acknowledgements.
 #[derive(Debug)]
 pub struct SharePartitionResponse<F> {
     pub partition_index: i32,
@@ -42,6 +44,9 @@ pub struct SharePartitionResponse<F> {
 
 impl<F> ShareFetchResponse<F> {
     /// Encodes the response, including its length prefix and header.
+    ///
+    /// # Errors
+    /// The response is too large for a frame, or a value overflows its length prefix.
     pub fn encode(
         self,
         version: i16,

@@ -39,6 +39,8 @@ pub trait Nullable: Value + Default {
     }
 }
 
+/// The output to which generated code writes one version of a message. It remembers the first error, so
+/// that writing a field cannot fail.
 pub struct Encoder {
     pub(crate) writer: Writer<Infallible>,
     pub(crate) version: i16,

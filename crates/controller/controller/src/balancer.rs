@@ -39,6 +39,7 @@ pub(crate) struct BalancerHub {
     metrics: Mutex<BalancerMetrics>,
 }
 
+/// The balancer's pending work and its counters on this controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BalancerMetrics {
     /// As of the last round, without the moves that may not start yet; zero on a standby.

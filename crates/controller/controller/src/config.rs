@@ -27,6 +27,7 @@ impl Voter {
     }
 }
 
+/// What one controller needs to start: its identity, its voters, its store and its timeouts.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
     /// This controller's `node.id`, which must be among `voters`.
@@ -68,6 +69,7 @@ pub trait Origin: Debug + Send + Sync {
     fn load(&self, begun: Option<Restored>) -> BoxFuture<'_, Option<Arc<Restoration>>>;
 }
 
+/// The heartbeat interval, election timers and call deadlines of the Raft quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTiming {
     pub heartbeat: Duration,
@@ -95,6 +97,8 @@ impl Default for QuorumTiming {
     }
 }
 
+/// How often the metadata log is snapshotted, counted in entries, and how much of it is kept
+/// afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     pub every_entries: u64,

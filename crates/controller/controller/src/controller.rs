@@ -44,6 +44,7 @@ const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
+/// Why a controller could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("{0}")]
@@ -73,6 +74,8 @@ impl From<QuorumStartError> for StartError {
     }
 }
 
+/// A running member of the controller quorum, which owns the threads that it runs on. Dropping it
+/// shuts them down in the background, without transferring the leadership.
 pub struct Controller {
     runtime: Option<Runtime>,
     parts: Arc<Parts>,

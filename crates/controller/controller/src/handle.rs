@@ -26,6 +26,7 @@ use crate::{
 /// How long a controller counts as ready without a leader's message. It outlasts an election.
 const CONTACT_LIMIT: Duration = Duration::from_secs(5);
 
+/// A view of a running controller: its role, its readiness, its metadata image and its metrics.
 #[derive(Clone)]
 pub struct ControllerHandle {
     pub(crate) quorum: Arc<Quorum>,
@@ -224,8 +225,9 @@ impl ControllerHandle {
             metrics.fenced_brokers = image.fenced_brokers().count();
             metrics.active_brokers = image.brokers.len() - metrics.fenced_brokers;
             let brokers = image.brokers.values();
-            metrics.maintenance_brokers =
-                brokers.filter(|it| it.has(BrokerFlag::Maintenance)).count();
+            metrics.maintenance_brokers = brokers
+                .filter(|broker| broker.has(BrokerFlag::Maintenance))
+                .count();
             metrics.topics = image.topics.len();
             metrics.partitions = counts.partitions();
             metrics.offline_partitions = counts.offline();

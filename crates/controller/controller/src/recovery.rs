@@ -78,7 +78,12 @@ impl Survivor {
                 return Err(store_error(format!("the store belongs to node {owner}")));
             }
             let mut addresses = salvage.raft.addresses.clone();
-            addresses.extend(config.voters.iter().map(|it| (it.node_id, it.address())));
+            addresses.extend(
+                config
+                    .voters
+                    .iter()
+                    .map(|voter| (voter.node_id, voter.address())),
+            );
             let cluster_id = Arc::new(OnceLock::from(cluster_id));
             let peers = Peers::new(me, &config.voters, cluster_id, config.connector.clone());
             let mut survivor = Survivor {

@@ -59,6 +59,8 @@ pub struct ClusterState {
     image: Image,
 }
 
+/// The result of applying one command: the response for its sender, and the changes to the
+/// metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
     pub outcome: Outcome,
@@ -193,7 +195,7 @@ impl<'a> Draft<'a> {
                 broker_epoch,
                 condition,
                 replicas,
-            } => self.report_replicas((*broker_id, *broker_epoch), *condition, replicas, live),
+            } => self.report_replicas(*broker_id, *broker_epoch, *condition, replicas, live),
             Command::ReportStaleLeaders {
                 broker_id,
                 broker_epoch,

@@ -65,6 +65,7 @@ pub struct Balancer {
     moved: BTreeMap<PartitionId, (Duration, (u64, u64))>,
 }
 
+/// What one run of the balancer has decided, and when the next run is due.
 #[derive(Debug, Default)]
 pub struct Round {
     /// To be proposed in this order.
@@ -107,8 +108,9 @@ impl Balancer {
     /// registration, or the broker has reached others.
     pub fn report(&mut self, usage: Usage) -> bool {
         let earlier = self.usage.get(&usage.broker_id);
-        let is_news = earlier
-            .is_none_or(|it| it.broker_epoch != usage.broker_epoch || it.peers != usage.peers);
+        let is_news = earlier.is_none_or(|earlier| {
+            earlier.broker_epoch != usage.broker_epoch || earlier.peers != usage.peers
+        });
         self.usage.insert(usage.broker_id, usage);
         is_news
     }
@@ -134,8 +136,9 @@ impl Balancer {
         self.since.retain(|id, _| image.brokers.contains_key(id));
         self.usage.retain(|id, _| image.brokers.contains_key(id));
         self.unreached = self.find_unreached(image);
-        let staying = || image.brokers.values().filter(|it| !it.is_leaving());
-        let is_outage = staying().filter(|it| it.may_be_lost()).count() * 2 > staying().count();
+        let staying = || image.brokers.values().filter(|broker| !broker.is_leaving());
+        let is_outage =
+            staying().filter(|broker| broker.may_be_lost()).count() * 2 > staying().count();
         let had_outage = std::mem::replace(&mut self.is_outage, is_outage);
         let mut members = Vec::new();
         for (&id, broker) in &image.brokers {
@@ -162,7 +165,7 @@ impl Balancer {
 
     /// Returns the time at which the broker will have been in its present state for `wait`.
     fn after(&self, id: BrokerId, wait: Duration) -> Duration {
-        let since = self.since.get(&id).map_or(Duration::ZERO, |it| it.1);
+        let since = self.since.get(&id).map_or(Duration::ZERO, |state| state.1);
         since.saturating_add(wait)
     }
 
@@ -173,15 +176,16 @@ impl Balancer {
     }
 
     fn hold(&self, image: &Image, settings: &BalancerSettings, now: Duration) -> Option<Hold> {
-        let staying = || image.brokers.values().filter(|it| !it.is_leaving());
-        let unreported = staying().filter(|it| it.in_service() && self.usage_of(it).is_none());
+        let staying = || image.brokers.values().filter(|broker| !broker.is_leaving());
+        let unreported =
+            staying().filter(|broker| broker.in_service() && self.usage_of(broker).is_none());
         let mut unreported = unreported.map(|broker| broker.broker_id);
         let mut unreached = staying()
-            .map(|it| it.broker_id)
+            .map(|broker| broker.broker_id)
             .filter(|id| self.unreached.contains(id));
         let is_new = |id: &BrokerId| now < self.after(*id, USAGE_WAIT);
-        let resting = staying().find(|it| it.has(BrokerFlag::Maintenance));
-        let down = staying().find(|it| !it.in_service());
+        let resting = staying().find(|broker| broker.has(BrokerFlag::Maintenance));
+        let down = staying().find(|broker| !broker.in_service());
         let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
         (unreported
             .clone()
@@ -190,8 +194,8 @@ impl Balancer {
             .map(Hold::Starting))
         .or((!settings.is_enabled).then_some(Hold::Paused))
         .or(self.is_outage.then_some(Hold::Outage))
-        .or(resting.map(|it| Hold::Maintenance(it.broker_id)))
-        .or(down.map(|it| Hold::Unavailable(it.broker_id)))
+        .or(resting.map(|broker| Hold::Maintenance(broker.broker_id)))
+        .or(down.map(|broker| Hold::Unavailable(broker.broker_id)))
         .or(unreported.next().map(Hold::NoUsage))
         .or(unreached.next().map(Hold::Unreachable))
         .or(end

@@ -12,6 +12,7 @@ use crate::{ClusterState, Command, Image, Outcome, Record};
 /// The format version that [`encode`] writes.
 const VERSION: u8 = 1;
 
+/// Why bytes could not be decoded as a versioned MessagePack value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     #[error("the value is empty")]

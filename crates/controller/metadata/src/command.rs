@@ -29,6 +29,8 @@ pub use imports::{ImportTarget, StraySource};
 pub use mirror::{MirrorChange, MirrorCommand, SourceTopic};
 pub use remote::{RemoteCommand, Restoration};
 
+/// A request to change the cluster's metadata. It is replicated in the Raft log, and every
+/// controller applies it with the same [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Command {
@@ -253,6 +255,8 @@ impl Command {
     }
 }
 
+/// What a broker declares when it joins the cluster: its identity, its addresses, and which of its
+/// logs may have lost data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Registration {
@@ -296,6 +300,7 @@ pub struct Registration {
     pub offline_directories: Vec<Uuid>,
 }
 
+/// One topic to create, with either a partition count or a manual replica assignment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTopic {
@@ -316,12 +321,14 @@ pub struct CreateTopic {
     pub owner: String,
 }
 
+/// A topic as a request identifies it: by name, or by topic id (KIP-516).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
     Name(String),
     Id(TopicId),
 }
 
+/// One topic to delete, and how long its logs are retained afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteTopic {
@@ -331,6 +338,7 @@ pub struct DeleteTopic {
     pub delay: Option<DeleteDelay>,
 }
 
+/// An increase of one topic's partition count (KIP-195).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreatePartitions {
@@ -363,6 +371,7 @@ pub enum AlterConfigOp {
     },
 }
 
+/// The changes to one resource's dynamic configs, which are applied together or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigAlteration {
@@ -371,6 +380,7 @@ pub struct ConfigAlteration {
     pub ops: Vec<(String, AlterConfigOp)>,
 }
 
+/// A leader's proposal of a new ISR for one partition (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlterPartition {
@@ -385,6 +395,8 @@ pub struct AlterPartition {
     pub recovered: bool,
 }
 
+/// The end of one replica's log, from which the controller elects the longest log when the ISR and
+/// ELR are empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogReport {
@@ -405,6 +417,7 @@ pub enum ElectionKind {
     Unclean,
 }
 
+/// A request for preferred or unclean leader elections (KIP-460).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ElectLeaders {
@@ -413,6 +426,7 @@ pub struct ElectLeaders {
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
 }
 
+/// A request to move one partition to other replicas, or to cancel its move (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reassignment {
@@ -422,6 +436,7 @@ pub struct Reassignment {
     pub replicas: Option<Vec<BrokerId>>,
 }
 
+/// The id and size of a new topic, as the CreateTopics response reports them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreatedTopic {
@@ -431,6 +446,8 @@ pub struct CreatedTopic {
     pub replication_factor: i16,
 }
 
+/// The controller's response to a [`Command`]. `Refused` rejects the whole command; a command with
+/// independent items has a result for each.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Outcome {

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::BrokerId;
 
+/// What a set of configs in the metadata applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
     Topic(String),

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
+/// A mark on one replica whose disk is full, or whose log is unavailable to its broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum DiskFault {

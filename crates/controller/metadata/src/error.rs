@@ -24,6 +24,8 @@ pub enum AlterPartitionError {
     IneligibleReplica(BrokerId),
 }
 
+/// Why a command, or one of its items, was rejected. Except after `OutcomeUnknown`, what was
+/// rejected has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 pub enum CommandError {

@@ -15,6 +15,7 @@ use crate::{
     Restored, RetainedTopic, Tombstones, remote::RemoteLogs,
 };
 
+/// One topic in the metadata image, with the state of each of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TopicImage {
@@ -151,7 +152,7 @@ impl Image {
                     .retained_topics
                     .get_mut(&id.topic_id)
                     .map(Arc::make_mut);
-                if let Some(state) = topic.and_then(|it| it.partitions.get_mut(&id.partition))
+                if let Some(state) = topic.and_then(|topic| topic.partitions.get_mut(&id.partition))
                     && !state.missed_markers.contains(marker)
                 {
                     state.missed_markers.push(*marker);
@@ -329,11 +330,14 @@ impl Image {
         }
         let mut others = other.configs.iter().peekable();
         for (resource, configs) in self.configs.iter() {
-            while let Some((removed, _)) = others.next_if(|it| it.0 != resource && it.0 < resource)
+            while let Some((removed, _)) =
+                others.next_if(|theirs| theirs.0 != resource && theirs.0 < resource)
             {
                 changed.push(&**removed);
             }
-            if (others.next_if(|it| it.0 == resource)).is_none_or(|it| it.1 != configs) {
+            if (others.next_if(|theirs| theirs.0 == resource))
+                .is_none_or(|theirs| theirs.1 != configs)
+            {
                 changed.push(&**resource);
             }
         }

@@ -69,11 +69,14 @@ impl Command {
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::AlterConfigs { alterations, .. }
-                if (alterations.iter()).any(|it| matches!(it.resource, ClientMetrics(_))) =>
+                if (alterations.iter())
+                    .any(|alteration| matches!(alteration.resource, ClientMetrics(_))) =>
             {
                 Level::V2
             }
-            Command::RegisterBroker(it) if !it.directory_epochs.is_empty() => Level::V2,
+            Command::RegisterBroker(registration) if !registration.directory_epochs.is_empty() => {
+                Level::V2
+            }
             Command::Barrier
             | Command::AlterScram { .. }
             | Command::Bootstrap { .. }

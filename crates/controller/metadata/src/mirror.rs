@@ -12,6 +12,7 @@ use crate::ConfigResource;
 
 pub use ottla_access::MIRROR_TOPIC_PREFIX;
 
+/// The stored definition and state of one mirror. Each of its topics has a separate record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mirror {
@@ -27,6 +28,7 @@ pub struct Mirror {
     pub promoted: Vec<TopicId>,
 }
 
+/// How a mirror connects to its source cluster, what it copies, and how fast.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirrorOptions {
@@ -46,6 +48,8 @@ pub struct MirrorOptions {
     pub skips_access: bool,
 }
 
+/// The stage of a mirror's life cycle. `Promoted` is final, and the only one in which its topics
+/// are writable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorState {
     Copying,
@@ -54,6 +58,7 @@ pub enum MirrorState {
     Promoted,
 }
 
+/// Whether a promotion waits for the source, and which of the copied records it keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PromotionMode {
     /// Waits until the source is quiet.
@@ -98,6 +103,8 @@ pub struct MirrorCut {
     pub copied_at: Option<WallClockMs>,
 }
 
+/// Ties a read-only topic to its mirror and its source topic, and holds the offset bounds of its
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirroredTopic {
@@ -131,8 +138,10 @@ pub struct Promotion {
     pub committed: Vec<ProducerId>,
 }
 
+/// The configs, ACLs, quotas and users that a mirror has copied from its source, with their values.
 pub type Settings = BTreeMap<Setting, SettingValue>;
 
+/// The key of one config, ACL, quota or SCRAM user that a mirror copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Setting {
     Config(ConfigResource, String),
@@ -141,6 +150,8 @@ pub enum Setting {
     User(String),
 }
 
+/// The value of the [`Setting`] of the same variant. An ACL has none, because its key describes it
+/// fully.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettingValue {
     Config(String),

@@ -20,9 +20,16 @@ impl Image {
     /// Returns the placement of new replicas on the brokers that accept them, of which `active` may
     /// lead. Lost brokers are used only if the others are fewer than `replicas`.
     pub(crate) fn striping(&self, active: &BTreeSet<BrokerId>, replicas: usize) -> Striping<'_> {
-        let brokers = self.brokers.values().filter(|it| it.refusal().is_none());
-        let is_short = brokers.clone().filter(|it| !it.is_leaving()).count() < replicas;
-        let brokers = brokers.filter(|it| is_short || !it.is_leaving());
+        let brokers = self
+            .brokers
+            .values()
+            .filter(|broker| broker.refusal().is_none());
+        let is_short = brokers
+            .clone()
+            .filter(|broker| !broker.is_leaving())
+            .count()
+            < replicas;
+        let brokers = brokers.filter(|broker| is_short || !broker.is_leaving());
         let sites = brokers.map(|broker| Site {
             broker: broker.broker_id,
             rack: broker.rack.as_deref(),
@@ -35,7 +42,7 @@ impl Image {
     pub(crate) fn first_leaders(&self, startable: &Electable) -> BTreeSet<BrokerId> {
         let working = &startable.brokers - &startable.in_maintenance;
         let mut brokers = working.iter().filter_map(|id| self.broker(*id));
-        if brokers.any(|it| it.refusal().is_none()) {
+        if brokers.any(|broker| broker.refusal().is_none()) {
             working
         } else {
             startable.brokers.clone()
@@ -45,7 +52,7 @@ impl Image {
     /// Counts the registered brokers that are not being decommissioned.
     pub(crate) fn staying_brokers(&self) -> usize {
         let all = self.brokers.values();
-        all.filter(|it| !it.has(BrokerFlag::Decommissioning))
+        all.filter(|broker| !broker.has(BrokerFlag::Decommissioning))
             .count()
     }
 
@@ -56,13 +63,15 @@ impl Image {
         broker_id: BrokerId,
     ) -> (usize, impl Iterator<Item = (PartitionId, &PartitionRecord)>) {
         let broker = self.broker(broker_id);
-        let is_staying = broker.is_some_and(|it| !it.has(BrokerFlag::Decommissioning));
+        let is_staying = broker.is_some_and(|broker| !broker.has(BrokerFlag::Decommissioning));
         let others = self.staying_brokers() - usize::from(is_staying);
-        let is_stranded =
-            move |it: &PartitionRecord| broker.is_some() && it.final_replication_factor() > others;
+        let is_stranded = move |record: &PartitionRecord| {
+            broker.is_some() && record.final_replication_factor() > others
+        };
         (
             others,
-            self.partitions().filter(move |(_, it)| is_stranded(it)),
+            self.partitions()
+                .filter(move |(_, record)| is_stranded(record)),
         )
     }
 

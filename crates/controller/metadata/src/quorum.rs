@@ -15,6 +15,7 @@ use ottla_types::{BrokerEpoch, BrokerId};
 /// The number of low bits of a log index that count within its era.
 pub(crate) const ERA_BITS: u32 = 40;
 
+/// The host and port at which other nodes reach a controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ControllerAddress {
@@ -59,6 +60,7 @@ pub struct Recovery {
     pub index: u64,
 }
 
+/// A change to what the metadata records about the quorum's voters and recoveries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum QuorumCommand {

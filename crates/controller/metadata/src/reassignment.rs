@@ -181,7 +181,7 @@ impl Image {
         electable: &Electable,
     ) -> Option<PartitionRecord> {
         let before = self.partition(step.id);
-        let before = before.filter(|it| it.partition_epoch == step.partition_epoch)?;
+        let before = before.filter(|record| record.partition_epoch == step.partition_epoch)?;
         let target = step.replicas.as_deref();
         if target.is_some_and(|target| self.check_target(before, target).is_err()) {
             return None;

@@ -248,6 +248,7 @@ pub struct AbsentLog {
     pub is_recovered: bool,
 }
 
+/// Whether a listener uses TLS, SASL, both or neither, as in `listener.security.protocol.map`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
     Plaintext,
@@ -258,6 +259,7 @@ pub enum SecurityProtocol {
     SaslSsl,
 }
 
+/// The address that a broker advertises to the clients of one listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Endpoint {
@@ -268,6 +270,7 @@ pub struct Endpoint {
     pub security: SecurityProtocol,
 }
 
+/// A broker's current registration, with its fencing, shutdown and disk state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BrokerRecord {
@@ -396,6 +399,7 @@ impl BrokerRecord {
     }
 }
 
+/// The changes to the client quotas of one entity (KIP-546).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaAlteration {

@@ -42,6 +42,7 @@ pub struct ObjectId {
     pub unique: Uuid,
 }
 
+/// Identifies a restore point in the bucket by its number and its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PointId {

@@ -8,6 +8,7 @@ use ottla_types::{ScramCredential, ScramMechanism, ScramUser};
 
 use crate::error::CommandError;
 
+/// A change to one user's SCRAM credentials (KIP-554).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScramChange {
     Upsert(ScramMechanism, ScramCredential),

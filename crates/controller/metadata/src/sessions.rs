@@ -44,6 +44,8 @@ pub enum Action {
     },
 }
 
+/// Why the active controller fences a broker. All but `SessionExpired` are evidence of a failure,
+/// and do not wait for the session timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
     /// The heartbeat stream broke and was not reopened within the grace period.
@@ -64,6 +66,7 @@ pub struct Due {
     pub action: Action,
 }
 
+/// The state that a broker reports in each heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// The index of the last metadata log entry that the broker has applied.

@@ -16,6 +16,8 @@ use ottla_types::BrokerId;
 use self::layout::Layout;
 use crate::Site;
 
+/// A broker as the planner sees it: where it is, whether it accepts replicas, and how much space it
+/// has.
 #[derive(Clone, Copy, Debug)]
 pub struct Broker<'a> {
     pub site: Site<'a>,
@@ -24,6 +26,7 @@ pub struct Broker<'a> {
     pub disk: Option<Disk>,
 }
 
+/// Whether a broker may receive replicas, and whether it may keep those that it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     Open,
@@ -33,6 +36,7 @@ pub enum BrokerState {
     Leaving,
 }
 
+/// The capacity and usage of all of one broker's disks together.
 #[derive(Clone, Copy, Debug)]
 pub struct Disk {
     pub total_bytes: u64,
@@ -44,6 +48,7 @@ pub struct Disk {
     pub largest_free_bytes: u64,
 }
 
+/// A partition as the planner sees it: its replicas, its load, and the limits on moving it.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
     /// The preferred leader first. During a reassignment, its target.
@@ -67,6 +72,7 @@ pub struct Partition {
     pub keeps_leader: bool,
 }
 
+/// The reasons for which the planner may move a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mobility {
     #[default]
@@ -77,6 +83,7 @@ pub enum Mobility {
     Fixed,
 }
 
+/// How far the planner levels the brokers, beyond the moves that are required.
 #[derive(Clone, Copy, Debug)]
 pub struct Goals {
     /// Whether to plan more than the required moves.
@@ -107,6 +114,8 @@ impl Reason {
     }
 }
 
+/// The new replicas of one partition, with the preferred leader first, and the goal that they
+/// serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The partition's position in the input.
@@ -123,6 +132,7 @@ pub enum Obstacle {
     NoSpace,
 }
 
+/// The moves that the planner proposes, and the partitions that it could not place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// At most one for each partition, in the order in which they were chosen.

@@ -75,7 +75,9 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
             vec![format!("finalize{}", String::from_iter(levels))]
         }
         Command::Mirror(MirrorCommand { name, change, .. }) => vec![match change {
-            MirrorChange::Create(it) => format!("create mirror {name}: {}", it.bootstrap.join(",")),
+            MirrorChange::Create(options) => {
+                format!("create mirror {name}: {}", options.bootstrap.join(","))
+            }
             MirrorChange::SetState(state) => format!("set mirror {name} to {state:?}"),
             MirrorChange::Delete(_) => format!("delete mirror {name}"),
             _ => format!("alter mirror {name}"),
@@ -131,28 +133,30 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
     }
     let topic = |name: &str| Subject::Topic(name.to_owned());
     let retained = |deletion: &Deletion| {
-        (image.retained(*deletion)).map_or(Subject::Cluster, |it| topic(&it.name))
+        (image.retained(*deletion)).map_or(Subject::Cluster, |deleted| topic(&deleted.name))
     };
     match command {
-        Command::CreateTopics { topics, .. } => each(topics, |it| topic(&it.name)),
-        Command::CreatePartitions { topics, .. } => each(topics, |it| topic(&it.name)),
-        Command::DeleteTopics { topics } => each(topics, |it| match &it.topic {
+        Command::CreateTopics { topics, .. } => each(topics, |request| topic(&request.name)),
+        Command::CreatePartitions { topics, .. } => each(topics, |request| topic(&request.name)),
+        Command::DeleteTopics { topics } => each(topics, |request| match &request.topic {
             TopicRef::Name(name) => topic(name),
             TopicRef::Id(id) => image.topic_name(*id).map_or(Subject::Cluster, topic),
         }),
         Command::UndeleteTopic(deletion, _) => vec![retained(deletion)],
         Command::PurgeTopics(all) => each(all, retained),
         Command::ImportStrays { target, .. } => vec![match target {
-            ImportTarget::Topic(it) => topic(&it.name),
-            ImportTarget::Partitions(it) => topic(&it.name),
+            ImportTarget::Topic(request) => topic(&request.name),
+            ImportTarget::Partitions(request) => topic(&request.name),
         }],
-        Command::AlterConfigs { alterations, .. } => each(alterations, |it| match &it.resource {
-            ConfigResource::Topic(name) => topic(name),
-            ConfigResource::Group(id) => Subject::Group(id.clone()),
-            _ => Subject::Cluster,
-        }),
+        Command::AlterConfigs { alterations, .. } => {
+            each(alterations, |alteration| match &alteration.resource {
+                ConfigResource::Topic(name) => topic(name),
+                ConfigResource::Group(id) => Subject::Group(id.clone()),
+                _ => Subject::Cluster,
+            })
+        }
         Command::AlterPartitionReassignments { reassignments, .. } => {
-            each(reassignments, |it| topic(&it.topic))
+            each(reassignments, |reassignment| topic(&reassignment.topic))
         }
         Command::Balance(BalanceCommand::SetReplicationFactor { topic_id, .. }) => {
             Vec::from_iter(image.topic_name(*topic_id).map(topic))

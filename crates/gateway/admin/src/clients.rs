@@ -17,5 +17,5 @@ fn offer(cx: &RequestContext, instance_id: Uuid) -> Offer {
 /// Returns `telemetry.max.bytes`.
 fn bytes_max(cx: &RequestContext) -> i32 {
     let value = cx.config().server.statics().value("telemetry.max.bytes");
-    value.and_then(|it| it.parse().ok()).unwrap_or_default()
+    value.and_then(|text| text.parse().ok()).unwrap_or_default()
 }

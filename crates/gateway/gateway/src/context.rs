@@ -68,6 +68,8 @@ impl BudgetOwner for Shared {
     }
 }
 
+/// What a handler knows besides the request body: the header, the client and its quotas, and the
+/// node that serves it.
 #[derive(Clone)]
 pub struct RequestContext {
     pub(crate) shared: Arc<Shared>,

@@ -93,8 +93,10 @@ impl Gateway {
         } in listeners
         {
             let acceptor = Acceptor::new(
-                (shared, &gateway.shutdown),
-                (name, security),
+                shared,
+                &gateway.shutdown,
+                name,
+                security,
                 replication,
                 Arc::clone(&rate),
             );

@@ -111,7 +111,8 @@ impl Connections {
     pub(crate) fn try_register(
         self: &Arc<Self>,
         address: IpAddr,
-        (listener, listener_limits): (&str, ListenerLimits),
+        listener: &str,
+        listener_limits: ListenerLimits,
         limits: &ConnectionLimits,
         needs_login: bool,
     ) -> Option<ConnectionSlot> {
@@ -343,12 +344,7 @@ mod tests {
         }
 
         fn open(&self, address: &str, needs_login: bool) -> Option<ConnectionSlot> {
-            (self.0).try_register(
-                address.parse().unwrap(),
-                ("A", self.2),
-                &self.1,
-                needs_login,
-            )
+            (self.0).try_register(address.parse().unwrap(), "A", self.2, &self.1, needs_login)
         }
 
         fn fill(&self, address: &str, needs_login: bool) -> Vec<ConnectionSlot> {

@@ -27,6 +27,7 @@ pub(crate) trait BudgetOwner: Send + Sync {
     fn usage(&self) -> Vec<Usage>;
 }
 
+/// The live counters of one gateway, which all of its connections update.
 #[derive(Debug)]
 pub struct GatewayMetrics {
     apis: Vec<(Api, ApiMetrics)>,
@@ -87,6 +88,7 @@ impl GatewayMetrics {
     }
 }
 
+/// A copy of a gateway's counters and gauges, for the metrics exporter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewaySnapshot {
     /// Metrics of each served API, sorted by API key.

@@ -10,10 +10,13 @@ use crate::{context::RequestContext, translate::pattern::compile};
 
 const MATCH_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the items whose whole name matches an RE2 pattern, or INVALID_REGULAR_EXPRESSION if the
-/// pattern is malformed or exceeds a limit.
+/// Returns the items whose whole name matches an RE2 pattern.
 ///
 /// `items` must yield only what the client may see: the time that a match takes reveals the name.
+///
+/// # Errors
+/// Returns INVALID_REGULAR_EXPRESSION if the pattern is malformed or exceeds a limit on its size or
+/// its matching time, and UNKNOWN_SERVER_ERROR if the blocking task panics or is cancelled.
 pub async fn matching<T: Send + 'static>(
     cx: &RequestContext,
     pattern: String,

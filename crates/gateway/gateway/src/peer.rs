@@ -7,6 +7,7 @@ use ottla_security::Principal;
 
 use crate::telemetry::Client;
 
+/// The client of a connection, as authorization, quotas and budgets identify it.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// Name of the listener that the client connected to. Responses advertise addresses on this

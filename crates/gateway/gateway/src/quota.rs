@@ -23,12 +23,14 @@ pub use metrics::{QuotaMetrics, ThrottleSnapshot};
 /// The longest delay of a connection over its address's quota before it is closed (KIP-612).
 const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
+/// Meters the usage of client quotas on this node, and finds the quotas that apply to each request.
 pub struct QuotaManager {
     config: QuotaConfig,
     meters: Meters,
     metrics: Arc<QuotaMetrics>,
 }
 
+/// The throttling state that a connection carries from one request to the next.
 #[derive(Default)]
 pub struct ConnectionThrottle {
     /// A mute that the connection has not applied yet.
@@ -73,11 +75,11 @@ impl QuotaManager {
                 quota.per_client_id.then_some(client_id),
             );
             let limit = self.meters.limit(kind, quota.value, user, group);
-            let names = (group.0.unwrap_or_default(), group.1.unwrap_or_default());
+            let (user, client_id) = (group.0.unwrap_or_default(), group.1.unwrap_or_default());
             let clients = &self.metrics.clients;
             Some((
                 limit,
-                clients.usage(kind, limit.meter, quota.value.get(), names),
+                clients.usage(kind, limit.meter, quota.value.get(), user, client_id),
             ))
         });
         limits.iter().any(Option::is_some).then(|| {

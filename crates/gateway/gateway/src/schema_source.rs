@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use ottla_config::SchemaValidation;
 use ottla_records::Record;
 
+/// A cached view of a schema registry, against which the gateway validates produced records.
 pub trait SchemaSource: fmt::Debug + Send + Sync {
     /// Updates the cached schemas: with `current` to include every completed registration, and
     /// otherwise if that is due. The error says why the registry is unavailable.
@@ -34,6 +35,7 @@ pub struct BatchScope<'a> {
 /// Validates one record. The error is the message for the producer.
 pub type RecordCheck<'a> = Box<dyn FnMut(&Record<'_>) -> Result<(), String> + 'a>;
 
+/// The part of a record that is validated against a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordPart {
     Key,

@@ -29,9 +29,11 @@ fn locate(arguments: &BucketArguments) -> Result<(String, String), String> {
     let loaded = ServerConfig::load(&sources)
         .map_err(|errors| format!("invalid configuration:\n{errors}"))?;
     let remote = loaded.config.remote;
-    remote.map(|it| (it.url, it.options)).ok_or_else(|| {
-        "no bucket is named: use --url, or --config with ottla.remote.storage.url".to_owned()
-    })
+    remote
+        .map(|remote| (remote.url, remote.options))
+        .ok_or_else(|| {
+            "no bucket is named: use --url, or --config with ottla.remote.storage.url".to_owned()
+        })
 }
 
 async fn inspect(

@@ -56,13 +56,13 @@ pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
 
 fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
     if let ottla_cli::Command::Quorum(quorum) = &command
-        && let Some(it) = quorum.recovery()
+        && let Some(recovery) = quorum.recovery()
     {
         let recovered = recover_quorum(
-            it.config.clone(),
-            it.overrides.clone(),
-            it.execute,
-            it.force,
+            recovery.config.clone(),
+            recovery.overrides.clone(),
+            recovery.execute,
+            recovery.force,
         );
         return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
     }

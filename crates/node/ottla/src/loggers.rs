@@ -250,7 +250,7 @@ mod tests {
             let logs = name != "ottla"
                 && manifest
                     .lines()
-                    .any(|it| it.starts_with("tracing ") || it.starts_with("tracing."));
+                    .any(|line| line.starts_with("tracing ") || line.starts_with("tracing."));
             let logger = format!("ottla_{}", name.replace('-', "_"));
             assert!(!logs || LOGGERS.contains(&logger.as_str()), "{logger}");
         }

@@ -5,7 +5,10 @@ use ottla_metadata::MirrorOptions;
 use ottla_types::SecretBytes;
 
 pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, String> {
-    let properties = source.properties.iter().flat_map(|it| it.iter());
+    let properties = source
+        .properties
+        .iter()
+        .flat_map(|properties| properties.iter());
     let options = MirrorOptions {
         bootstrap: source.bootstrap,
         controllers: source.controllers,
@@ -18,11 +21,11 @@ pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, String>
     };
     let survey = ottla_mirror::survey(&options).await;
     let survey = survey.map_err(|error| error.to_string())?;
-    let topics = survey.topics.into_iter().map(|it| SourceTopic {
-        name: it.name,
-        partitions: it.partitions,
-        records: it.records,
-        bytes: it.bytes,
+    let topics = survey.topics.into_iter().map(|topic| SourceTopic {
+        name: topic.name,
+        partitions: topic.partitions,
+        records: topic.records,
+        bytes: topic.bytes,
     });
     Ok(SourceReport {
         cluster_id: survey.cluster_id,

@@ -9,6 +9,7 @@ use ottla_config::{ConfigFile, Sources};
 
 use crate::exit::ExitReason;
 
+/// The size, data directory, ports and settings of a local development cluster.
 #[derive(Clone)]
 pub struct DevOptions {
     /// Number of combined broker and controller nodes.

@@ -64,7 +64,10 @@ impl HttpAuth {
     ) -> HttpAuth {
         let listeners = &config.listeners;
         let name = listeners.http_security.as_ref().map(|(name, _)| name);
-        let serves_kafka = listeners.clients.iter().any(|it| Some(&it.name) == name);
+        let serves_kafka = listeners
+            .clients
+            .iter()
+            .any(|listener| Some(&listener.name) == name);
         let anonymous_refusal = match name {
             None => Some("set ottla.http.security.listener.name to enable this endpoint"),
             Some(_) if serves_kafka || config.console.anonymous_full_access => None,

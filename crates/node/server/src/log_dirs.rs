@@ -41,10 +41,10 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
     }
     if config.roles.controller && with_store.is_empty() {
         let lost = if is_default {
-            (layout.store.as_ref()).filter(|it| !dirs().any(|dir| resolve(dir) == **it))
+            (layout.store.as_ref()).filter(|store| !dirs().any(|dir| resolve(dir) == **store))
         } else {
             Some(&config.metadata_log_dir)
-                .filter(|it| !is_mounted(it) && !has_store(&it.join(STORE_DIRECTORY)))
+                .filter(|dir| !is_mounted(dir) && !has_store(&dir.join(STORE_DIRECTORY)))
         };
         if let Some(lost) = lost {
             return Err(ExitReason::Start(format!(

@@ -168,7 +168,7 @@ impl Node {
             }
             broker_config.connectors = self.peers.connectors.clone();
             broker_config.events = self.state.events.clone();
-            broker_config.bucket = self.bucket.as_ref().map(|it| it.bucket.clone());
+            broker_config.bucket = self.bucket.as_ref().map(|remote| remote.bucket.clone());
             Some(broker_config)
         } else {
             None
@@ -230,7 +230,7 @@ impl Node {
         let mut config = wiring::controller_config(&self.config);
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
-        config.origin = self.bucket.clone().map(|it| it as _);
+        config.origin = self.bucket.clone().map(|remote| remote as _);
         preflight.label_new_store().await;
         preflight.restrict_store();
         quorum::record_new(&self.config).await?;
@@ -310,15 +310,14 @@ impl Node {
                 transactions.handle(),
                 monitor.server(),
                 backup,
-                self.start_mirrors(broker.handle(), (groups.handle(), transactions.handle())),
+                self.start_mirrors(broker.handle(), groups.handle(), transactions.handle()),
             ),
         );
         self.start_registry(broker.handle());
-        let gateway = start_gateway(
-            &self.config,
-            &self.state,
+        let gateway = self.start_gateway(
             broker.handle(),
-            (groups.handle(), transactions.handle()),
+            groups.handle(),
+            transactions.handle(),
             clients,
             &replication,
             loggers,
@@ -337,6 +336,45 @@ impl Node {
         self.transactions = Some(transactions);
         self.gateway = Some(gateway);
         Ok(())
+    }
+
+    fn start_gateway(
+        &self,
+        broker: BrokerHandle,
+        groups: GroupsHandle,
+        transactions: TransactionsHandle,
+        clients: Vec<Bound>,
+        replication: &mpsc::Sender<(Stream, Principal)>,
+        loggers: Arc<dyn Loggers>,
+    ) -> Gateway {
+        let mut listeners = Vec::with_capacity(clients.len());
+        for bound in clients {
+            let address = format_address(bound.socket.local_addr());
+            let advertised = bound.advertised.as_ref();
+            let advertised =
+                advertised.map_or_else(String::new, |(host, port)| format!("{host}:{port}"));
+            info!(listener = bound.name, %address, %advertised, "bound kafka listener, which opens once the broker is live");
+            let is_inter_broker = self.config.listeners.inter_broker.as_ref() == Some(&bound.name);
+            listeners.push(GatewayListener {
+                security: self.state.security.listener(&bound.name),
+                name: bound.name,
+                socket: bound.socket,
+                replication: is_inter_broker.then(|| replication.clone()),
+            });
+        }
+        let mut config = GatewayConfig::new(Arc::clone(&self.config));
+        if let Some(registry) = self.state.registry.lock().clone() {
+            config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
+        }
+        Gateway::start(
+            broker,
+            groups,
+            transactions,
+            Box::new(self.state.admin(loggers)),
+            config,
+            listeners,
+            CancellationToken::new(),
+        )
     }
 
     /// Waits until the node serves requests. Polls, because that depends on state in three crates.
@@ -380,13 +418,16 @@ impl Node {
     /// Does what the broker's own rejection would have done: in a copy of a combined node,
     /// the controller is rejected first.
     async fn mark_logs_as_copy(&self) {
-        let epoch = self.broker.as_ref().map(|it| it.handle().broker_epoch());
+        let epoch = self
+            .broker
+            .as_ref()
+            .map(|broker| broker.handle().broker_epoch());
         if !self.config.roles.broker || epoch.flatten().is_some() {
             return;
         }
         let dirs = self.config.log_dirs.clone();
         let mark =
-            move || (dirs.iter()).try_for_each(|it| LogDir::mark_as_copy(Arc::new(OsFiles), it));
+            move || (dirs.iter()).try_for_each(|dir| LogDir::mark_as_copy(Arc::new(OsFiles), dir));
         if let Ok(Err(error)) = tokio::task::spawn_blocking(mark).await {
             tracing::warn!(%error, "failed to mark the log directory as a copy");
         }
@@ -445,45 +486,6 @@ async fn wait_for_rejection(broker: &BrokerHandle) -> String {
         }
         tokio::time::sleep(REJECTION_POLL_INTERVAL).await;
     }
-}
-
-fn start_gateway(
-    config: &Arc<ServerConfig>,
-    state: &NodeState,
-    broker: BrokerHandle,
-    (groups, transactions): (GroupsHandle, TransactionsHandle),
-    clients: Vec<Bound>,
-    replication: &mpsc::Sender<(Stream, Principal)>,
-    loggers: Arc<dyn Loggers>,
-) -> Gateway {
-    let mut listeners = Vec::with_capacity(clients.len());
-    for bound in clients {
-        let address = format_address(bound.socket.local_addr());
-        let advertised = bound.advertised.as_ref();
-        let advertised =
-            advertised.map_or_else(String::new, |(host, port)| format!("{host}:{port}"));
-        info!(listener = bound.name, %address, %advertised, "bound kafka listener, which opens once the broker is live");
-        let is_inter_broker = config.listeners.inter_broker.as_ref() == Some(&bound.name);
-        listeners.push(GatewayListener {
-            security: state.security.listener(&bound.name),
-            name: bound.name,
-            socket: bound.socket,
-            replication: is_inter_broker.then(|| replication.clone()),
-        });
-    }
-    let mut config = GatewayConfig::new(Arc::clone(config));
-    if let Some(registry) = state.registry.lock().clone() {
-        config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
-    }
-    Gateway::start(
-        broker,
-        groups,
-        transactions,
-        Box::new(state.admin(loggers)),
-        config,
-        listeners,
-        CancellationToken::new(),
-    )
 }
 
 /// Returns `ottla.shutdown.timeout.ms` as a duration.

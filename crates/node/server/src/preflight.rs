@@ -214,7 +214,9 @@ impl Preflight {
 /// Checks the directory, or the parent in which it would be created.
 fn check_writable(dir: &Path) -> Result<(), Errno> {
     let existing = dir.ancestors().find(|path| path.exists());
-    existing.map_or(Ok(()), |it| rustix::fs::access(it, Access::WRITE_OK))
+    existing.map_or(Ok(()), |ancestor| {
+        rustix::fs::access(ancestor, Access::WRITE_OK)
+    })
 }
 
 fn rejected(error: &dyn std::fmt::Display) -> ExitReason {

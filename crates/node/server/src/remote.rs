@@ -41,10 +41,14 @@ impl NodeBucket {
         let refused = |reason: &str| {
             ExitReason::Start(format!("cannot use the bucket {}: {reason}", config.url))
         };
-        let store = ottla_bucket::open(&config.url, &config.options).map_err(|it| refused(&it))?;
+        let store =
+            ottla_bucket::open(&config.url, &config.options).map_err(|reason| refused(&reason))?;
         let bucket = Bucket::new(store, config.cache_bytes);
         // A drill must not write. Its brokers never claim the bucket, and all others test it first.
-        let may_be_drill = config.restore.as_ref().is_some_and(|it| !it.is_takeover);
+        let may_be_drill = config
+            .restore
+            .as_ref()
+            .is_some_and(|restore| !restore.is_takeover);
         if server.roles.broker && !may_be_drill {
             let bucket = bucket.clone();
             if let Some(Ok(false)) = briefly(async move { bucket.honors_conditions().await }).await
@@ -133,7 +137,7 @@ impl Peers for RemotePeers {
 
     fn pause_transactions(&self, deadline: Instant) -> BoxFuture<'_, Box<dyn Send>> {
         let pause = self.transactions.coordinator().pause(deadline);
-        pause.map(|it| Box::new(it) as Box<dyn Send>).boxed()
+        pause.map(|guard| Box::new(guard) as Box<dyn Send>).boxed()
     }
 }
 

@@ -139,7 +139,11 @@ impl NodeSecurity {
         config: &ServerConfig,
         properties: &Properties,
     ) -> Result<(), SettingError> {
-        let Some(authorizer) = config.authorizer.as_ref().filter(|it| it.allow_if_no_acl) else {
+        let Some(authorizer) = config
+            .authorizer
+            .as_ref()
+            .filter(|authorizer| authorizer.allow_if_no_acl)
+        else {
             return Ok(());
         };
         let (listeners, is_single) = (&config.listeners, config.quorum == QuorumConfig::SingleNode);

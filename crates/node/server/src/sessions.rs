@@ -52,8 +52,9 @@ impl Sessions {
         open.retain(|_, session| now < session.expires);
         if open.len() >= SESSIONS_MAX {
             let ledger = self.ledger(&open);
-            let first =
-                (open.iter()).min_by_key(|(_, it)| (Reverse(ledger.held(&it.tenant)), it.expires));
+            let first = (open.iter()).min_by_key(|(_, session)| {
+                (Reverse(ledger.held(&session.tenant)), session.expires)
+            });
             if let Some(hash) = first.map(|(hash, _)| hash.clone()) {
                 open.remove(&hash);
                 self.evictions.fetch_add(1, Ordering::Relaxed);

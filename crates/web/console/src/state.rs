@@ -21,6 +21,8 @@ const CLIENT_LIFETIME: Duration = Duration::from_secs(300);
 /// leaves threads for logins and metrics.
 const WORKERS_MAX: usize = 4;
 
+/// What the node gives the console at startup: access to the cluster, the security settings of the HTTP
+/// port, and the means to shut down.
 pub struct ConsoleConfig {
     /// `node.id`.
     pub node_id: i32,
@@ -137,7 +139,7 @@ impl Console {
         let budgets = [self.workers.clone(), self.downloads.clone()];
         let admins = Arc::downgrade(&self.admins);
         move || {
-            let clients = admins.upgrade().map(|it| it.lock().usage());
+            let clients = admins.upgrade().map(|admins| admins.lock().usage());
             budgets.iter().map(Budget::usage).chain(clients).collect()
         }
     }

@@ -17,6 +17,7 @@ pub(crate) type Object = Map<String, Value>;
 /// Maximum size of a schema's metadata and rules, and of a change to a config, as JSON.
 pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
 
+/// One version of a subject, and the schema that is registered under it.
 #[derive(Clone, Debug)]
 pub struct Version {
     /// The subject, with its context prefix unless it is in the default context.
@@ -48,6 +49,7 @@ pub struct Content {
     pub(crate) rule_set: Compact,
 }
 
+/// A schema's dependency on another schema, which is identified by its subject and version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SchemaReference {
     /// The Avro type name, Protobuf import path or JSON Schema `$ref` that it resolves.

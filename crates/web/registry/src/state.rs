@@ -184,7 +184,7 @@ impl State {
             (KeyType::Schema, None) => self.remove(&subject, number),
             (KeyType::Schema, Some(fields)) => {
                 let id = field(&fields, "id").ok_or("missing id")?;
-                self.apply_schema((&subject, number), id, value, owner)?;
+                self.apply_schema(&subject, number, id, value, owner)?;
             }
             (KeyType::Config, Some(mut config)) => {
                 config.retain(|name, value| {
@@ -250,7 +250,8 @@ impl State {
 
     fn apply_schema(
         &mut self,
-        (subject, version): (&str, i32),
+        subject: &str,
+        version: i32,
         id: i32,
         value: &[u8],
         owner: &Tenant,

@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 const MESSAGE_CHARS_MAX: usize = 400;
 
+/// Why a schema is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
     /// The text is malformed, or refers to something that is not defined.

@@ -14,6 +14,7 @@ pub const VALUE_SCHEMA_ID_HEADER: &str = "__value_schema_id";
 const MAGIC_ID: u8 = 0;
 const MAGIC_GUID: u8 = 1;
 
+/// How a record identifies the schema with which it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     /// Unique within a registry context.

@@ -93,7 +93,7 @@ impl JsonSchema {
         let document = check_depth(payload, self.payload_depth)
             .and_then(|()| JsonText::parse(payload))
             .map_err(|error| mismatch(format!("invalid JSON: {error}")))?;
-        Meter::run(proceed, (payload.len(), self.graph.name_states), |meter| {
+        Meter::run(proceed, payload.len(), self.graph.name_states, |meter| {
             let is_affordable = |mode| cost::is_affordable(&self.graph, payload, mode, meter);
             if self.needs_estimate && !is_affordable(Mode::Decide) {
                 return Err(mismatch("the document is too complex to validate"));

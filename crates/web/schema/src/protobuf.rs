@@ -80,15 +80,21 @@ impl Protobuf {
         let scope =
             |name: &str, members: usize| (1 + members) * (DECLARATION_BYTES + 4 * name.len());
         let messages = pool.all_messages();
-        let messages =
-            messages.map(|it| scope(it.full_name(), it.fields().len() + it.oneofs().len()));
+        let messages = messages.map(|message| {
+            scope(
+                message.full_name(),
+                message.fields().len() + message.oneofs().len(),
+            )
+        });
         let enums = pool
             .all_enums()
-            .map(|it| scope(it.full_name(), it.values().len()));
+            .map(|enumeration| scope(enumeration.full_name(), enumeration.values().len()));
         let services = pool
             .services()
-            .map(|it| scope(it.full_name(), it.methods().len()));
-        let extensions = pool.all_extensions().map(|it| scope(it.full_name(), 0));
+            .map(|service| scope(service.full_name(), service.methods().len()));
+        let extensions = pool
+            .all_extensions()
+            .map(|extension| scope(extension.full_name(), 0));
         let files = pool.file_descriptor_protos();
         let files = files.map(|file| DECLARATION_BYTES + 8 * file.encoded_len());
         let declarations = messages.chain(enums).chain(services).chain(extensions);

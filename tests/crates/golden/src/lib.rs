@@ -97,7 +97,9 @@ fn advice(level: Level) -> String {
 /// Returns the lowest level that may still change.
 fn unreleased() -> Level {
     let numbers = env!("CARGO_PKG_VERSION").split(['.', '-']).take(3);
-    let version: Vec<u32> = numbers.map(|it| it.parse().expect("a number")).collect();
+    let version: Vec<u32> = numbers
+        .map(|number| number.parse().expect("a number"))
+        .collect();
     let released = (1..)
         .zip(RELEASES)
         .filter(|(_, first)| version[..] >= first[..]);

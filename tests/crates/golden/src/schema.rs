@@ -53,7 +53,7 @@ fn golden_schema() {
     drop_unused_aliases(&mut facts);
     for level in (1..unreleased().0).map(Level) {
         let text = fs::read_to_string(directory(level).join("schema.txt")).unwrap();
-        let gone: Vec<_> = text.lines().filter(|it| !facts.contains(*it)).collect();
+        let gone: Vec<_> = text.lines().filter(|fact| !facts.contains(*fact)).collect();
         assert!(
             gone.is_empty(),
             "changed or removed:\n  {}\n{}\nIf only a Rust name changed, and no byte, edit \
@@ -89,7 +89,9 @@ fn ungated(new: &Facts, released: &Facts, level: Level) -> Vec<String> {
                 "{fact}\n  needs #[serde(default, skip_serializing_if = ...)], and must keep its \
                  default until level {level} is finalized"
             ))
-        } else if declared.is_some_and(|it| it.parse().is_ok_and(|it| Level(it) < level)) {
+        } else if declared
+            .is_some_and(|declared| declared.parse().is_ok_and(|number| Level(number) < level))
+        {
             Some(format!("{fact}\n  is new, so its level is Level::V{level}"))
         } else {
             None
@@ -107,7 +109,8 @@ fn drop_unused_aliases(facts: &mut Facts) {
         let (krate, rest) = alias.split_once("type ").unwrap();
         let name = rest.split(['=', '<']).next();
         let own = facts.iter().filter_map(|fact| fact.strip_prefix(krate));
-        let mut words = own.flat_map(|fact| fact.split(|it: char| !it.is_alphanumeric()));
+        let mut words =
+            own.flat_map(|fact| fact.split(|character: char| !character.is_alphanumeric()));
         words.any(|word| Some(word) == name)
     };
     while let Some(at) = aliases.iter().position(|alias| is_used(alias, facts)) {
@@ -213,9 +216,11 @@ impl Reader<'_> {
         let ends_item = |token: &TokenTree| is(token, ";") || is_braced(token);
         for item in tokens.split_inclusive(ends_item) {
             let (attributes, item) = split_attributes(item);
-            let is_serde = |it: &String| it.starts_with("derive") && it.contains("Deserialize");
+            let is_serde = |attribute: &String| {
+                attribute.starts_with("derive") && attribute.contains("Deserialize")
+            };
             match item {
-                _ if attributes.iter().any(|it| it == "cfg(test)") => {}
+                _ if attributes.iter().any(|attribute| attribute == "cfg(test)") => {}
                 [_, name, rest @ ..] if self.has_serde && attributes.iter().any(is_serde) => {
                     let owner = format!("{} {name}", self.krate);
                     self.shape(&owner, &attributes, rest, is(&item[0], "enum"));
@@ -330,8 +335,10 @@ fn attributes_within(token: &TokenTree) -> Vec<String> {
 }
 
 fn serde_only(attributes: &[String]) -> String {
-    let serde = attributes.iter().filter(|it| it.starts_with("serde"));
-    serde.map(|it| format!(" {it}")).collect()
+    let serde = attributes
+        .iter()
+        .filter(|attribute| attribute.starts_with("serde"));
+    serde.map(|attribute| format!(" {attribute}")).collect()
 }
 
 /// Formats tokens without what has no effect on a format: spaces, comments, paths and visibility.
@@ -345,8 +352,10 @@ fn text(tokens: &[TokenTree]) -> String {
         let members = Vec::from_iter(group.stream());
         let members = members
             .split(|token| is(token, ","))
-            .filter(|it| !it.is_empty());
-        let members: Vec<_> = members.map(|it| text(split_attributes(it).1)).collect();
+            .filter(|member| !member.is_empty());
+        let members: Vec<_> = members
+            .map(|member| text(split_attributes(member).1))
+            .collect();
         let (open, close) = match group.delimiter() {
             Delimiter::Brace => ('{', '}'),
             Delimiter::Bracket => ('[', ']'),

@@ -50,7 +50,7 @@ impl World {
             }
             // the leader's maximal ISR must include the controller's ISR.
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
-            if let Some(leading) = leads.filter(|it| it.epoch == record.leader_epoch)
+            if let Some(leading) = leads.filter(|leading| leading.epoch == record.leader_epoch)
                 && !leading.maximal_isr.contains_all(record.isr)
             {
                 let id = node.id;

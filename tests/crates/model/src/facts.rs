@@ -62,7 +62,7 @@ impl From<&Node> for NodeFacts {
                 maximal_isr: Members::of(&leader.maximal_isr()),
             }),
             follows: follows.and_then(|(leader, epoch)| Some((index_of(&leader)?, epoch))),
-            proposal: proposal.map(|it| (it.leader_epoch, it.partition_epoch)),
+            proposal: proposal.map(|proposal| (proposal.leader_epoch, proposal.partition_epoch)),
         }
     }
 }

@@ -44,7 +44,8 @@ impl World {
                 Work::Pause(deadline, guard) => remote.pause = Some((deadline, guard)),
                 Work::Request(request) => drop(self.send_to_store(node, request)),
                 Work::Call(peer, call, reply) => {
-                    let Some(peer) = self.nodes.iter().position(|it| it.id == peer) else {
+                    let Some(peer) = self.nodes.iter().position(|candidate| candidate.id == peer)
+                    else {
                         continue;
                     };
                     let find = move |world: &mut World| {

@@ -67,7 +67,10 @@ impl World {
                 },
                 ..known
             };
-            let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
+            let originals = self
+                .compaction
+                .as_mut()
+                .map(|compaction| compaction.originals_at(self.now));
             let seen = refreshed(known, incarnation, &replica, originals);
             if seen.unreadable && !replica.failed {
                 let message = format!("broker {} {} cannot be read", node + 1, replica.id);
@@ -200,7 +203,9 @@ impl World {
         let is_eligible = record
             .is_some_and(|record| record.elr.contains(&broker) && !record.is_offline_on(broker));
         let compaction = self.compaction.as_ref();
-        !is_eligible && compaction.is_some_and(|it| it.originals.may_refill(id, seen.log_end))
+        !is_eligible
+            && compaction
+                .is_some_and(|compaction| compaction.originals.may_refill(id, seen.log_end))
     }
 
     /// Checks a changed replica on its own and against the partition's other replicas.

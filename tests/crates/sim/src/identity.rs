@@ -31,7 +31,10 @@ impl World {
         let disks = std::mem::take(&mut self.unmounted);
         if !disks.is_empty() {
             let image = self.controllers.image();
-            if image.partitions().any(|(_, it)| !it.absent_logs.is_empty()) {
+            if image
+                .partitions()
+                .any(|(_, record)| !record.absent_logs.is_empty())
+            {
                 self.trace.reach("an absent log directory came back");
             }
             let mut rng = Rng::new(self.rng.draw());

@@ -26,8 +26,8 @@ impl World {
         let (broker, incarnation) = (self.nodes[node].id, self.nodes[node].incarnation);
         for ((of, id), seen) in &self.seen {
             let record = self.controllers.image().partition(*id);
-            let is_member =
-                record.is_some_and(|it| it.isr.contains(&broker) || it.elr.contains(&broker));
+            let is_member = record
+                .is_some_and(|record| record.isr.contains(&broker) || record.elr.contains(&broker));
             if *of == node && seen.is_from(incarnation) && is_member {
                 let kept = seen.flushed.min(self.committed.end(*id));
                 self.losses.kept.insert((*id, node), (kept, self.now));
@@ -89,7 +89,7 @@ impl World {
         let end = self.seen.get(&(leader, id)).map_or(0, |seen| seen.log_end);
         // A leader that has less than the bucket continues at the bucket's end.
         let remote = self.controllers.image().remote_log(id);
-        let end = end.max(remote.map_or(0, |it| it.end.get()));
+        let end = end.max(remote.map_or(0, |log| log.end.get()));
         let kept = self.losses.kept.iter().filter(|((of, _), _)| *of == id);
         if let Some(((_, node), (kept, _))) = kept.max_by_key(|(_, (kept, _))| *kept)
             && *kept > end

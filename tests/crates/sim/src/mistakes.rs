@@ -75,7 +75,9 @@ impl Node {
             return false;
         };
         let replicas = broker.replicas();
-        replicas.iter().any(|it| self.is_missing_records(it))
+        replicas
+            .iter()
+            .any(|replica| self.is_missing_records(replica))
     }
 }
 

@@ -188,7 +188,9 @@ impl World {
                 let cut = others
                     .into_iter()
                     .filter(|_| fault.choice.is_multiple_of(2));
-                cut.chain([me]).map(|it| (it, Place::Bucket)).collect()
+                cut.chain([me])
+                    .map(|place| (place, Place::Bucket))
+                    .collect()
             }
             FaultKind::CutPair => both(one).to_vec(),
             FaultKind::CutOneWay => {

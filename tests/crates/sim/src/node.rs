@@ -188,8 +188,11 @@ impl Node {
         let mut config = config(self.id, &self.disks, params);
         let (client, work) = Client::new(store.clone());
         let open = |bytes| Bucket::new(Arc::new(client.clone()), bytes);
-        config.bucket = params.bucket.map(|it| open(it.cache_bytes));
-        let remote = config.bucket.clone().map(|it| (it, config.server.clone()));
+        config.bucket = params.bucket.map(|bucket| open(bucket.cache_bytes));
+        let remote = config
+            .bucket
+            .clone()
+            .map(|bucket| (bucket, config.server.clone()));
         self.step_at = vec![[None; 2]; config.shard_count()];
         let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.incarnation)
         else {
@@ -217,7 +220,8 @@ impl Node {
         let groups = self.groups.as_ref().filter(|_| params.has_share_group());
         self.shares =
             groups.map(|groups| SimShares::new(broker.handle(), groups.runtime.topic().clone()));
-        self.remote = remote.and_then(|it| SimRemote::start(broker.handle(), it, (client, work)));
+        self.remote =
+            remote.and_then(|remote| SimRemote::start(broker.handle(), remote, (client, work)));
         self.broker = Some(broker);
         true
     }
@@ -258,7 +262,10 @@ impl Node {
     pub(crate) fn running_transactions(
         &mut self,
     ) -> Option<&mut DrivenCoordinator<TxnCoordinator>> {
-        let pause = self.remote.as_ref().and_then(|it| it.pause.as_ref());
+        let pause = self
+            .remote
+            .as_ref()
+            .and_then(|remote| remote.pause.as_ref());
         let is_paused = pause
             .is_some_and(|(until, guard)| guard.strong_count() > 0 && self.deadline(0) < *until);
         self.transactions.as_mut().filter(|_| !is_paused)
@@ -273,7 +280,9 @@ impl Node {
 }
 
 fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
-    let mut overrides = params.bucket.map_or_else(Vec::new, |it| it.configs());
+    let mut overrides = params
+        .bucket
+        .map_or_else(Vec::new, |bucket| bucket.configs());
     if let Some(compaction) = params.compaction.filter(|_| params.has_bucket()) {
         // A pass over a remote log ignores `config.cleaner`.
         let bytes = compaction.cleaner.dedupe_buffer_bytes;
@@ -336,7 +345,7 @@ fn tune_logs(config: &mut BrokerConfig, params: &Params) {
         retention_bytes: params.retention_bytes,
         segment_bytes: params
             .bucket
-            .map_or(params.segment_bytes, |it| it.segment_bytes),
+            .map_or(params.segment_bytes, |bucket| bucket.segment_bytes),
         index_interval_bytes: 512,
         flush_messages: if params.page { u64::MAX } else { 1 },
         flush_ms: if params.page { 3_000 } else { u64::MAX },

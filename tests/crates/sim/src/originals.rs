@@ -79,8 +79,8 @@ impl Originals {
             let gap_begins = restored.len();
             restored.extend(
                 earlier
-                    .map(|(_, it)| it.facts)
-                    .take_while(|it| it.next > from),
+                    .map(|(_, original)| original.facts)
+                    .take_while(|batch| batch.next > from),
             );
             restored[gap_begins..].reverse();
 
@@ -150,7 +150,7 @@ impl Originals {
     pub(crate) fn may_refill(&self, id: PartitionId, log_end: i64) -> bool {
         self.highest
             .get(&id)
-            .is_some_and(|it| it.purged > log_end || it.lost_replacements)
+            .is_some_and(|highest| highest.purged > log_end || highest.lost_replacements)
     }
 
     /// Records that a power failure lost the partition's records from offset `end` on.

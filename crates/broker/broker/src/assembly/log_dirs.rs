@@ -51,7 +51,7 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
         }
         if let Some((original, _)) = all
             .iter()
-            .find(|it| it.1.directory_id == opened.directory_id)
+            .find(|(_, earlier)| earlier.directory_id == opened.directory_id)
         {
             return Err(StartError::SameId(dir.path, original.path().to_owned()));
         }
@@ -66,7 +66,7 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
 pub(super) fn prepare(disks: &Disks) -> Vec<(usize, String, PartitionId)> {
     let mut unfinished = Vec::new();
     for disk in disks {
-        for other in disks.iter().filter(|it| it.number != disk.number) {
+        for other in disks.iter().filter(|other| other.number != disk.number) {
             if let Err(error) = disk.log_dir.finish_moves_to(&other.log_dir) {
                 warn!(%error, "complete interrupted moves");
             }
@@ -106,8 +106,8 @@ impl Parts {
             let mut held = std::mem::take(&mut recovered.held);
             parts.set_aside_duplicates(&image, &mut held)?;
             for (number, logs) in held {
-                let disk = (number, &*parts.disks[number].log_dir);
-                hand_to_shards(logs, disk, &parts.shared.router, &mut recovered);
+                let log_dir = &*parts.disks[number].log_dir;
+                hand_to_shards(logs, number, log_dir, &parts.shared.router, &mut recovered);
             }
             Ok(recovered)
         };
@@ -148,7 +148,8 @@ impl Parts {
         }
         for (number, logs) in held {
             let log_dir = &self.disks[*number].log_dir;
-            let loses = |(_, id, _): &mut FoundLog| winners.get(id).is_some_and(|it| it != number);
+            let loses =
+                |(_, id, _): &mut FoundLog| winners.get(id).is_some_and(|winner| winner != number);
             for (topic, id, opened) in logs.extract_if(.., loses) {
                 if let Ok(Some((log, _))) = opened {
                     log_dir.release_log(*log);
@@ -174,12 +175,14 @@ impl Parts {
         let opened = |number: &usize| &self.disks[*number].opened;
         let record = image
             .partition(id)
-            .filter(|it| it.replicas.contains(&broker_id));
+            .filter(|record| record.replicas.contains(&broker_id));
         let mut current = Vec::new();
         if let Some(record) = record {
             let awaited = record.awaited_directories(broker_id);
             let may_count = |number: &&usize| {
-                awaited.is_none_or(|it| it.contains(&opened(number).directory_id))
+                awaited.is_none_or(|directory_ids| {
+                    directory_ids.contains(&opened(number).directory_id)
+                })
             };
             current.extend(disks.iter().filter(may_count));
         }
@@ -188,7 +191,7 @@ impl Parts {
             [] => disks
                 .iter()
                 .copied()
-                .min_by_key(|it| Reverse(opened(it).recorded_broker_epoch)),
+                .min_by_key(|number| Reverse(opened(number).recorded_broker_epoch)),
             [only] => Some(only),
             _ => None,
         }

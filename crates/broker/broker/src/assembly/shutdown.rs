@@ -72,7 +72,7 @@ impl Parts {
             .metadata()
             .load()
             .live_brokers()
-            .all(|it| it.broker_id == broker_id);
+            .all(|broker| broker.broker_id == broker_id);
         let Some(broker_epoch) = link
             .broker_epoch()
             .filter(|_| session.connected && !is_alone)

@@ -28,13 +28,14 @@ impl Parts {
         let config = &self.shared.config;
         let opened = || self.disks.iter().map(|disk| &disk.opened);
         let default_mode = self.shared.settings.load().defaults.flush_mode;
-        let power_cut =
-            opened().any(|it| !it.clean_shutdown && it.boot_id_changed && !it.new_directory);
-        let (severity, how) = if opened().all(|it| it.new_directory) {
+        let power_cut = opened().any(|opened| {
+            !opened.clean_shutdown && opened.boot_id_changed && !opened.new_directory
+        });
+        let (severity, how) = if opened().all(|opened| opened.new_directory) {
             (Severity::Info, "with an empty log directory")
         } else if power_cut {
             (Severity::Warning, "after an unclean shutdown and a reboot")
-        } else if opened().any(|it| !it.clean_shutdown && !it.new_directory) {
+        } else if opened().any(|opened| !opened.clean_shutdown && !opened.new_directory) {
             (Severity::Warning, "after an unclean shutdown")
         } else {
             (Severity::Info, "after a clean shutdown")
@@ -45,26 +46,32 @@ impl Parts {
         self.shared.link.register(Registration {
             broker_id: config.broker_id,
             cluster_id: config.server.cluster_id.clone(),
-            formation_id: opened().find_map(|it| it.formation_id),
+            formation_id: opened().find_map(|opened| opened.formation_id),
             incarnation,
-            replaces: opened().map(|it| it.previous_broker_epoch).max().flatten(),
-            directory_ids: opened().map(|it| it.directory_id).collect(),
+            replaces: opened()
+                .map(|opened| opened.previous_broker_epoch)
+                .max()
+                .flatten(),
+            directory_ids: opened().map(|opened| opened.directory_id).collect(),
             endpoints: config.endpoints.clone(),
             replication_address: config.replication_address.clone(),
             rack: config.server.broker_rack.clone(),
             supported_levels: config.server.cluster.supported_levels,
-            unclean: opened().all(|it| it.new_directory),
+            unclean: opened().all(|opened| opened.new_directory),
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
             power_cut: power_cut.then_some(default_mode),
             default_flush_mode: default_mode,
             directory_epoch: DirectoryEpoch {
-                recorded: opened().map(|it| it.recorded_broker_epoch).max().flatten(),
+                recorded: opened()
+                    .map(|opened| opened.recorded_broker_epoch)
+                    .max()
+                    .flatten(),
                 will_record: true,
                 stale: false,
             },
             directory_epochs: (opened().filter(|_| self.disks.len() > 1))
-                .map(|it| it.recorded_broker_epoch)
+                .map(|opened| opened.recorded_broker_epoch)
                 .collect(),
             // The controller link fills this in for each attempt.
             offline_directories: Vec::new(),
@@ -86,7 +93,7 @@ impl Parts {
         } = &*self.shared;
         self.disks[recovered.disks..].iter().try_for_each(|disk| {
             let (number, log_dir) = (disk.number, &*disk.log_dir);
-            match recovery::recover(config, (number, log_dir), router, clock, stop, recovered) {
+            match recovery::recover(config, number, log_dir, router, clock, stop, recovered) {
                 // The other disks go on without this one.
                 Err(_) if log_dir.failed() && self.disks.len() > 1 => {
                     recovered.disks += 1;
@@ -198,7 +205,7 @@ impl Parts {
     async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
         let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
         let image = self.current_image().await;
-        let has_strays = self.disks.iter().any(|it| it.log_dir.stray_count() > 0);
+        let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
         let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
             let is_electable = record.isr.contains(&broker_id)
@@ -221,7 +228,7 @@ impl Parts {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 // Without that proof, the log may never have been created.
-                let had_records = self.disks.iter().any(|it| it.log_dir.has_vanished(id));
+                let had_records = self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
                 if had_records { &mut lost } else { &mut missing }.push(id);
             }
         }
@@ -242,7 +249,7 @@ impl Parts {
             let paths = self
                 .disks
                 .iter()
-                .map(|it| it.log_dir.path().display().to_string());
+                .map(|disk| disk.log_dir.path().display().to_string());
             error!(path = %Vec::from_iter(paths).join(","),
                 "log directory is an older copy: its replicas cannot lead until they have caught up");
         }

@@ -51,7 +51,8 @@ impl Room {
 /// Chooses a disk for each of the `lost` replicas that needs one, and removes those that get none.
 /// Returns how many lack space, or `None` if the controller did not respond.
 pub(super) async fn admit(
-    (shared, disks): (&Shared, &Disks),
+    shared: &Shared,
+    disks: &Disks,
     image: &Image,
     lost: &mut ReportedReplicas,
 ) -> Option<usize> {
@@ -80,7 +81,7 @@ pub(super) async fn admit(
                 partition,
             };
             let record = image.partition(id);
-            let offline = record.filter(|it| it.is_offline_on(config.broker_id));
+            let offline = record.filter(|record| record.is_offline_on(config.broker_id));
             let (disk, copied_bytes) = match (hosted.get(&id), offline, wishes.rebuilds.get(&id)) {
                 (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes),
                 (None, Some(record), _) => {
@@ -99,7 +100,7 @@ pub(super) async fn admit(
     waiting.sort_unstable();
     let (mut credits, mut left_out) = (Vec::new(), 0);
     for (_, bytes, id) in waiting {
-        let weight = |room: &Option<Room>| Some(room.filter(|it| it.fits(bytes))?.free.max(1));
+        let weight = |room: &Option<Room>| Some(room.filter(|room| room.fits(bytes))?.free.max(1));
         let weights = Vec::from_iter(rooms.iter().map(weight));
         let disk = take_turn(&mut credits, &weights);
         match rooms[disk].as_mut().filter(|_| weights[disk].is_some()) {

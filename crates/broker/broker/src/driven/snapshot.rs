@@ -18,6 +18,7 @@ use crate::{
     view::PartitionHandle,
 };
 
+/// The state of a local replica at one moment, for the simulator's checks.
 pub struct ReplicaSnapshot {
     pub id: PartitionId,
     /// Identifies the replica instance. It changes if the replica is deleted and created again.
@@ -76,11 +77,18 @@ impl DrivenBroker {
     ///
     /// Unlike [`crate::BrokerHandle::fetch`], this always verifies checksums, because the simulated
     /// disk has no page cache that would keep serving a recent batch after it is corrupted on disk.
+    ///
+    /// # Errors
+    /// This replica cannot serve the consumer, the offset is out of range, or the records cannot be
+    /// read.
     pub fn fetch(&self, partition: &FetchPartition) -> Result<FetchedPartition, FetchError> {
         self.fetch_isolated(partition, Isolation::ReadUncommitted)
     }
 
     /// Like [`DrivenBroker::fetch`], with the given isolation level.
+    ///
+    /// # Errors
+    /// As for [`DrivenBroker::fetch`].
     pub fn fetch_isolated(
         &self,
         partition: &FetchPartition,

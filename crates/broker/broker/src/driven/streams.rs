@@ -15,9 +15,12 @@ pub struct Downlink {
     kind: u32,
 }
 
+/// What the leader's end of a replica stream has for its follower.
 pub enum ToSend {
     Message(LeaderMessage),
+    /// No message is due before this time.
     Later(Instant),
+    /// The stream is open, but has nothing to send.
     Nothing,
     Closed,
 }

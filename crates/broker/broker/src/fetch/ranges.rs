@@ -99,8 +99,10 @@ impl BrokerHandle {
                 let offsets = offsets.start..offsets.end.min(log.view.log_start_offset);
                 remote::fill(
                     &mut fetched,
-                    (&chunk?, offsets),
-                    (max_bytes, true),
+                    &chunk?,
+                    offsets,
+                    max_bytes,
+                    true,
                     log.isolation,
                 );
             }

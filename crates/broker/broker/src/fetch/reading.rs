@@ -81,8 +81,15 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) 
         } = plan
         {
             let (mut response, limit) = (response.clone(), left.min(*partition_bytes));
-            let wanted = (chunk, *offset..view.log_start_offset);
-            remote::fill(&mut response, wanted, (limit, first), limits.isolation);
+            let offsets = *offset..view.log_start_offset;
+            remote::fill(
+                &mut response,
+                chunk,
+                offsets,
+                limit,
+                first,
+                limits.isolation,
+            );
             (first, has_more) = (first && response.records.is_empty(), true);
             left = left.saturating_sub(response.records.len());
             results.push(Ok(response));
@@ -108,7 +115,7 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) 
             results.push(Ok(response));
             continue;
         }
-        let read = read_one(reader, (*offset, *upper), limit, first, mode);
+        let read = read_one(reader, *offset, *upper, limit, first, mode);
         let read = read.and_then(|(records, next_offset)| {
             if limits.isolation == Isolation::ReadCommitted && !records.is_empty() {
                 let version = view.transactions.aborted_version;
@@ -137,7 +144,8 @@ pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) 
 /// Reads whole batches from `offset` up to `upper`. Returns them with the next offset to read.
 fn read_one(
     reader: &LogReader,
-    (offset, upper): (Offset, Offset),
+    offset: Offset,
+    upper: Offset,
     limit: usize,
     at_least_one: bool,
     mode: ReadMode,

@@ -73,7 +73,9 @@ impl BrokerHandle {
         handles: &[Option<Arc<PartitionHandle>>],
         responses: &mut [FetchResult],
     ) {
-        let is_stale = self.staleness().is_some_and(|it| it.age >= STALE_MAX);
+        let is_stale = self
+            .staleness()
+            .is_some_and(|staleness| staleness.age >= STALE_MAX);
         let keep_until = self.shared.clock.now().plus_ms(KEEP_CACHE_MS);
         let mut bytes = 0;
         for (handle, response) in handles.iter().zip(responses) {
@@ -99,7 +101,8 @@ fn preferred_replica(
 ) -> Option<BrokerId> {
     // The ISR has every record below the high watermark. After compaction it may lack an older
     // epoch, and would then send the consumer back forever.
-    let has_old_epoch = (partition.last_fetched_epoch).is_some_and(|it| it < view.leader_epoch);
+    let has_old_epoch =
+        (partition.last_fetched_epoch).is_some_and(|epoch| epoch < view.leader_epoch);
     if partition.offset > view.high_watermark || has_old_epoch {
         return None;
     }

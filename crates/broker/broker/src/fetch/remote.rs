@@ -66,10 +66,13 @@ impl Downloads {
 
     /// Completes when another download has ended; never if none is running.
     pub(super) async fn next(&mut self) {
-        match self.running.as_mut().filter(|it| !it.is_empty()) {
-            Some(running) => self
-                .results
-                .extend(running.next().await.map(|(slot, it)| (slot, Some(it)))),
+        match self.running.as_mut().filter(|running| !running.is_empty()) {
+            Some(running) => self.results.extend(
+                running
+                    .next()
+                    .await
+                    .map(|(slot, result)| (slot, Some(result))),
+            ),
             None => std::future::pending().await,
         }
     }
@@ -110,8 +113,10 @@ impl BrokerHandle {
 /// Puts the batches of `chunk` that overlap `offsets` and fit `limit` into `response`, without copying.
 pub(super) fn fill(
     response: &mut FetchedPartition,
-    (chunk, offsets): (&RemoteChunk, Range<Offset>),
-    (limit, at_least_one): (usize, bool),
+    chunk: &RemoteChunk,
+    offsets: Range<Offset>,
+    limit: usize,
+    at_least_one: bool,
     isolation: Isolation,
 ) {
     let (mut bytes, mut end) = (0..0, offsets.start);
@@ -136,11 +141,11 @@ pub(super) fn fill(
     if isolation == Isolation::ReadCommitted {
         let aborted = chunk
             .aborted(offsets.start..end)
-            .map(|it| AbortedTransaction {
-                producer_id: it.producer_id,
-                first_offset: it.first_offset,
-                last_offset: it.last_offset,
-                last_stable_offset: it.first_offset,
+            .map(|transaction| AbortedTransaction {
+                producer_id: transaction.producer_id,
+                first_offset: transaction.first_offset,
+                last_offset: transaction.last_offset,
+                last_stable_offset: transaction.first_offset,
             });
         response.aborted = aborted.collect();
     }

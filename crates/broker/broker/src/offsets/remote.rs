@@ -40,10 +40,10 @@ impl BrokerHandle {
             while offset < cut_end {
                 let chunk = bucket.read(source, offset, &tenant).await.map_err(failed)?;
                 largest = batches_from(&chunk, offset)
-                    .fold(largest, |a, (it, _)| a.max(it.max_timestamp));
+                    .fold(largest, |a, (header, _)| a.max(header.max_timestamp));
                 offset = chunk.end;
             }
-            largest.max(local.and_then(|it| it.timestamp).unwrap_or(0))
+            largest.max(local.and_then(|found| found.timestamp).unwrap_or(0))
         };
         let mut offset = log.start;
         while offset < view.log_start_offset
@@ -65,7 +65,7 @@ impl BrokerHandle {
                 .await
                 .ok_or(ListOffsetsError::Storage)?
             {
-                return Ok(Some(found).filter(|it| it.offset < view.log_start_offset));
+                return Ok(Some(found).filter(|found| found.offset < view.log_start_offset));
             }
         }
         Ok(None)
@@ -93,7 +93,8 @@ fn batches_from(chunk: &RemoteChunk, from: Offset) -> impl Iterator<Item = (Batc
 }
 
 fn first_since(chunk: &RemoteChunk, from: Offset, timestamp: i64) -> Option<FoundOffset> {
-    let mut candidates = batches_from(chunk, from).filter(|(it, _)| it.max_timestamp >= timestamp);
+    let mut candidates =
+        batches_from(chunk, from).filter(|(header, _)| header.max_timestamp >= timestamp);
     candidates.find_map(|(header, batch)| {
         let bytes_max = DECOMPRESSED_BYTES_MAX.max(batch.len());
         let found = first_record_since(batch, timestamp, from.get(), bytes_max);

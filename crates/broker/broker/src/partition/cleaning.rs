@@ -52,7 +52,7 @@ impl Partition {
         } else {
             Ok(())
         };
-        let stable = self.metadata.mirror.as_ref().map(|it| it.stable);
+        let stable = self.metadata.mirror.as_ref().map(|mirror| mirror.stable);
         let high_watermark = (self.replica.high_watermark()).min(stable.unwrap_or(Offset::MAX));
         let plan = rolled.and_then(|()| log.plan_cleaning(time, high_watermark, keep_tombstones));
         if log.has_unflushed_segment() {

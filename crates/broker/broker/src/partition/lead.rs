@@ -213,7 +213,7 @@ impl Partition {
         self.perform(env, now);
         let follower = report.broker_id;
         self.advance_session(env, follower);
-        if (self.sessions.get(&follower)).is_some_and(|it| it.grant == Grant::Wait) {
+        if (self.sessions.get(&follower)).is_some_and(|session| session.grant == Grant::Wait) {
             (self.replica).on_follower_throttled(now.at, follower, &mut self.effects);
             self.perform(env, now);
         }

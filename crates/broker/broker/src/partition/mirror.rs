@@ -20,8 +20,10 @@ impl Partition {
     /// Fits the log to the mirror's bounds, before the replica takes the role in `assignment`.
     pub(super) fn on_mirror(
         &mut self,
-        (env, now): (&Env, Now),
-        (image, record): (&Image, &PartitionRecord),
+        env: &Env,
+        now: Now,
+        image: &Image,
+        record: &PartitionRecord,
         assignment: &Assignment,
     ) {
         self.metadata.mirror = image.mirror_bounds(self.id).map(Box::new);
@@ -29,15 +31,15 @@ impl Partition {
         let leads = record.leader == Some(env.config.broker_id);
         let misfit = |this: &Partition| {
             let end = this.replica.marks().log_end_offset;
-            let has_surplus = |it: &&Promotion| {
-                let cut = it.bounds.end;
+            let has_surplus = |promotion: &&Promotion| {
+                let cut = promotion.bounds.end;
                 let start = this.replica.marks().log_start_offset;
                 let epoch = lineage::epoch_at(&this.epochs, cut.max(start));
-                cut.max(start) < end && epoch.is_some_and(|epoch| epoch <= it.last_epoch)
+                cut.max(start) < end && epoch.is_some_and(|epoch| epoch <= promotion.last_epoch)
             };
             let cut = record.promotion.as_deref().filter(has_surplus);
             let start = this.source_start().filter(|start| leads && end < *start);
-            cut.map(|it| it.bounds.end).or(start)
+            cut.map(|promotion| promotion.bounds.end).or(start)
         };
         let Some(offset) = misfit(self).filter(|_| !self.is_offline()) else {
             return;
@@ -67,16 +69,21 @@ impl Partition {
     /// Returns whether a promoted partition has the record from its source.
     pub(super) fn was_copied(&self, offset: Offset) -> bool {
         let epoch = lineage::epoch_at(&self.epochs, offset);
-        (self.metadata.promotion.as_ref())
-            .is_some_and(|it| offset < it.bounds.end && epoch <= Some(it.last_epoch))
+        (self.metadata.promotion.as_ref()).is_some_and(|promotion| {
+            offset < promotion.bounds.end && epoch <= Some(promotion.last_epoch)
+        })
     }
 
     fn source_start(&self) -> Option<Offset> {
-        let promoted = self.metadata.promotion.as_ref().map(|it| it.bounds.start);
+        let promoted = self
+            .metadata
+            .promotion
+            .as_ref()
+            .map(|promotion| promotion.bounds.start);
         self.metadata
             .mirror
             .as_ref()
-            .map(|it| it.start)
+            .map(|mirror| mirror.start)
             .or(promoted)
     }
 
@@ -136,7 +143,7 @@ impl Partition {
         }
         let (next, bytes) = (log.log_end_offset(), pulled.batches.len());
         let is_plain = first.first_offset() == from && log.cleaner_marks().touched <= from;
-        self.count_written(env, (pulled.records, pulled.batch_count, bytes));
+        self.count_written(env, pulled.records, pulled.batch_count, bytes);
         self.refresh_epochs();
         if is_plain {
             self.push_batches(env, batches, from..next);
@@ -145,7 +152,11 @@ impl Partition {
         self.on_log_changed(env, now);
         // Only a catch-up read tells a follower of gaps.
         for follower in Vec::from_iter(self.sessions.keys().copied().filter(|_| !is_plain)) {
-            match self.sessions.get_mut(&follower).map(|it| &mut it.state) {
+            match self
+                .sessions
+                .get_mut(&follower)
+                .map(|session| &mut session.state)
+            {
                 Some(state @ State::Live) => *state = State::Waiting,
                 Some(State::Reading { overflow, .. }) => *overflow = true,
                 _ => {}

@@ -26,13 +26,13 @@ impl Partition {
         let Some(log) = self.log.as_deref_mut() else {
             return Ok(());
         };
-        let (source, high_watermark) = ((&*self.disk.log_dir, log), self.replica.high_watermark());
-        let switch = || (target.log_dir).take_over(source, copy, high_watermark, now.wall);
+        let (source, high_watermark) = (&*self.disk.log_dir, self.replica.high_watermark());
+        let switch = || (target.log_dir).take_over(source, log, copy, high_watermark, now.wall);
         // Either disk can block the shard here, which must count as a stall (P-24).
         let moved = (self.disk.flushes).during(now.at, || target.flushes.during(now.at, switch));
         for disk in [&self.disk, &target]
             .into_iter()
-            .filter(|it| it.log_dir.failed())
+            .filter(|disk| disk.log_dir.failed())
         {
             disk.failed.notify_one();
         }

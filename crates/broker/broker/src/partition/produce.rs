@@ -418,9 +418,11 @@ impl Partition {
     }
 
     fn count_appended(&self, env: &Env, tickets: &[(Ticket, BatchHeader)], appended: &[Appended]) {
-        let records = tickets.iter().map(|it| it.1.record_count.unsigned_abs());
+        let records = tickets
+            .iter()
+            .map(|(_, header)| header.record_count.unsigned_abs());
         let bytes = appended.iter().map(|batch| batch.bytes.len()).sum();
-        self.count_written(env, (records.map(u64::from).sum(), appended.len(), bytes));
+        self.count_written(env, records.map(u64::from).sum(), appended.len(), bytes);
     }
 
     fn appended(&mut self, ticket: Ticket, produced: Produced, end_offset: Offset) {

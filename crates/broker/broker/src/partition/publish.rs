@@ -97,7 +97,9 @@ impl Partition {
         let ends = record.reported_logs.iter().map(ReportedLog::end);
         let contains = ends
             .filter(|end| record.leader_was_stale && *end != own_end)
-            .filter(|end| lineage::contains(&self.epochs, start..log_end_offset, *end))
+            .filter(|&(epoch, end)| {
+                lineage::contains(&self.epochs, start..log_end_offset, epoch, end)
+            })
             .collect();
         let is_reported = record.reported_logs.iter().any(|log| {
             (log.broker_id, log.broker_epoch) == (broker_id, broker_epoch)

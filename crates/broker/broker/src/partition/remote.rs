@@ -21,7 +21,7 @@ impl Partition {
         let local = self.replica.marks().log_start_offset;
         self.remote
             .as_ref()
-            .map_or(local, |it| it.first_offset(local))
+            .map_or(local, |remote| remote.first_offset(local))
     }
 
     /// Takes over the remote log of a new image, before the replica takes the role in `record`.
@@ -44,7 +44,7 @@ impl Partition {
             log,
             is_verified: log.is_verified(record),
             expired: (self.remote.as_ref().filter(|_| continues))
-                .map_or(Offset::ZERO, |it| it.expired),
+                .map_or(Offset::ZERO, |remote| remote.expired),
         });
         if state != self.remote.as_deref().copied() {
             if self.remote.is_none() {
@@ -113,19 +113,21 @@ impl Partition {
             if total.cleanup_delete && is_own {
                 // Older records in the bucket may have later timestamps.
                 let is_whole = remote.first_offset(start) >= start;
-                let limits = (
-                    total.retention_ms.filter(|_| is_whole),
-                    total.retention_bytes,
-                );
-                let expired = log.expired_offset(time, below, limits)?;
+                let retention_ms = total.retention_ms.filter(|_| is_whole);
+                let expired =
+                    log.expired_offset(time, below, retention_ms, total.retention_bytes)?;
                 if is_whole || expired > start {
                     Arc::make_mut(remote).expired = expired;
                 }
             }
             if self.settings.is_tiered {
                 // This closes an expired segment, which the first upload may be waiting for.
-                let limits = (topic.local_retention_ms, topic.local_retention_bytes);
-                let expired = log.expired_offset(time, below, limits)?;
+                let expired = log.expired_offset(
+                    time,
+                    below,
+                    topic.local_retention_ms,
+                    topic.local_retention_bytes,
+                )?;
                 if remote.log.is_tiered && remote.is_verified {
                     start = start.max(expired.min(remote.log.end));
                 }
@@ -136,6 +138,8 @@ impl Partition {
 
     /// Returns the offset from which tombstones must stay, because the bucket may have older values.
     pub(super) fn current_purge_end(&self) -> Offset {
-        self.remote.as_ref().map_or(Offset::MAX, |it| it.log.clean)
+        self.remote
+            .as_ref()
+            .map_or(Offset::MAX, |remote| remote.log.clean)
     }
 }

@@ -81,7 +81,7 @@ impl Partition {
                 if Some(coordinator_epoch) < producer.coordinator_epoch
                     && !producer
                         .last_marker_offset
-                        .is_some_and(|it| self.was_copied(it)) =>
+                        .is_some_and(|offset| self.was_copied(offset)) =>
             {
                 Err(ProduceError::CoordinatorFenced)
             }
@@ -109,7 +109,7 @@ impl Partition {
             return false;
         }
         let mut batches = BTreeMap::new();
-        let closing = promotion.map(|it| super::mirror::closing_markers(log, it));
+        let closing = promotion.map(|promotion| super::mirror::closing_markers(log, promotion));
         for marker in closing.iter().flatten().chain(&self.transactions.missed) {
             let began_in = log.producer(marker.producer_id.get()).and_then(|producer| {
                 let start = producer

@@ -6,7 +6,7 @@ use super::Partition;
 use crate::env::Env;
 
 impl Partition {
-    pub(super) fn count_written(&self, env: &Env, (records, batches, bytes): (u64, usize, usize)) {
+    pub(super) fn count_written(&self, env: &Env, records: u64, batches: usize, bytes: usize) {
         env.metrics.messages_in.add(records);
         env.metrics.batches_in.add_len(batches);
         env.metrics.bytes_in.add_len(bytes);

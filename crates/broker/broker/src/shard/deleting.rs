@@ -51,7 +51,8 @@ impl Removal {
         let (id, topic) = (self.id, &self.topic);
         let disposal = self.disposal(log_dir);
         let disposed = disposal.and_then(|disposal| {
-            let disposed = disposal.map_or(Ok(true), |it| log_dir.dispose(topic, id, it))?;
+            let disposed =
+                disposal.map_or(Ok(true), |disposal| log_dir.dispose(topic, id, disposal))?;
             if disposed && disposal == Some(Disposal::Delete) {
                 info!(%topic, partition = %id.partition, "deleting partition");
             }
@@ -144,7 +145,7 @@ impl Shard {
             // A deletion counts as a removal in the epoch that an undelete begins.
             let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch.next());
             outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch)
-                || disposal.is_ok_and(|it| it == Disposal::KeepAsStray);
+                || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
         }
         let closed = Closed {
             log,

@@ -73,7 +73,9 @@ impl Job {
         let (disk, removals) = (&self.disk, std::mem::take(&mut self.removals));
         let may_delete = removals.iter().any(Removal::may_delete);
         let log_dir = Arc::clone(&disk.log_dir);
-        let removed = disk.flush_pool.map(removals, move |it| it.run(&log_dir));
+        let removed = disk
+            .flush_pool
+            .map(removals, move |removal| removal.run(&log_dir));
         self.removed.extend(removed.into_iter().flatten());
         if may_delete {
             disk.purge_due.notify_one();
@@ -101,7 +103,8 @@ impl Directories {
 
     /// Returns whether the partition is queued or in a job.
     pub(super) fn has(&self, id: PartitionId) -> bool {
-        (self.by_disk.iter()).any(|it| it.waiting.contains_key(&id) || it.running.contains(&id))
+        (self.by_disk.iter())
+            .any(|queue| queue.waiting.contains_key(&id) || queue.running.contains(&id))
     }
 
     /// Puts the held batches in front of `produces`, if any of them may no longer have to wait.
@@ -132,7 +135,7 @@ impl Shard {
             }
             let disk = self.disk_for(id);
             let names = names_in_use.get_or_insert_with(|| self.names_being_removed());
-            if (opening.as_ref()).is_some_and(|it| names.contains(&it.topic)) {
+            if (opening.as_ref()).is_some_and(|opening| names.contains(&opening.topic)) {
                 self.directories.by_disk[disk].waiting.insert(id, opening);
             } else {
                 by_disk[disk].push(id);
@@ -161,7 +164,11 @@ impl Shard {
         let removals = self.pending_deletions.iter();
         let removals = removals.filter(|(id, _)| self.directories.has(**id));
         let mut names = BTreeSet::from_iter(removals.map(|(_, at)| Arc::clone(&at.topic)));
-        let creations = self.directories.by_disk.iter().flat_map(|it| &it.topics);
+        let creations = self
+            .directories
+            .by_disk
+            .iter()
+            .flat_map(|queue| &queue.topics);
         let deleted = creations.filter(|(id, _)| !self.image.topics.contains_key(id));
         names.extend(deleted.map(|(_, name)| Arc::clone(name)));
         names
@@ -190,15 +197,18 @@ impl Shard {
         queue.running.extend(&ids);
         let mut overtaken = Vec::from_iter(ids.iter().filter_map(|id| queue.waiting.remove(id)?));
         // A topic can be undeleted only if all its partitions have logs, also the empty ones (P-39).
-        overtaken.retain(|it| {
-            self.image.retained_topics.contains_key(&it.id.topic_id)
-                && !self.pending_deletions.contains_key(&it.id)
-                && it.is_new(&self.disks[disk].log_dir)
+        overtaken.retain(|opening| {
+            self.image
+                .retained_topics
+                .contains_key(&opening.id.topic_id)
+                && !self.pending_deletions.contains_key(&opening.id)
+                && opening.is_new(&self.disks[disk].log_dir)
         });
         let mut job = self.plan(now, disk, ids);
         // First, because a new topic may have the same name.
         job.openings.splice(..0, overtaken);
-        let topics = (job.openings.iter()).map(|it| (it.id.topic_id, Arc::clone(&it.topic)));
+        let topics =
+            (job.openings.iter()).map(|opening| (opening.id.topic_id, Arc::clone(&opening.topic)));
         self.directories.by_disk[disk].topics = topics.collect();
         let job = Arc::new(Mutex::new(job));
         let (weak, mailbox) = (Arc::downgrade(&job), Arc::clone(&self.env.mailbox));
@@ -227,7 +237,7 @@ impl Shard {
         queue.topics.clear();
         self.directories.has_progress = true;
         let mut job = job.lock();
-        let was_opening = BTreeSet::from_iter(job.opened.iter().map(|it| it.id));
+        let was_opening = BTreeSet::from_iter(job.opened.iter().map(|opened| opened.id));
         self.finish(now, &mut job);
         // What has failed waits for the next tick.
         let has_failed = |id: &PartitionId| {
@@ -243,7 +253,9 @@ impl Shard {
     /// Completes all jobs before a clean shutdown. The next start would take a log that was closed
     /// for its removal as flushed, and a directory that was never created as lost (P-34).
     pub(super) fn settle_directories(&mut self) {
-        while let Some(disk) = (self.directories.by_disk.iter()).position(|it| it.job.is_some()) {
+        while let Some(disk) =
+            (self.directories.by_disk.iter()).position(|queue| queue.job.is_some())
+        {
             if let Some(job) = &self.directories.by_disk[disk].job {
                 job.lock().run();
             }

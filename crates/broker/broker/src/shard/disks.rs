@@ -41,10 +41,13 @@ impl Shard {
                 self.missing.remove(id);
                 self.retry_open_at.remove(id);
             }
-            if self.partitions.get(id).is_some_and(|it| is_gone(it.disk()))
+            if self
+                .partitions
+                .get(id)
+                .is_some_and(|partition| is_gone(partition.disk()))
                 && image
                     .partition(*id)
-                    .is_some_and(|it| it.is_offline_on(broker_id))
+                    .is_some_and(|record| record.is_offline_on(broker_id))
             {
                 self.delete(now, *id, false);
             }
@@ -53,8 +56,8 @@ impl Shard {
 
     /// Returns whether the replica's log may be on a disk that is gone.
     pub(super) fn awaits_disk(&self, image: &Image, id: PartitionId) -> bool {
-        let is_marked =
-            (image.partition(id)).is_some_and(|it| it.is_offline_on(self.env.config.broker_id));
+        let is_marked = (image.partition(id))
+            .is_some_and(|record| record.is_offline_on(self.env.config.broker_id));
         is_marked && !self.missing.contains_key(&id)
     }
 

@@ -46,7 +46,7 @@ impl<'a> Budget<'a> {
         let topic = self.image.topics.get(&id.topic_id);
         let admitted = self
             .admitted
-            .entry(topic.map_or("", |it| &it.owner))
+            .entry(topic.map_or("", |topic| &topic.owner))
             .or_default();
         if admitted.len() < NEW_SEGMENTS_MAX {
             admitted.insert(id);
@@ -61,8 +61,10 @@ impl Shard {
             return;
         }
         let mut budget = Budget::new(&self.image);
-        let later = Vec::from_iter(produces.extract_if(.., |it| {
-            budget.must_wait(it.id, || self.needs_segment(now, it.id, &it.header))
+        let later = Vec::from_iter(produces.extract_if(.., |produce| {
+            budget.must_wait(produce.id, || {
+                self.needs_segment(now, produce.id, &produce.header)
+            })
         }));
         if !later.is_empty() {
             self.env.mailbox.put_back(Vec::new(), later);
@@ -79,15 +81,15 @@ impl Shard {
             return;
         }
         let needs_segment = |frame: &FrameInput| {
-            let header = frame.records.first().map(|it| BatchHeader::parse(it));
+            let header = frame.records.first().map(|batch| BatchHeader::parse(batch));
             matches!(header, Some(Ok(header)) if self.needs_segment(now, frame.id, &header))
         };
         let (mut budget, mut later) = (Budget::new(&self.image), Vec::new());
         for input in inputs {
             if let Input::Frames(frames) = input {
-                later.extend(
-                    frames.extract_if(.., |it| budget.must_wait(it.id, || needs_segment(it))),
-                );
+                later.extend(frames.extract_if(.., |frame| {
+                    budget.must_wait(frame.id, || needs_segment(frame))
+                }));
             }
         }
         if !later.is_empty() {
@@ -96,7 +98,7 @@ impl Shard {
     }
 
     fn needs_segment(&self, now: Now, id: PartitionId, header: &BatchHeader) -> bool {
-        (self.partitions.get(&id)).is_some_and(|it| it.needs_segment(header, now))
+        (self.partitions.get(&id)).is_some_and(|partition| partition.needs_segment(header, now))
     }
 }
 
@@ -148,7 +150,7 @@ mod tests {
         let Some(Input::Frames(left)) = mailbox.take().inputs.pop() else {
             panic!("no frame was postponed");
         };
-        let left = Vec::from_iter(left.iter().map(|it| (it.id, it.records.len())));
+        let left = Vec::from_iter(left.iter().map(|frame| (frame.id, frame.records.len())));
         assert_eq!(left, [(id(1, 32), 1), (id(1, 32), 0)]);
     }
 
@@ -185,7 +187,7 @@ mod tests {
         let segments = |rig: &Rig| {
             let paths = rig.files.paths(Path::new("/data")).into_iter();
             paths
-                .filter(|it| it.extension().is_some_and(|it| it == "log"))
+                .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
                 .count()
         };
         let to_all =

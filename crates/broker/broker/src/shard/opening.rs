@@ -71,7 +71,11 @@ impl Opening {
         }
         let relied_on = is_relied_on(image, id, broker_id);
         let opened = open(log_dir, topic, id, &self.settings.log, now, relied_on)?;
-        if must_be_complete && opened.as_ref().is_some_and(|it| it.1.damaged_below_durable) {
+        if must_be_complete
+            && opened
+                .as_ref()
+                .is_some_and(|(_, recovery)| recovery.damaged_below_durable)
+        {
             return Ok(None);
         }
         if let Some(removal) = image.last_removal(id, broker_id) {
@@ -121,7 +125,7 @@ impl Shard {
             let has_stray = |id| {
                 log_dir
                     .list_strays()
-                    .is_ok_and(|all| all.iter().any(|it| it.id == id))
+                    .is_ok_and(|all| all.iter().any(|stray| stray.id == id))
             };
             log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
         };
@@ -131,9 +135,13 @@ impl Shard {
         let known = (self.missing.get(&id)).or(left.filter(is_usable));
         let works = |disk: &Disk| !disk.log_dir.failed();
         (known.map(|location| location.disk.number))
-            .or_else(|| self.disks.iter().position(|it| works(it) && has_files(it)))
+            .or_else(|| {
+                self.disks
+                    .iter()
+                    .position(|disk| works(disk) && has_files(disk))
+            })
             .unwrap_or_else(|| {
-                (self.env.disk_choice).for_new((&self.env.config, &self.image), &self.disks, id)
+                (self.env.disk_choice).for_new(&self.env.config, &self.image, &self.disks, id)
             })
     }
 

@@ -77,7 +77,11 @@ pub(super) fn batch(id: PartitionId, producer: (i64, i32)) -> ProduceEntry {
 /// Returns the base offsets of a request that must have succeeded.
 pub(super) fn offsets(request: ProduceFuture) -> Vec<i64> {
     let results = request.now_or_never().expect("the request is complete");
-    Vec::from_iter(results.into_iter().map(|it| it.unwrap().base_offset.get()))
+    Vec::from_iter(
+        results
+            .into_iter()
+            .map(|result| result.unwrap().base_offset.get()),
+    )
 }
 
 impl Rig {
@@ -160,7 +164,7 @@ impl Rig {
     /// Counts the directories whose name ends with `suffix`.
     pub(super) fn directories(&self, suffix: &str) -> usize {
         let entries = self.files.list(Path::new("/data")).unwrap().into_iter();
-        let entries = entries.filter(|it| it.is_directory && it.name.contains('-'));
-        entries.filter(|it| it.name.ends_with(suffix)).count()
+        let entries = entries.filter(|entry| entry.is_directory && entry.name.contains('-'));
+        entries.filter(|entry| entry.name.ends_with(suffix)).count()
     }
 }

@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn x20_an_exceeded_limit_wakes_only_the_logs_that_must_evict() {
-        let mut rig = Rig::new(|it| it.server.storage.state_bytes_max = 10 * PRODUCER_BYTES);
+        let mut rig =
+            Rig::new(|config| config.server.storage.state_bytes_max = 10 * PRODUCER_BYTES);
         rig.apply(&topic(1, "large", 20, &on(1)));
         rig.apply(&topic(2, "small", 20, &on(1)));
         let awake = |rig: &Rig| rig.shard.ticks.awake.len();

@@ -140,7 +140,7 @@ async fn p60_a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() 
     assert_eq!(rig.values(only).await, ["first"]);
     let strays = rig.cluster.handle(1).list_strays().await.unwrap();
     assert_eq!(
-        Vec::from_iter(strays.iter().map(|it| &it.topic)),
+        Vec::from_iter(strays.iter().map(|stray| &stray.topic)),
         ["shared"]
     );
     assert!(has_path(&b, "-stray/"));
@@ -317,7 +317,7 @@ async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
     let broker = rig.cluster.handle(1);
     assert!(!broker.log_dirs()[1].failed);
     broker.move_replica("only", 0, "/a").unwrap();
-    let has_ended = || (broker.replica_location(only)).is_some_and(|it| it.1.is_none());
+    let has_ended = || (broker.replica_location(only)).is_some_and(|(_, future)| future.is_none());
     wait_for("the end of the move", has_ended).await;
     assert_eq!(rig.path_of(only).as_deref(), Some("/b"));
     let reassignments = vec![Reassignment {

@@ -51,7 +51,7 @@ async fn s40_leader_and_follower_move_under_load_without_an_error_or_isr_change(
             continue;
         }
         send(sent - 1).await.remove(0).unwrap();
-        let expected = Vec::from_iter((0..sent).map(|it| it.to_string()));
+        let expected = Vec::from_iter((0..sent).map(|number| number.to_string()));
         assert_eq!(
             rig.values(id).await[1..],
             expected,
@@ -77,7 +77,7 @@ async fn a_throttled_move_is_listed_survives_a_restart_and_ends_with_its_reason(
         rig.cluster
             .handle(1)
             .replica_location(id)
-            .and_then(|it| it.1)
+            .and_then(|(_, future)| future)
     };
     wait_for("the first bytes", || has_path(&rig.b, "-future/")).await;
     // The mover can begin the first move before it sees the others, and only a copy resumes a move.
@@ -180,7 +180,7 @@ async fn s20_a_copy_is_kept_while_its_source_is_absent() {
     .await;
     assert!(has_copy("only"));
     let strays = rig.cluster.handle(1).list_strays().await.unwrap();
-    let listed = Vec::from_iter(strays.iter().map(|it| it.topic_id));
+    let listed = Vec::from_iter(strays.iter().map(|stray| stray.topic_id));
     assert_eq!(listed, [Some(only.topic_id)]);
     configure(&rig, RATE, "1000000").await;
     rig.restart(&[("/a", &a), ("/b", &b)]).await;
@@ -222,7 +222,11 @@ async fn a_log_with_too_many_segments_is_not_moved() {
         rig.cluster.produce_all(id, &"x".repeat(1_500)).await;
     }
     broker.move_replica("many", 0, "/b").unwrap();
-    let has_ended = || broker.replica_location(id).is_some_and(|it| it.1.is_none());
+    let has_ended = || {
+        broker
+            .replica_location(id)
+            .is_some_and(|(_, future)| future.is_none())
+    };
     wait_for("the end of the move", has_ended).await;
     assert_eq!(rig.path_of(id).as_deref(), Some("/a"));
 }

@@ -212,6 +212,9 @@ async fn p58_a_follower_holds_back_an_open_transaction_and_lists_it_once_aborted
     expect(&leader, vec![(abort(id, 1, 0, 1), Ok(1))]).await;
     let fetched = poll.await.unwrap().unwrap();
     assert_eq!(fetched.last_stable_offset.get(), 2);
-    let aborted = fetched.aborted.iter().map(|it| it.producer_id);
+    let aborted = fetched
+        .aborted
+        .iter()
+        .map(|transaction| transaction.producer_id);
     assert_eq!(Vec::from_iter(aborted), [PRODUCER]);
 }

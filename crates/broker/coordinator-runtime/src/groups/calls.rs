@@ -222,6 +222,7 @@ impl Call<Coordinator> for TopicHeartbeat {
     }
 }
 
+/// A StreamsGroupHeartbeat request (KIP-1071).
 pub struct StreamsHeartbeat {
     /// The fields that all group types have, without the owned units.
     pub member: MemberHeartbeat,

@@ -90,8 +90,8 @@ impl Call<Coordinator> for MirroredShares {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        let (states, topics) = ((&self.0.offsets, &self.1), ImageTopics(cx.image));
-        groups.set_shares(cx.now, &self.0.group_id, states, &topics, token);
+        let (offsets, runs, topics) = (&self.0.offsets, &self.1, ImageTopics(cx.image));
+        groups.set_shares(cx.now, &self.0.group_id, offsets, runs, &topics, token);
         deferred!(Reply::AlterShares)
     }
 }

@@ -66,7 +66,10 @@ impl<R> Responses<R> {
             .confirmed
             .is_some_and(|at| now.ms_since(at) < RECENT_MS)
         {
-            for response in self.unconfirmed.extract_if(.., |it| it.reports_no_change) {
+            for response in self
+                .unconfirmed
+                .extract_if(.., |response| response.reports_no_change)
+            {
                 (response.send)(Ok(()));
             }
         }
@@ -81,7 +84,9 @@ impl<R> Responses<R> {
     }
 
     pub(super) fn finish_confirmation(&mut self, ticket: Ticket, leads: bool) {
-        if let Some((_, at, responses)) = self.confirming.take_if(|(it, ..)| *it == ticket) {
+        if let Some((_, at, responses)) =
+            self.confirming.take_if(|(awaited, ..)| *awaited == ticket)
+        {
             self.confirmed = leads.then_some(at);
             for response in responses {
                 (response.send)(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));

@@ -94,14 +94,14 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
         };
         let log = broker.leader_log(id, Isolation::ReadUncommitted);
         let log = log.map_err(|_| "the leadership has moved")?;
-        let Some(first) = letters.first().map(|it| it.offsets.start) else {
+        let Some(first) = letters.first().map(|letters| letters.offsets.start) else {
             return Ok(());
         };
         let offsets = first.max(log.readable.start)..log.readable.end;
         let mut records = FetchedRecords::Empty;
         if offsets.contains(&first) {
             let read = broker.read_range(log, offsets.clone(), BATCH_BYTES).await;
-            let read = read.ok().filter(|(it, _)| !it.records.is_empty());
+            let read = read.ok().filter(|(read, _)| !read.records.is_empty());
             records = read.ok_or("the records cannot be read")?.0.records;
         }
         let source = Source {
@@ -221,7 +221,8 @@ impl Source {
                 }
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
-                let Some(letters) = letters.filter(|it| it.offsets.start <= offset) else {
+                let Some(letters) = letters.filter(|letters| letters.offsets.start <= offset)
+                else {
                     continue;
                 };
                 if builder.record_count() > 0

@@ -28,6 +28,7 @@ pub struct ShareRequest {
     pub fetch: Option<FetchLimits>,
 }
 
+/// How much one ShareFetch request may acquire, and how long it may wait.
 #[derive(Clone, Copy)]
 pub struct FetchLimits {
     pub acquire: AcquireLimit,
@@ -37,6 +38,7 @@ pub struct FetchLimits {
     pub deadline: Instant,
 }
 
+/// One partition's results in a ShareFetch or ShareAcknowledge response.
 #[derive(Debug, Default)]
 pub struct PartitionOutcome {
     pub acknowledged: Option<Result<(), PartitionError>>,
@@ -52,6 +54,7 @@ pub struct Delivery {
     pub acquired: Vec<Acquired>,
 }
 
+/// Why a fetch or an acknowledgement failed for one share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionError {
     /// This broker cannot serve the log.

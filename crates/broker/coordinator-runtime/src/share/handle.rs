@@ -55,6 +55,10 @@ impl ShareHandle {
     }
 
     /// Opens, continues or closes a session. Pass the result to [`ShareHandle::exchange`].
+    ///
+    /// # Errors
+    /// The session does not exist, expects another epoch, or does not fit into the session cache. It is then
+    /// unchanged.
     pub fn update_session(
         &self,
         update: &SessionUpdate,

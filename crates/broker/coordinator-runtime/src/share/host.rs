@@ -32,6 +32,7 @@ pub enum OffsetReset {
     ByDuration(i64),
 }
 
+/// The settings of a share group that the leaders of its partitions apply.
 pub struct ShareConfig {
     pub rules: ShareRules,
     /// `share.isolation.level`.
@@ -45,6 +46,7 @@ pub struct ShareConfig {
 pub type DeadLetterTopicOf =
     Box<dyn Fn(&Image, &str) -> Result<Option<DeadLetterTopic>, String> + Send + Sync>;
 
+/// The topic that receives the records which a share group rejects or delivers too often.
 pub struct DeadLetterTopic {
     pub name: String,
     /// `errors.deadletterqueue.copy.record.enable`.
@@ -53,6 +55,7 @@ pub struct DeadLetterTopic {
     pub creation: Option<CreateTopic>,
 }
 
+/// Returns the settings of the share group with the given id, as of a metadata image.
 pub type ShareConfigOf = Box<dyn Fn(&Image, &str) -> ShareConfig + Send + Sync>;
 
 /// The executor and the network: tokio and gRPC in production.
@@ -65,6 +68,7 @@ pub trait ShareHost: Send + Sync + 'static {
     fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>>;
 }
 
+/// A request that one broker sends to another, or to itself, on behalf of a share group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// To a group coordinator: load or store share partitions.
@@ -75,6 +79,7 @@ pub enum PeerRequest {
     Append(PartitionId, Bytes),
 }
 
+/// The response to a [`PeerRequest`] that succeeded.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PeerReply {
     /// One result for each item.

@@ -12,6 +12,7 @@ pub struct ShareCounters {
     pub dead_letters: u64,
 }
 
+/// The counters and gauges of a broker's share sessions and of the share partitions that it leads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareMetrics {
     pub counters: ShareCounters,

@@ -50,6 +50,8 @@ pub fn missed_markers_command(markers: &[Marker]) -> Command {
     )
 }
 
+/// Decides from the outcome of a marker's append whether it must be sent again. Errors which show that the
+/// partition has no such open transaction count as success.
 pub fn marker_result(result: &Result<Produced, ProduceError>) -> MarkerResult {
     match result {
         // A partition accepts a newer producer epoch only when the older transaction has ended.

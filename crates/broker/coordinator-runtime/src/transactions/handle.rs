@@ -19,6 +19,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the coordinator is called again, unless the metadata changes earlier.
 const VERIFY_BACKOFF: Duration = Duration::from_millis(20);
 
+/// A cloneable handle to this broker's transaction coordinator, which also reaches those of other brokers.
 #[derive(Clone)]
 pub struct TransactionsHandle {
     pub(super) coordinator: Handle<TxnCoordinator>,
@@ -41,6 +42,10 @@ impl TransactionsHandle {
     ///
     /// Returns, for each partition, the check to pass to the broker with the batch. The coordinator
     /// is not called for partitions on which the transaction is already open.
+    ///
+    /// # Errors
+    /// A partition fails if the coordinator is unavailable, refuses the producer or, without `add`, does not
+    /// have the partition in the transaction. Its batch must then not be appended.
     pub async fn verify(
         &self,
         transactional_id: &str,

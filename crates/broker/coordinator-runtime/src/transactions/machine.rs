@@ -21,6 +21,7 @@ use crate::{
 
 use super::config::TransactionsConfig;
 
+/// The gauges of a broker's transaction coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionMetrics {
     pub transactional_ids: usize,

@@ -22,6 +22,7 @@ use super::{
     messages::{decode_add, decode_markers, encode_markers},
 };
 
+/// A broker's transaction coordinator, with its streams to the other brokers.
 pub struct Transactions {
     service: Service<TxnCoordinator>,
     peers: Arc<PeerStreams>,

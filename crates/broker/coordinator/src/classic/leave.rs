@@ -17,9 +17,16 @@ impl ClassicGroup {
             .map(|member| self.leave_one(member, step.out))
             .collect();
         if self.members.len() < before {
-            let left = leaving.iter().zip(&responses).filter(|(_, it)| it.is_ok());
-            let ids =
-                left.filter_map(|(it, _)| it.member_id.as_ref().or(it.group_instance_id.as_ref()));
+            let left = leaving
+                .iter()
+                .zip(&responses)
+                .filter(|(_, result)| result.is_ok());
+            let ids = left.filter_map(|(member, _)| {
+                member
+                    .member_id
+                    .as_ref()
+                    .or(member.group_instance_id.as_ref())
+            });
             self.rebalance_or_complete(step, RebalanceCause::Left.of(ids));
         } else {
             // Removing only a pending member id needs no rebalance, but may let the join phase

@@ -45,7 +45,12 @@ impl ClassicGroup {
         let assigned = |member: &Member| {
             let next = self.assigning.as_ref();
             let next = next.and_then(|all| all.get(&member.member_id));
-            assignment_bytes(member.assignment.len().max(next.map_or(0, |it| it.len())))
+            assignment_bytes(
+                member
+                    .assignment
+                    .len()
+                    .max(next.map_or(0, |assignment| assignment.len())),
+            )
         };
         let members = self.members.values();
         let members = members.map(|member| member.memory_bytes() + assigned(member));

@@ -120,6 +120,12 @@ impl Coordinator {
         self.reschedule_or_remove(&request.group_id);
     }
 
+    /// Handles a Heartbeat request of the classic protocol, which renews the member's session.
+    ///
+    /// # Errors
+    /// `RebalanceInProgress` if the member must rejoin; its session is still renewed. The request also fails
+    /// if the group id is invalid, the group is being deleted, the member is unknown or fenced, or the
+    /// generation is not its own.
     pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> Result<(), GroupError> {
         check_group_id(&request.group_id)?;
         let group = self
@@ -133,6 +139,11 @@ impl Coordinator {
         result
     }
 
+    /// Handles a LeaveGroup request, and returns one result per member, in request order.
+    ///
+    /// # Errors
+    /// `InvalidGroupId`, or `CoordinatorNotAvailable` if the group is being deleted; no member is removed
+    /// then. A member that is unknown or fenced fails only its own result.
     pub fn leave(
         &mut self,
         now: Now,

@@ -59,7 +59,8 @@ impl ExpiryPolicy {
 
     fn has_expired(
         &self,
-        (now, activated_at): (Now, MonotonicMs),
+        now: Now,
+        activated_at: MonotonicMs,
         topic: &str,
         offset: &CommittedOffset,
         retention_ms: u64,
@@ -123,12 +124,12 @@ impl Coordinator {
             return;
         }
         let policy = ExpiryPolicy::for_group(group);
-        let (times, retention) = ((now, self.activated_at), self.rules.offsets_retention_ms);
+        let retention = self.rules.offsets_retention_ms;
         let due: Vec<(String, PartitionIndex)> = offsets_of(stored)
             .filter(|(topic, partition, offset)| {
                 !group.has_pending_offset(topic, *partition)
                     && (is_orphan(topic, offset, topics)
-                        || policy.has_expired(times, topic, offset, retention))
+                        || policy.has_expired(now, self.activated_at, topic, offset, retention))
             })
             .map(|(topic, partition, _)| (topic.clone(), partition))
             .collect();

@@ -52,6 +52,10 @@ impl Coordinator {
     }
 
     /// Handles StreamsGroupTopologyDescriptionUpdate.
+    ///
+    /// # Errors
+    /// The streams group or the member is unknown, the topology epoch is not the group's, or the description
+    /// is too large or does not fit into memory. The previous description then stays.
     pub fn update_description(&mut self, update: DescriptionUpdate) -> Result<(), GroupError> {
         let group_id = update.group_id.clone();
         let group = self.membership_mut(&group_id, GroupType::Streams);
@@ -115,6 +119,9 @@ impl Coordinator {
     }
 
     /// Returns a consumer, share or streams group, or `GroupIdNotFound` if it has another type.
+    ///
+    /// # Errors
+    /// `InvalidGroupId` if the id is empty or too long, and `GroupIdNotFound` also if there is no such group.
     pub fn membership(
         &self,
         group_id: &str,

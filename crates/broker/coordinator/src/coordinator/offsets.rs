@@ -190,6 +190,10 @@ impl Coordinator {
     }
 
     /// Checks the member id and epoch of an OffsetFetch request, unless the group is a classic one.
+    ///
+    /// # Errors
+    /// `UnknownMemberId` if the group lacks the member. For another epoch, `StaleMemberEpoch`, or
+    /// `IllegalGeneration` if the member uses the classic protocol.
     pub fn check_fetch(&self, request: &FetchOffsetsRequest) -> Result<(), GroupError> {
         let group = self.groups.get(&request.group_id);
         match (group.and_then(Group::membership), &request.member) {

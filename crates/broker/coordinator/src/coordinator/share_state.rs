@@ -77,7 +77,7 @@ impl Coordinator {
         if offsets.is_empty() && !group_id.is_empty() && !self.groups.contains_key(group_id) {
             return self.outbox.reply(token, Reply::AlterShares(Ok(())));
         }
-        self.set_shares(now, group_id, (offsets, &BTreeMap::new()), topics, token);
+        self.set_shares(now, group_id, offsets, &BTreeMap::new(), topics, token);
     }
 
     /// Like [`Coordinator::alter_share_offsets`], with the encoded state of the records after the offsets.
@@ -85,10 +85,8 @@ impl Coordinator {
         &mut self,
         now: Now,
         group_id: &str,
-        (offsets, runs): (
-            &BTreeMap<PartitionId, Option<Offset>>,
-            &BTreeMap<PartitionId, Bytes>,
-        ),
+        offsets: &BTreeMap<PartitionId, Option<Offset>>,
+        runs: &BTreeMap<PartitionId, Bytes>,
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
@@ -116,7 +114,7 @@ impl Coordinator {
                     .iter()
                     .filter_map(|(id, offset)| Some((*id, (*offset)?)))
                 {
-                    write.reset(id, (offset, runs_of(&id)), topics);
+                    write.reset(id, offset, runs_of(&id), topics);
                 }
             }))
         });

@@ -85,7 +85,11 @@ impl Group {
         if let Some((group, mut step)) = self.classic_step(now, rules, out) {
             results = group.leave(&mut step, leaving);
         } else if let Some(membership) = self.membership_mut() {
-            results.extend(leaving.iter().map(|it| membership.classic_leave(it)));
+            results.extend(
+                leaving
+                    .iter()
+                    .map(|member| membership.classic_leave(member)),
+            );
             self.on_departures(now, rules);
         }
         Ok(results)

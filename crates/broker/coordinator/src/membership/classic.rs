@@ -243,7 +243,11 @@ impl Membership {
             request.group_instance_id.as_deref(),
             request.generation,
         )?;
-        let mut protocols = member.profile.classic.iter().flat_map(|it| &it.protocols);
+        let mut protocols = member
+            .profile
+            .classic
+            .iter()
+            .flat_map(|classic| &classic.protocols);
         let (protocol, subscription) = protocols.next().ok_or(GroupError::UnknownMemberId)?;
         let differs = |sent: &Option<String>, own| sent.as_deref().is_some_and(|sent| sent != own);
         if differs(&request.protocol_type, CONSUMER) || differs(&request.protocol, protocol) {

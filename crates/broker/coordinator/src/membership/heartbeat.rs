@@ -17,6 +17,7 @@ pub struct MemberSettings {
     pub size_max: usize,
 }
 
+/// The fields that the heartbeats of consumer, share and streams groups have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHeartbeat {
     pub group_id: String,
@@ -64,12 +65,14 @@ pub struct Subscription {
     pub assignor: Option<Assignor>,
 }
 
+/// The heartbeat of a member that subscribes to topics: ConsumerGroupHeartbeat or ShareGroupHeartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicHeartbeat {
     pub member: MemberHeartbeat,
     pub subscription: Subscription,
 }
 
+/// What a successful heartbeat tells the member about its epoch and assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
     /// The member epoch, or the epoch of a request to leave.

@@ -95,6 +95,7 @@ impl Holding {
     }
 }
 
+/// A member of a consumer, share or streams group, with what it holds and what it is to hold.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     /// What the member declared about itself.

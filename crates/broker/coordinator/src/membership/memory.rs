@@ -16,14 +16,20 @@ const MEMBER_BYTES: usize = entry::<(String, Member)>() + 1_800;
 
 /// Returns the memory of a member without its units. Its texts count twice, for the record.
 pub(super) fn member_bytes(member_id: &str, profile: &Profile) -> usize {
-    let protocols = profile.classic.iter().flat_map(|it| &it.protocols);
+    let protocols = profile
+        .classic
+        .iter()
+        .flat_map(|classic| &classic.protocols);
     let tags = profile.client_tags.iter();
     let texts = [
         profile.instance_id.as_deref(),
         profile.instance_id.as_deref(),
         profile.process_id.as_deref(),
         profile.rack_id.as_deref(),
-        profile.endpoint.as_ref().map(|it| it.host.as_str()),
+        profile
+            .endpoint
+            .as_ref()
+            .map(|endpoint| endpoint.host.as_str()),
         Some(profile.client_id.as_str()),
         Some(profile.regex.as_str()),
     ];

@@ -79,7 +79,11 @@ impl Membership {
         }
         repairs.remove(&MembershipKey::Header);
         group.changes = repairs;
-        group.target_units = group.members.values().map(|it| it.target.len()).sum();
+        group.target_units = group
+            .members
+            .values()
+            .map(|member| member.target.len())
+            .sum();
         group.streams.topology_bytes = topology_bytes(&group.header.topology);
         Some(group)
     }

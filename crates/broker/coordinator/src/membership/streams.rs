@@ -48,6 +48,7 @@ pub struct StreamsRequest {
     pub can_describe: bool,
 }
 
+/// The content of a successful StreamsGroupHeartbeat response (KIP-1071).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsAssigned {
     pub assigned: Assigned,
@@ -114,7 +115,7 @@ impl Membership {
         let member = self.members.get(&beat.member_id);
         Ok(StreamsAssigned {
             client_tags: member
-                .map(|it| Arc::clone(&it.profile.client_tags))
+                .map(|member| Arc::clone(&member.profile.client_tags))
                 .unwrap_or_default(),
             needs_description: request.can_describe
                 && beat.epoch >= JOIN_EPOCH

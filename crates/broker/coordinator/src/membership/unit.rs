@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::TopicId;
 
+/// How a member holds a unit of work, which decides who else may hold it at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     /// As its only owner.

@@ -30,6 +30,7 @@ pub struct GroupMetadataValue {
     pub members: Vec<MemberMetadata>,
 }
 
+/// One member of a classic group, as the group's metadata record stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberMetadata {
     pub member_id: String,

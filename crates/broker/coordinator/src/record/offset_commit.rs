@@ -15,6 +15,7 @@ const TAG_TOPIC_ID: u32 = 0;
 /// An Ottla extension without a value. Kafka's tools skip it.
 const TAG_IS_MIRRORED: u32 = 10_000;
 
+/// The value of an offset commit record in `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     /// The offset of the next record to read.

@@ -23,6 +23,7 @@ pub struct ShareRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionId(pub u64);
 
+/// What a share consumer reports about an offset that it has acquired (KIP-932).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckType {
     /// The offset has no data record.
@@ -38,6 +39,7 @@ pub enum AckType {
 /// Consecutive offsets with the same acknowledgement.
 pub type AckBatch = (Range<Offset>, AckType);
 
+/// What a share partition must know about a record batch to acquire its offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     /// The batch's offsets, including those removed by compaction.
@@ -46,6 +48,7 @@ pub struct LogBatch {
     pub is_deliverable: bool,
 }
 
+/// How many offsets a share fetch may acquire, and how they are divided into ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquireLimit {
     /// The number of offsets; at least one.
@@ -64,6 +67,7 @@ pub struct Acquired {
     pub delivery_count: u8,
 }
 
+/// Why a share group gives up on a record and sends it to the dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterCause {
     Rejected,
@@ -80,6 +84,7 @@ pub struct DeadLetters {
     pub cause: DeadLetterCause,
 }
 
+/// Why a share session or a share partition fails a fetch or an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
     /// The request is malformed. Nothing changed.

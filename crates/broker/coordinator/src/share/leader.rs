@@ -47,6 +47,7 @@ struct Entry {
     used_at: MonotonicMs,
 }
 
+/// The share partitions of one group that this broker leads, and their rounds of syncs with the coordinator.
 #[derive(Debug, Default)]
 pub struct ShareLeader {
     entries: BTreeMap<PartitionId, Entry>,
@@ -188,6 +189,11 @@ impl ShareLeader {
     }
 
     /// Returns a ticket's result, or `None` while it is pending.
+    /// Returns `Some(Ok(()))` once the coordinator has committed the ticket's round, and `None` until then.
+    ///
+    /// # Errors
+    /// `Fenced` if the partition's state was discarded after the ticket was issued. The change may have been
+    /// stored nevertheless.
     #[must_use]
     pub fn poll(&self, ticket: SyncTicket) -> Option<Result<(), ShareError>> {
         match self.entries.get(&ticket.partition) {

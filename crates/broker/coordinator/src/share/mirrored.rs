@@ -49,7 +49,7 @@ impl MirroredShare {
             (None, Some(start)) => Window::decode(start, &[]),
             (None, None) => return Ok(None),
         };
-        if let Some(start) = start.filter(|it| window.start() < *it && *it < UNBOUNDED) {
+        if let Some(start) = start.filter(|start| window.start() < *start && *start < UNBOUNDED) {
             window.set(window.start()..start, RecordState::Finished);
         }
         for _ in 0..reader.array_length()? {
@@ -64,7 +64,9 @@ impl MirroredShare {
                 return Err(DecodeError::Malformed("state batch"));
             }
             let open = window.runs(first..last.next());
-            for (offsets, _) in Vec::from_iter(open.filter(|it| it.1 != RecordState::Finished)) {
+            for (offsets, _) in
+                Vec::from_iter(open.filter(|(_, state)| *state != RecordState::Finished))
+            {
                 window.set(offsets, state);
             }
         }

@@ -16,9 +16,11 @@ const SESSION_BYTES: usize = 640;
 /// A partition id in a B-tree node, which may be half empty.
 const PARTITION_BYTES: usize = 48;
 
+/// Identifies a client's connection, with which its share sessions end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionId(pub u64);
 
+/// Identifies a share session. A member has at most one on each broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionKey {
     pub member_id: String,
@@ -40,6 +42,7 @@ pub struct SessionUpdate {
     pub forgotten: Vec<PartitionId>,
 }
 
+/// A share session as one request sees it, after that request's changes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SessionView {
     /// The owner of the session's locks.
@@ -61,6 +64,7 @@ struct Session {
     partitions: BTreeSet<PartitionId>,
 }
 
+/// All share sessions of a broker. Their number and memory are limited, and charged to their tenants.
 #[derive(Debug)]
 pub struct ShareSessions {
     sessions: BTreeMap<SessionKey, Session>,

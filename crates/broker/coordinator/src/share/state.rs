@@ -54,6 +54,7 @@ pub struct SyncShareState {
     pub items: Vec<(PartitionId, SyncItem)>,
 }
 
+/// What a partition leader asks the group coordinator to do with the state of one share partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SyncItem {
     /// Fences earlier leader epochs and returns the state. A new state starts at the given offset,
@@ -63,6 +64,7 @@ pub enum SyncItem {
     Store(ShareState),
 }
 
+/// The group coordinator's response to one [`SyncItem`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncResult {
     /// The caller owns this committed state.
@@ -73,6 +75,7 @@ pub enum SyncResult {
     Fenced,
 }
 
+/// The record in `__consumer_offsets` that holds a group's state of one share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareRecord {
     pub group_id: String,

@@ -137,7 +137,8 @@ impl ShareWrite<'_> {
     pub(crate) fn reset(
         &mut self,
         id: PartitionId,
-        (offset, runs): (Offset, Bytes),
+        offset: Offset,
+        runs: Bytes,
         topics: &dyn Topics,
     ) {
         let state = self.new_state(offset, self.first_partition_count(id, topics));

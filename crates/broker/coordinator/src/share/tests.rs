@@ -130,7 +130,7 @@ fn portions_halve_the_failing_records_across_batches() {
         partition.release(|_, _| true);
         let lengths = acquired
             .iter()
-            .map(|it| it.offsets.end.since(it.offsets.start));
+            .map(|range| range.offsets.end.since(range.offsets.start));
         lengths.sum::<i64>()
     });
     assert_eq!(counts, [500, 500, 500, 500, 500, 250, 125, 62, 31, 1]);

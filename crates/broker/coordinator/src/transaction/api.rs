@@ -57,6 +57,7 @@ pub struct AddPartitions {
     pub verify_only: bool,
 }
 
+/// A request to commit or abort a producer's current transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndTxn {
     /// The producer's `transactional.id`.
@@ -111,6 +112,7 @@ impl ImportProducer {
     }
 }
 
+/// A request to the transaction coordinator about one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnRequest {
     /// Responds with [`TxnReply::Producer`].
@@ -137,6 +139,7 @@ impl TxnRequest {
     }
 }
 
+/// The response to a [`TxnRequest`] that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnReply {
     /// The id and epoch for the producer's next transaction.
@@ -191,6 +194,7 @@ impl TxnError {
     }
 }
 
+/// A commit or abort marker that the coordinator sends to the leader of one partition of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub partition: PartitionId,
@@ -205,6 +209,7 @@ pub struct Marker {
     pub sequence: u64,
 }
 
+/// The outcome of one attempt to write a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkerResult {
     /// The transaction has ended on the partition.
@@ -223,6 +228,7 @@ pub enum TxnOutbound {
     ProducerId,
 }
 
+/// The result of work that the transaction coordinator has asked its runtime to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnCompletion {
     Markers(Vec<(Marker, MarkerResult)>),
@@ -230,6 +236,7 @@ pub enum TxnCompletion {
     ProducerId(Option<ProducerId>),
 }
 
+/// Where a partition's transaction markers must be sent, according to the current metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     pub partition: PartitionId,

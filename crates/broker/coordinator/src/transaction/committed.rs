@@ -106,8 +106,9 @@ impl PackedId {
         let numbers: [i64; 10] = [
             txn.producer.id.get(),
             txn.producer.epoch.get().into(),
-            txn.previous.map_or(-1, |it| it.id.get()),
-            txn.previous.map_or(-1, |it| it.epoch.get().into()),
+            txn.previous.map_or(-1, |previous| previous.id.get()),
+            txn.previous
+                .map_or(-1, |previous| previous.epoch.get().into()),
             txn.next_producer_id.map_or(-1, ProducerId::get),
             txn.timeout_ms.into(),
             txn.state as i64,
@@ -210,7 +211,7 @@ mod tests {
                 next_producer_id: next.map(|next| next.id),
                 timeout_ms,
                 state,
-                partitions: BTreeMap::from_iter(topic.map(|it| (it, [PartitionIndex(1)].into()))),
+                partitions: BTreeMap::from_iter(topic.map(|topic| (topic, [PartitionIndex(1)].into()))),
                 started_at: started_at.map(WallClockMs),
                 updated_at: WallClockMs(updated_at),
                 client_version,

@@ -104,7 +104,7 @@ impl TxnCoordinator {
     pub fn deactivate(&mut self) {
         for (owner, cost) in std::mem::take(&mut self.live)
             .into_values()
-            .map(|it| it.charged)
+            .map(|live| live.charged)
         {
             self.charges
                 .replace((owner.as_ref(), cost), (None, Cost::default()));

@@ -7,6 +7,7 @@ use ottla_types::{PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
 
 use crate::memory::{Cost, entry, heap};
 
+/// One incarnation of a producer. A higher epoch fences the lower ones of the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
     pub id: ProducerId,

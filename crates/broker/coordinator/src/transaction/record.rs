@@ -34,6 +34,10 @@ pub struct TxnRecord {
 }
 
 impl TxnRecord {
+    /// Returns the key and value for `__transaction_state`. A value of `None` is a tombstone.
+    ///
+    /// # Errors
+    /// A string or list exceeds the length limit of the record's schema.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         let mut key = Vec::with_capacity(4 + self.transactional_id.len());
         key.put_i16(KEY_TYPE);
@@ -45,6 +49,9 @@ impl TxnRecord {
     }
 
     /// Decodes a record. Returns `None` for an unknown key type.
+    ///
+    /// # Errors
+    /// The key or value is truncated or malformed, or the value has an unsupported version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<TxnRecord>, DecodeError> {
         let mut reader = Reader::new(key, false);
         if reader.buf.try_get_i16()? != KEY_TYPE {
@@ -61,7 +68,10 @@ impl TxnRecord {
 pub(super) fn batch_bytes_bound(transactional_id: &str, value: &TxnMetadata) -> usize {
     let topics = value.partitions.iter();
     let topics = topics.map(|(topic, partitions)| 8 + topic.len() + 4 * partitions.len());
-    let tenant = value.tenant.as_ref().map_or(0, |it| it.as_str().len());
+    let tenant = value
+        .tenant
+        .as_ref()
+        .map_or(0, |tenant| tenant.as_str().len());
     256 + tenant + transactional_id.len() + topics.sum::<usize>()
 }
 

@@ -62,7 +62,7 @@ impl Decider<'_> {
         if !(1..=self.rules.timeout_ms_max).contains(&request.timeout_ms) {
             return Err(TxnError::InvalidTimeout);
         }
-        if (request.current).is_some_and(|it| self.cluster.predates_restore(it.id)) {
+        if (request.current).is_some_and(|producer| self.cluster.predates_restore(producer.id)) {
             return Err(TxnError::ProducerFenced);
         }
         let previous = self.current.and_then(|current| current.previous);
@@ -87,9 +87,9 @@ impl Decider<'_> {
             }
         }
         let owner = self.current.and_then(|current| current.tenant.as_ref());
-        let is_imported = owner.is_some_and(|it| it.as_str() == IMPORTED);
-        let has_epochs = |it: Producer| {
-            !is_imported && !it.is_exhausted() && !self.cluster.predates_restore(it.id)
+        let is_imported = owner.is_some_and(|owner| owner.as_str() == IMPORTED);
+        let has_epochs = |producer: Producer| {
+            !is_imported && !producer.is_exhausted() && !self.cluster.predates_restore(producer.id)
         };
         let producer = match (self.current, self.fresh_id) {
             // The abort has raised the epoch.
@@ -123,7 +123,10 @@ impl Decider<'_> {
                 own.updated_at >= next.updated_at
             }
         };
-        if let Some(own) = self.current.filter(|it| it.state.is_open() || is_newer(it)) {
+        if let Some(own) = self
+            .current
+            .filter(|own| own.state.is_open() || is_newer(own))
+        {
             return Ok(Decision::Reply(TxnReply::Producer(own.owner())));
         }
         self.check_size(&request.transactional_id, &next)?;

@@ -141,7 +141,12 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
             controller: BrokerId(update.active_controller_id),
             fence_cause: &|id| {
                 let mut causes = update.fence_causes.iter();
-                Some(causes.find(|it| it.broker_id == id.get())?.cause.clone())
+                Some(
+                    causes
+                        .find(|cause| cause.broker_id == id.get())?
+                        .cause
+                        .clone(),
+                )
             },
         });
     }

@@ -36,6 +36,9 @@ impl Link {
     }
 
     /// Spawns the thread that talks to the controllers until `shutdown`. Call it at most once.
+    ///
+    /// # Errors
+    /// The thread or its runtime cannot be created.
     pub fn start(&self, shutdown: CancellationToken) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -60,6 +63,11 @@ impl Link {
 
     /// Sends a command to the active controller, retrying until the deadline. Returns its commit
     /// index and outcome.
+    ///
+    /// # Errors
+    /// The command is too large, no controller was active before the deadline, or the link has stopped.
+    /// The command may have been applied after [`ControllerError::TimedOut`], or if the link stopped
+    /// during the call.
     pub async fn execute(
         &self,
         command: Command,

@@ -75,7 +75,7 @@ impl Member {
 
     fn current(&self, number: u64) -> Result<parking_lot::MutexGuard<'_, Cut>, String> {
         Some(self.cut.lock())
-            .filter(|it| it.number == number)
+            .filter(|cut| cut.number == number)
             .ok_or_else(|| "another round has begun".to_owned())
     }
 
@@ -94,7 +94,7 @@ impl Member {
                     cx.broker.wait_for_views().await;
                     while read(step)
                         .iter()
-                        .any(|it| it.high_watermark < it.log_end_offset)
+                        .any(|log| log.high_watermark < log.log_end_offset)
                     {
                         cx.sleep_ms(1).await;
                     }
@@ -113,7 +113,7 @@ impl Member {
         if step == Step::Schemas {
             // All brokers have read the other logs by now. A decision since may have markers in them.
             let has_changed = |(log, _): &mut (LedLog, LogReader)| {
-                let position = |it: &LedLog| (it.leader_epoch, it.high_watermark);
+                let position = |log: &LedLog| (log.leader_epoch, log.high_watermark);
                 &*log.topic == TRANSACTIONS_TOPIC
                     && cx
                         .broker
@@ -126,7 +126,7 @@ impl Member {
             let has_failed = |id: &PartitionId| {
                 cx.broker
                     .replica_status(*id)
-                    .is_some_and(|it| it.role == ReplicaRole::Offline)
+                    .is_some_and(|status| status.role == ReplicaRole::Offline)
             };
             cut.unknown
                 .extend(cx.broker.local_partitions().into_iter().filter(has_failed));

@@ -53,7 +53,7 @@ impl Chain {
     /// Drops the objects below a new end of the remote log. `None` if little would be left.
     fn rebase(mut self, base: Offset) -> Option<Chain> {
         if base != self.base {
-            let passed = self.steps.partition_point(|it| it.0 <= base);
+            let passed = self.steps.partition_point(|&(end, _, _)| end <= base);
             if base < self.base || self.steps.len() - passed < 2 {
                 return None;
             }
@@ -111,7 +111,7 @@ impl Tails {
             remote: remote_log(&log),
             end: chain.end,
             touched: chain.touched,
-            first_tail: positions.partition_point(|it| *it < chain.first),
+            first_tail: positions.partition_point(|position| *position < chain.first),
         });
         let part = Part {
             partitions: partitions.collect(),
@@ -144,15 +144,15 @@ impl Tails {
         writer: &mut DataWriter,
     ) -> Result<Chain, RemoteError> {
         let (remote, end) = (remote_log(log), log.high_watermark);
-        let is_usable = |it: &Chain| {
-            it.leader_epoch == log.leader_epoch
-                && it.base < it.end
-                && (self.rounds - it.round < CHAIN_ROUNDS_MAX || it.bytes > SHORT_BYTES)
+        let is_usable = |chain: &Chain| {
+            chain.leader_epoch == log.leader_epoch
+                && chain.base < chain.end
+                && (self.rounds - chain.round < CHAIN_ROUNDS_MAX || chain.bytes > SHORT_BYTES)
         };
         let mut chain = self
             .chains
             .get(&log.id)
-            .and_then(|it| it.clone().rebase(remote.end))
+            .and_then(|chain| chain.clone().rebase(remote.end))
             .filter(is_usable)
             .unwrap_or(Chain {
                 leader_epoch: log.leader_epoch,
@@ -165,7 +165,7 @@ impl Tails {
                 bytes: 0,
                 steps: Vec::new(),
             });
-        let is_verified = log.remote.is_some_and(|it| it.is_verified);
+        let is_verified = log.remote.is_some_and(|remote| remote.is_verified);
         if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
             return Err(RemoteError::Interrupted("the leader is new".to_owned()));
         }
@@ -183,7 +183,7 @@ impl Tails {
             chain.end = read_into(cx, log, chain.end..end, writer).await?;
             chain.bytes += writer.bytes() - before;
             chain.last = self.uploaded;
-            if chain.bytes - chain.steps.last().map_or(0, |it| it.1) > SHORT_BYTES {
+            if chain.bytes - chain.steps.last().map_or(0, |&(_, bytes, _)| bytes) > SHORT_BYTES {
                 chain.steps.push((chain.end, chain.bytes, chain.last));
             }
             chain.touched = chain.touched.max(log.reader.cleaner_marks().touched);
@@ -202,7 +202,7 @@ impl Tails {
     /// An idle partition must not keep later objects, which may hold records that are to be erased.
     fn drop_unneeded(&mut self) {
         let mut lasts = BTreeMap::<usize, usize>::new();
-        for chain in self.chains.values().filter(|it| it.base < it.end) {
+        for chain in self.chains.values().filter(|chain| chain.base < chain.end) {
             let last = lasts.entry(chain.first).or_default();
             *last = chain.last.max(*last);
         }
@@ -218,7 +218,7 @@ impl Tails {
             let id = cx.bucket.new_object(self.number);
             let data = cx
                 .bucket
-                .put_data((&names::tail(id), id), std::mem::take(writer), Vec::new())
+                .put_data(&names::tail(id), id, std::mem::take(writer), Vec::new())
                 .await?;
             self.objects.insert(self.uploaded, data);
             self.uploaded += 1;

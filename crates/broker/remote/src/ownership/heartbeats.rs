@@ -29,7 +29,8 @@ impl Heartbeats {
     /// Takes the newest heartbeat, and whether a live broker of this cluster wrote it.
     pub(super) fn observe(&mut self, newest: Option<ObjectId>, is_own: bool) -> Verdict {
         let last = std::mem::replace(&mut self.last, newest);
-        let has_same_writer = last.map(|it| it.unique) == newest.map(|it| it.unique);
+        let has_same_writer =
+            last.map(|heartbeat| heartbeat.unique) == newest.map(|heartbeat| heartbeat.unique);
         // A broker that has just stopped may have written one more.
         let was_own = std::mem::replace(&mut self.was_own, is_own) && has_same_writer;
         if newest.is_none() || is_own || was_own {

@@ -121,7 +121,7 @@ async fn restore(
         let own = part
             .partitions
             .iter()
-            .filter_map(|it| targets.remove_entry(&it.id));
+            .filter_map(|partition| targets.remove_entry(&partition.id));
         let mut filler = Filler {
             cx,
             targets: own.collect(),
@@ -168,7 +168,7 @@ impl Filler<'_> {
             let is_copy = target != partition.id;
             let is_internal = image
                 .topic_name(target.topic_id)
-                .is_some_and(|it| image.internal_topics.contains_key(it));
+                .is_some_and(|topic| image.internal_topics.contains_key(topic));
             let cursor = Cursor::new(partition, is_copy || is_internal);
             self.open
                 .extend(is_copy.then(|| (partition.id, OpenTransactions::default())));
@@ -181,11 +181,11 @@ impl Filler<'_> {
             }
         }
         let errors = records::read(&self.cx.bucket, part, &mut cursors, self).await;
-        cursors.retain(|_, it| it.is_complete());
+        cursors.retain(|_, cursor| cursor.is_complete());
         let (mut committing, mut filled) = (None::<BTreeSet<i64>>, Vec::new());
         for (id, cursor) in cursors {
             let mut end = cursor.next;
-            if let Some(open) = self.open.remove(&id).filter(|it| !it.is_empty()) {
+            if let Some(open) = self.open.remove(&id).filter(|open| !open.is_empty()) {
                 if committing.is_none() {
                     committing = Some(super::topic::committing(&self.cx.bucket, point).await?);
                 }
@@ -210,7 +210,7 @@ impl Filler<'_> {
         let is_waiting = |id: &PartitionId| {
             image
                 .partition(self.targets[id])
-                .is_some_and(|it| it.restoring.is_some())
+                .is_some_and(|record| record.restoring.is_some())
         };
         let refusal = self.refusals.iter().find(|(id, _)| is_waiting(id));
         refusal.map_or(Ok(()), |(id, reason)| {

@@ -39,7 +39,7 @@ pub async fn prepare_restoration(
                 .find_point(config.time, config.accepts_incomplete)
                 .await?;
             let newest = bucket.find_point(config.time, true).await?;
-            if let Some(newest) = newest.filter(|it| Some(*it) > found) {
+            if let Some(newest) = newest.filter(|newest| Some(*newest) > found) {
                 tracing::warn!(
                     time = newest.time.0,
                     "skipping newer points that are incomplete: see ottla.restore.incomplete.enable"
@@ -50,7 +50,7 @@ pub async fn prepare_restoration(
         }
     };
     let point = bucket.get_point(id).await?;
-    let next_era = bucket.owner().await?.map(|it| it.era + 1);
+    let next_era = bucket.owner().await?.map(|owner| owner.era + 1);
     if config.is_takeover && next_era.is_none() {
         let reason = "the bucket has no owners/ to take it over from: is it a complete copy?";
         return Err(RemoteError::Refused(reason.to_owned()));
@@ -125,11 +125,12 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
             }
             // The original may still be running it.
             Record::Mirror(name, mut mirror) => {
-                if let Some(it) = mirror
+                if let Some(unpromoted) = mirror
                     .as_mut()
-                    .filter(|it| it.state != MirrorState::Promoted)
+                    .filter(|mirror| mirror.state != MirrorState::Promoted)
                 {
-                    (it.state, it.has_blocked_writers) = (MirrorState::Paused, false);
+                    (unpromoted.state, unpromoted.has_blocked_writers) =
+                        (MirrorState::Paused, false);
                 }
                 Some(Record::Mirror(name, mirror))
             }
@@ -162,12 +163,12 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
         });
     let logs = point
         .partitions()
-        .filter(|(_, it)| it.remote.end.get() > 0 || it.remote.version > 0);
-    let logs = logs.map(|(_, it)| Record::RemoteLog {
-        id: it.id,
+        .filter(|(_, partition)| partition.remote.end.get() > 0 || partition.remote.version > 0);
+    let logs = logs.map(|(_, partition)| Record::RemoteLog {
+        id: partition.id,
         log: RemoteLog {
             is_tiered: false,
-            ..it.remote
+            ..partition.remote
         },
     });
     let next = restored.first_producer_id;
@@ -207,7 +208,7 @@ fn partition(
 ) -> PartitionRecord {
     let mut replicas = former.original_replicas();
     let factor = replicas.len().min(brokers.len());
-    replicas.retain(|it| brokers.contains(it));
+    replicas.retain(|replica| brokers.contains(replica));
     let turn =
         id.topic_id.uuid().as_fields().1 as usize + id.partition.get().unsigned_abs() as usize;
     for broker in brokers

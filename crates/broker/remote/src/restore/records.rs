@@ -48,7 +48,7 @@ impl Cursor {
     }
 
     /// Passes on the batches of a chunk that continue the partition, up to `end`.
-    async fn feed(&mut self, (chunk, bytes): (Chunk, Bytes), end: Offset, sink: &mut dyn Sink) {
+    async fn feed(&mut self, chunk: Chunk, bytes: Bytes, end: Offset, sink: &mut dyn Sink) {
         if self.is_dropped || chunk.start > self.next {
             return;
         }
@@ -87,33 +87,33 @@ pub(super) async fn read(
     let wanted = cursors.clone();
     let first = wanted
         .values()
-        .filter(|it| it.next < it.partition.end)
-        .map(|it| it.partition.first_tail)
+        .filter(|cursor| cursor.next < cursor.partition.end)
+        .map(|cursor| cursor.partition.first_tail)
         .min();
     let download = |at: usize| {
         let (wanted, data) = (&wanted, part.tails[at]);
         let is_wanted = move |chunk: &Chunk| {
             wanted
                 .get(&chunk.partition)
-                .is_some_and(|it| at >= it.partition.first_tail && chunk.end > it.next)
+                .is_some_and(|cursor| at >= cursor.partition.first_tail && chunk.end > cursor.next)
         };
         download(bucket, names::tail(data.id), data, is_wanted)
     };
     let downloads = Vec::from_iter((first.unwrap_or(usize::MAX)..part.tails.len()).map(download));
     let mut objects = stream::iter(downloads).buffered(DOWNLOADS_MAX);
     while let Some(object) = objects.next().await {
-        for chunk in object
+        for (chunk, bytes) in object
             .map_err(|error| errors.push(error))
             .unwrap_or_default()
         {
-            if let Some(cursor) = cursors.get_mut(&chunk.0.partition) {
-                cursor.feed(chunk, cursor.partition.end, sink).await;
+            if let Some(cursor) = cursors.get_mut(&chunk.partition) {
+                cursor.feed(chunk, bytes, cursor.partition.end, sink).await;
             }
         }
     }
     let stopped = cursors
         .values()
-        .find(|it| !it.is_complete() && !it.is_dropped);
+        .find(|cursor| !cursor.is_complete() && !cursor.is_dropped);
     if let Some(Cursor {
         next, partition, ..
     }) = stopped.filter(|_| errors.is_empty())
@@ -141,7 +141,7 @@ async fn read_history(
         .await?;
     let downloads = segments
         .into_iter()
-        .filter(|it| it.end > start)
+        .filter(|segment| segment.end > start)
         .map(|segment| async move {
             let is_wanted = |chunk: &Chunk| chunk.end > start && chunk.start < segment.end;
             (
@@ -159,8 +159,8 @@ async fn read_history(
     while let Some((end, object)) = objects.next().await.filter(|_| !cursor.is_dropped) {
         match object {
             Ok(chunks) => {
-                for chunk in chunks {
-                    cursor.feed(chunk, end, sink).await;
+                for (chunk, bytes) in chunks {
+                    cursor.feed(chunk, bytes, end, sink).await;
                 }
             }
             Err(error) if sink.wants_all_errors() => errors.push(error),
@@ -215,7 +215,7 @@ pub async fn verify(bucket: &Bucket, point: &Point) -> (u64, Vec<BucketError>) {
         let mut cursors = part
             .partitions
             .iter()
-            .map(|it| (it.id, Cursor::new(*it, true)))
+            .map(|partition| (partition.id, Cursor::new(*partition, true)))
             .collect();
         errors.extend(read(bucket, part, &mut cursors, &mut counter).await);
     }

@@ -54,7 +54,7 @@ pub(crate) async fn begin(
     let factor = topic
         .partitions
         .values()
-        .map(|it| it.replication_factor())
+        .map(|record| record.replication_factor())
         .max();
     let factor = factor.min(Some(cx.broker.image().live_brokers().count()));
     let unique = cx.bucket.new_object(0).unique;
@@ -66,14 +66,14 @@ pub(crate) async fn begin(
         last_epoch: topic
             .partitions
             .values()
-            .map(|it| it.leader_epoch)
+            .map(|record| record.leader_epoch)
             .max()
             .unwrap_or_default(),
         topic: CreateTopic {
             name: target.to_owned(),
             topic_id: TopicId::new(unique).ok_or_else(|| refused(&"no topic id"))?,
             partitions: topic.partitions.len().try_into().ok(),
-            replication_factor: factor.and_then(|it| it.try_into().ok()),
+            replication_factor: factor.and_then(|factor| factor.try_into().ok()),
             assignments: BTreeMap::new(),
             configs,
             seed: unique.as_u64_pair().0,
@@ -162,7 +162,7 @@ pub(super) async fn committing(
                     else {
                         continue;
                     };
-                    match value.filter(|it| it.state == TxnState::PrepareCommit) {
+                    match value.filter(|transaction| transaction.state == TxnState::PrepareCommit) {
                         Some(txn) => self.0.insert(transactional_id, txn.producer.id.get()),
                         None => self.0.remove(&transactional_id),
                     };
@@ -180,8 +180,10 @@ pub(super) async fn committing(
         let own = part
             .partitions
             .iter()
-            .filter(|it| Some(&it.id.topic_id) == topic_id);
-        let mut cursors = own.map(|it| (it.id, Cursor::new(*it, true))).collect();
+            .filter(|partition| Some(&partition.id.topic_id) == topic_id);
+        let mut cursors = own
+            .map(|partition| (partition.id, Cursor::new(*partition, true)))
+            .collect();
         records::read(bucket, part, &mut cursors, &mut decisions)
             .await
             .pop()

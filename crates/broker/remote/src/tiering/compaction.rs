@@ -44,7 +44,7 @@ pub(super) async fn plan(
     let has_expired = edit
         .manifest
         .next_horizon
-        .is_some_and(|it| it <= time.earliest);
+        .is_some_and(|horizon| horizon <= time.earliest);
     let clean = log.clean.max(log.start);
     let config = limits.compaction.filter(|_| cleaner(cx).threads > 0);
     let Some(config) = config.filter(|_| clean < log.end || has_expired) else {
@@ -57,25 +57,29 @@ pub(super) async fn plan(
         .bucket
         .get_segments(edit.local.id, &edit.manifest)
         .await?;
-    let is_cleanable = |it: &&Segment| {
-        it.end <= clean || age_ms(time.earliest, it, it.newest_time()) >= config.min_lag_ms
+    let is_cleanable = |segment: &&Segment| {
+        segment.end <= clean
+            || age_ms(time.earliest, segment, segment.newest_time()) >= config.min_lag_ms
     };
     segments.truncate(segments.iter().take_while(is_cleanable).count());
-    let dirty = &segments[segments.partition_point(|it| it.end <= clean)..];
+    let dirty = &segments[segments.partition_point(|segment| segment.end <= clean)..];
     let size = |list: &[Segment]| {
         list.iter()
-            .map(|it| it.data.batch_bytes as f64)
+            .map(|segment| segment.data.batch_bytes as f64)
             .sum::<f64>()
     };
-    let is_overdue = |it: &Segment| {
+    let is_overdue = |segment: &Segment| {
         config
             .max_lag_ms
-            .is_some_and(|lag| age_ms(time.latest, it, it.first_timestamp) > lag)
+            .is_some_and(|lag| age_ms(time.latest, segment, segment.first_timestamp) > lag)
     };
     let is_dirty =
         size(dirty) > config.min_dirty_ratio * size(&segments) || dirty.iter().any(is_overdue);
-    let end = dirty.last().filter(|_| is_dirty).map_or(clean, |it| it.end);
-    segments.retain(|it| it.start < end);
+    let end = dirty
+        .last()
+        .filter(|_| is_dirty)
+        .map_or(clean, |segment| segment.end);
+    segments.retain(|segment| segment.start < end);
     let retention_ms = limits.retention_ms.filter(|_| limits.cleanup_delete);
     Ok(
         ((is_dirty || has_expired) && !segments.is_empty()).then_some(Pass {
@@ -109,10 +113,14 @@ impl Pass {
         let (version, mut compactor) = (edit.manifest.log.version, self.map(cx).await?);
         let (end, mut output) = (compactor.end(), Output::default());
         let mut replaced = self.segments[0].start..self.segments[0].start;
-        for &segment in self.segments.iter().take_while(|it| it.start < end) {
+        for &segment in self
+            .segments
+            .iter()
+            .take_while(|segment| segment.start < end)
+        {
             let (chunks, mut aborted) = self.index(cx, segment).await?;
             // Below the clean offset no batch is transactional, and markers may be gone.
-            aborted.retain(|it| it.last_offset >= self.dirty.start);
+            aborted.retain(|transaction| transaction.last_offset >= self.dirty.start);
             if !self.may_merge(&output, segment) {
                 self.flush(cx, version, &mut output).await?;
             }
@@ -123,8 +131,8 @@ impl Pass {
                     let (offsets, batches) = (self.start..segment.end, input.clone());
                     let piece;
                     (compactor, piece) = self
-                        .step(cx, segment, compactor, move |it| {
-                            filter(it, &batches, offsets)
+                        .step(cx, segment, compactor, move |compactor| {
+                            filter(compactor, &batches, offsets)
                         })
                         .await?;
                     is_kept &= piece == input;
@@ -133,7 +141,8 @@ impl Pass {
                     for piece in pieces.drain(..if is_kept { 0 } else { pieces.len() }) {
                         next = output.writer.push(self.id, next, piece);
                         output.aborted.extend(&aborted);
-                        output.inputs = Some((output.inputs.map_or(segment, |it| it.0), segment));
+                        output.inputs =
+                            Some((output.inputs.map_or(segment, |(first, _)| first), segment));
                         if output.writer.bytes() >= 2 * OBJECT_BYTES {
                             self.flush(cx, version, &mut output).await?;
                         }
@@ -157,16 +166,20 @@ impl Pass {
     /// Reads the keys of the dirty range, as far as they fit.
     async fn map(&self, cx: &Context) -> Result<Compactor, RemoteError> {
         let (mut dirty, mut aborted) = (Vec::new(), BTreeSet::new());
-        for &segment in self.segments.iter().filter(|it| it.end > self.dirty.start) {
+        for &segment in self
+            .segments
+            .iter()
+            .filter(|segment| segment.end > self.dirty.start)
+        {
             let (chunks, own) = self.index(cx, segment).await?;
             aborted.extend(own);
             dirty.push((segment, chunks));
         }
-        let aborted = Vec::from_iter(aborted.into_iter().map(|it| AbortedTransaction {
-            producer_id: it.producer_id,
-            first_offset: it.first_offset,
-            last_offset: it.last_offset,
-            last_stable_offset: it.first_offset,
+        let aborted = Vec::from_iter(aborted.into_iter().map(|transaction| AbortedTransaction {
+            producer_id: transaction.producer_id,
+            first_offset: transaction.first_offset,
+            last_offset: transaction.last_offset,
+            last_stable_offset: transaction.first_offset,
         }));
         let secret = cx.bucket.new_object(0).unique;
         let key_map = (secret.as_bytes(), cleaner(cx).dedupe_buffer_bytes);
@@ -178,11 +191,11 @@ impl Pass {
                     break;
                 }
                 for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
-                    let map = move |it: &mut Compactor| {
+                    let map = move |compactor: &mut Compactor| {
                         let valid = batches(&input).map_while(Result::ok);
                         let mut valid =
                             valid.take_while(|(header, _)| header.next_offset() <= segment.end);
-                        valid.try_for_each(|(header, batch)| it.map(&header, batch))
+                        valid.try_for_each(|(header, batch)| compactor.map(&header, batch))
                     };
                     compactor = self.step(cx, segment, compactor, map).await?.0;
                 }
@@ -217,7 +230,7 @@ impl Pass {
             .bucket
             .get_index(&self.name(segment), segment.data)
             .await?;
-        index.chunks.retain(|it| it.start < segment.end);
+        index.chunks.retain(|chunk| chunk.start < segment.end);
         Ok((index.chunks, index.aborted))
     }
 
@@ -244,7 +257,7 @@ impl Pass {
         if let Some((_, last)) = output.inputs.take().filter(|_| writer.bytes() > 0) {
             let put = cx
                 .bucket
-                .put_segment((self.id, version), writer, aborted, last.uploaded);
+                .put_segment(self.id, version, writer, aborted, last.uploaded);
             output.written.push(put.await?);
         }
         Ok(())

@@ -35,7 +35,7 @@ impl<'a> Edit<'a> {
         let (id, base) = (local.id, remote_log(local));
         let loaded = cx
             .bucket
-            .manifest((id, &base), &owner_of(&cx.broker.image(), id.topic_id))
+            .manifest(id, &base, &owner_of(&cx.broker.image(), id.topic_id))
             .await;
         let is_missing = matches!(loaded, Err(BucketError::Missing(_)));
         if is_missing || may_be_forgotten(local) {
@@ -78,17 +78,17 @@ impl<'a> Edit<'a> {
         let aborted = local
             .aborted(offsets.start..end)
             .map_err(|_| has_changed())?;
-        let aborted = aborted.into_iter().map(|it| Aborted {
-            last_offset: it.last_offset,
-            first_offset: it.first_offset,
-            producer_id: it.producer_id,
+        let aborted = aborted.into_iter().map(|transaction| Aborted {
+            last_offset: transaction.last_offset,
+            first_offset: transaction.first_offset,
+            producer_id: transaction.producer_id,
         });
         let log = &mut self.manifest.log;
         log.touched = log.touched.max(local.reader.cleaner_marks().touched);
         let (is_full, now) = (writer.is_full(), cx.broker.time().bounds.latest);
         let segment = cx
             .bucket
-            .put_segment((local.id, log.version), writer, aborted.collect(), now)
+            .put_segment(local.id, log.version, writer, aborted.collect(), now)
             .await?;
         self.replace(offsets.start..Offset::MAX, vec![segment])
             .await?;
@@ -102,8 +102,8 @@ impl<'a> Edit<'a> {
         let first = self
             .cx
             .bucket
-            .find_segment((id, &self.base), Offset::ZERO, i64::MIN, &tenant);
-        if first.await?.is_some_and(|it| it.end <= start) {
+            .find_segment(id, &self.base, Offset::ZERO, i64::MIN, &tenant);
+        if first.await?.is_some_and(|segment| segment.end <= start) {
             self.replace(Offset::ZERO..start, Vec::new()).await?;
         }
         Ok(())
@@ -117,7 +117,8 @@ impl<'a> Edit<'a> {
             return Ok(None);
         };
         let listed = bucket.list(&names::log(id)).await?;
-        let listed = BTreeSet::from_iter(listed.iter().filter_map(|it| names::parse_object(it)));
+        let listed =
+            BTreeSet::from_iter(listed.iter().filter_map(|name| names::parse_object(name)));
         // It may have come from the cache.
         self.is_changed |= !listed.contains(&manifest);
         let start = self.base.start;
@@ -127,12 +128,14 @@ impl<'a> Edit<'a> {
             }
             segments => segments?,
         };
-        lost.retain(|it| it.end > start && !listed.contains(&it.data.id));
-        if lost.last().is_some_and(|it| it.end > local_start) {
+        lost.retain(|segment| segment.end > start && !listed.contains(&segment.data.id));
+        if lost.last().is_some_and(|segment| segment.end > local_start) {
             self.drop_foreign().await?;
         }
-        let first = lost.first().filter(|it| it.start.max(start) < local_start);
-        Ok(first.map(|it| BucketError::Missing(names::segment(id, it.data.id))))
+        let first = lost
+            .first()
+            .filter(|segment| segment.start.max(start) < local_start);
+        Ok(first.map(|segment| BucketError::Missing(names::segment(id, segment.data.id))))
     }
 
     async fn replace_all(&mut self) -> Result<(), RemoteError> {
@@ -147,7 +150,7 @@ impl<'a> Edit<'a> {
         let log = &mut self.manifest.log;
         (log.clean, log.touched) = (log.clean.min(start), log.touched.min(start));
         let filler = self.filler_before(start).await?;
-        let cut = filler.map_or(start, |it| it.start);
+        let cut = filler.map_or(start, |segment| segment.start);
         self.replace(cut..Offset::MAX, Vec::from_iter(filler)).await
     }
 
@@ -158,7 +161,7 @@ impl<'a> Edit<'a> {
         if end
             <= log
                 .start
-                .max(self.local.remote.map_or(end, |it| it.log.start))
+                .max(self.local.remote.map_or(end, |remote| remote.log.start))
             || end >= log.end
         {
             return Ok(None);
@@ -175,7 +178,7 @@ impl<'a> Edit<'a> {
         writer.push(id, start, batch.into());
         let put = cx
             .bucket
-            .put_segment((id, log.version), writer, Vec::new(), now);
+            .put_segment(id, log.version, writer, Vec::new(), now);
         Ok(Some(put.await?))
     }
 
@@ -212,7 +215,7 @@ impl<'a> Edit<'a> {
 pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
     local
         .remote
-        .is_some_and(|it| it.log.end < local.local_start)
+        .is_some_and(|remote| remote.log.end < local.local_start)
 }
 
 /// Commits the newest manifest in the bucket, if controllers that were restored from an older copy
@@ -225,7 +228,7 @@ async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(
         .version
         .max(names::era_start(cx.era().unwrap_or(u64::MAX)));
     let newest = manifests.filter_map(|name| names::parse_object(name)).max();
-    let Some(newest) = newest.filter(|it| it.version > floor) else {
+    let Some(newest) = newest.filter(|object| object.version > floor) else {
         return Ok(());
     };
     let found = cx
@@ -261,11 +264,15 @@ async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(
 /// Returns the end of the last of `chunk`'s batches within `offsets`, and an empty batch that ends with
 /// `offsets`. `None` if those two ends are the same.
 fn filler(chunk: &[u8], offsets: Range<Offset>) -> Option<(Offset, Vec<u8>)> {
-    let headers = || batches(chunk).map_while(Result::ok).map(|it| it.0);
+    let headers = || {
+        batches(chunk)
+            .map_while(Result::ok)
+            .map(|(header, _)| header)
+    };
     let last = headers()
-        .take_while(|it| it.next_offset() <= offsets.end)
+        .take_while(|header| header.next_offset() <= offsets.end)
         .last();
-    let start = last.map_or(offsets.start, |it| it.next_offset());
+    let start = last.map_or(offsets.start, |header| header.next_offset());
     let empty = BatchHeader {
         base_offset: offsets.end.get() - 1,
         last_offset_delta: 0,

@@ -40,7 +40,7 @@ pub(super) async fn expire(
     while start < log.local_start
         && let Some(segment) = cx
             .bucket
-            .find_segment((log.id, &remote), start, i64::MIN, &tenant)
+            .find_segment(log.id, &remote, start, i64::MIN, &tenant)
             .await?
     {
         size = size.saturating_sub(segment.data.batch_bytes);

@@ -44,6 +44,11 @@ impl Compactor {
         self.0.dirty.end
     }
 
+    /// Adds the keys of a batch in the dirty range to the key map. Control batches and aborted batches
+    /// are skipped.
+    ///
+    /// # Errors
+    /// The batch's records cannot be decoded. The keys before the malformed record stay in the map.
     pub fn map(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
         self.0.map(header, batch)
     }
@@ -54,6 +59,9 @@ impl Compactor {
 
     /// Returns what is left of a batch: borrowed if all, `None` if nothing. One that `ends_segment`
     /// keeps at least its header.
+    ///
+    /// # Errors
+    /// The batch's records cannot be decoded, or what is left of them cannot be encoded.
     pub fn filter<'a>(
         &mut self,
         header: &BatchHeader,

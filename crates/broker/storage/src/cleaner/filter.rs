@@ -93,7 +93,7 @@ impl Filter {
     /// Returns whether a replica needs this batch to derive offsets, epochs or producer state.
     fn needs_header(&self, header: &BatchHeader, ends_segment: bool) -> bool {
         let ends_epoch = (self.epochs.as_ref())
-            .is_some_and(|it| it.epoch_at(header.next_offset()) != header.leader_epoch());
+            .is_some_and(|epochs| epochs.epoch_at(header.next_offset()) != header.leader_epoch());
         ends_segment || ends_epoch || self.producers.depends_on(header)
     }
 

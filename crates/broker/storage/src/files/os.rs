@@ -22,6 +22,7 @@ use crate::nonblocking::may_wait;
 /// Number of log directories that this process has locked. They share its limit on open files.
 static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 
+/// The operating system's file system, which is used in production.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFiles;
 

@@ -24,7 +24,11 @@ impl RemovedFile {
         drop(file);
         let file = Arc::into_inner(descriptor??)?;
         // A hard link, as some backup tools make, must keep its contents.
-        let size_bytes = file.metadata().ok().filter(|it| it.nlink() == 0)?.len();
+        let size_bytes = file
+            .metadata()
+            .ok()
+            .filter(|metadata| metadata.nlink() == 0)?
+            .len();
         Some(RemovedFile { file, size_bytes })
     }
 

@@ -17,6 +17,7 @@ use crate::active::{ActiveSegment, Pending};
 use crate::error::{AppendError, DiskError, LogError};
 use crate::producers::Producers;
 
+/// One batch after its append, with the offsets that it has in the log.
 #[derive(Clone, Debug)]
 pub struct Appended {
     /// Offset of the first record.
@@ -276,7 +277,7 @@ impl Log {
 
     /// Writes batches to the active segment and updates leader epochs, producer state and indexes.
     fn write_run(&mut self, prepared: &[PreparedBatch], bytes: &[Bytes]) -> Result<(), DiskError> {
-        let Some(first) = prepared.first().map(|it| it.header.first_offset()) else {
+        let Some(first) = prepared.first().map(|batch| batch.header.first_offset()) else {
             return Ok(());
         };
         let end = self.log_end_offset();

@@ -108,6 +108,9 @@ impl Log {
     }
 
     /// Rolls the active segment if it has at least `bytes`, so that the cleaner can compact it.
+    ///
+    /// # Errors
+    /// The log is not writable, or the new segment cannot be created. The old segment stays active.
     pub fn roll_for_cleaning(&mut self, bytes: u64, now: WallClockMs) -> Result<(), LogError> {
         self.ensure_writable()?;
         if self.active.segment.size_bytes() >= bytes {

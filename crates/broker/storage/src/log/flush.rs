@@ -89,7 +89,10 @@ impl FlushJob {
         });
         let is_written = matches!(result, Ok(true));
         FlushDone {
-            snapshot: self.snapshots.last().map(|it| (it.offset, is_written)),
+            snapshot: self
+                .snapshots
+                .last()
+                .map(|snapshot| (snapshot.offset, is_written)),
             ..self.complete(result.map(drop))
         }
     }

@@ -42,6 +42,7 @@ use crate::reader::{Shared, Snapshot};
 /// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.
 const EPOCHS_BYTES_MAX: usize = 64 << 20;
 
+/// What opening a log found on disk, and what it had to repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     pub created: bool,

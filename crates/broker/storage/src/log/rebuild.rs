@@ -176,7 +176,8 @@ impl Log {
             }
         }
         let newest = self.snapshots.last().copied().unwrap_or(Offset::ZERO);
-        self.lacks_producers_below = Some(self.first_base_offset()).filter(|it| *it > newest);
+        self.lacks_producers_below =
+            Some(self.first_base_offset()).filter(|base_offset| *base_offset > newest);
         Ok(has_later)
     }
 
@@ -189,7 +190,8 @@ impl Log {
         }
         for offset in self.snapshots.range(first..).copied().collect::<Vec<_>>() {
             let bytes = self.read_snapshot(offset, names::PRODUCERS)?;
-            let Some((producers, _)) = bytes.and_then(|it| producer_snapshot::decode(&it)) else {
+            let Some((producers, _)) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes))
+            else {
                 continue;
             };
             if offset > end {

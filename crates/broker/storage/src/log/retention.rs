@@ -131,27 +131,37 @@ impl Log {
 
     /// Deletes segments below `high_watermark` that exceed `retention.ms` or `retention.bytes`, and
     /// segments below the log start offset. Ages are measured at the earliest bound of `now`.
+    ///
+    /// # Errors
+    /// The log is not writable, or its files cannot be read or modified. The log start offset may have
+    /// advanced, and some segments may have been deleted.
     pub fn apply_retention(
         &mut self,
         now: impl Into<TimeBounds>,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let limits = if self.config.cleanup_delete {
+        let (retention_ms, retention_bytes) = if self.config.cleanup_delete {
             (self.config.retention_ms, self.config.retention_bytes)
         } else {
             (None, None)
         };
-        let start = self.expired_offset(now.into(), high_watermark, limits)?;
+        let start =
+            self.expired_offset(now.into(), high_watermark, retention_ms, retention_bytes)?;
         self.set_log_start_offset(start)
     }
 
-    /// Returns the log start offset that a retention of `(milliseconds, bytes)` asks for, without
+    /// Returns the log start offset that `retention_ms` and `retention_bytes` ask for, without
     /// deleting anything. Rolls the active segment if that has expired too.
+    ///
+    /// # Errors
+    /// The log is not writable, a segment's age cannot be read, or the roll fails with an error that is
+    /// not transient.
     pub fn expired_offset(
         &mut self,
         TimeBounds { earliest, latest }: TimeBounds,
         high_watermark: Offset,
-        (retention_ms, retention_bytes): (Option<u64>, Option<u64>),
+        retention_ms: Option<u64>,
+        retention_bytes: Option<u64>,
     ) -> Result<Offset, LogError> {
         self.ensure_writable()?;
         let mut expired = 0;

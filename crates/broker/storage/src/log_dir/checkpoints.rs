@@ -32,6 +32,7 @@ const WRITTEN_LOGS: &str = "ottla-written-logs";
 /// Maximum size of a checkpoint file. A larger file is ignored.
 const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
 
+/// The offsets of one partition that go into the directory's checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMarks {
     pub topic: String,
@@ -135,12 +136,18 @@ impl Checkpoints {
             &self.log_starts,
             &self.high_watermarks,
         ];
-        marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO))
+        marks
+            .iter()
+            .any(|offsets| offsets.get(key) > Some(&Offset::ZERO))
     }
 
     fn written_logs(&self) -> BTreeSet<PartitionId> {
         let marks = [&self.recovery_points, &self.high_watermarks];
-        let is_written = |key| marks.iter().any(|it| it.get(key) > Some(&Offset::ZERO));
+        let is_written = |key| {
+            marks
+                .iter()
+                .any(|offsets| offsets.get(key) > Some(&Offset::ZERO))
+        };
         let owners = self.owners.iter().filter(|(key, _)| is_written(*key));
         owners
             .map(|(&(_, partition), &topic_id)| PartitionId {

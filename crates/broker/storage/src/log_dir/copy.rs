@@ -73,6 +73,10 @@ impl LogCopy {
     }
 
     /// Durably creates the directory, in place of any that an earlier process left.
+    ///
+    /// # Errors
+    /// The target is offline, or the directory cannot be replaced or synced. The next call starts
+    /// again.
     pub fn create(&mut self) -> Result<(), DiskError> {
         if !self.is_created {
             self.discard()?;
@@ -85,6 +89,10 @@ impl LogCopy {
     }
 
     /// Removes the copy. A later step starts again.
+    ///
+    /// # Errors
+    /// The target is offline, or the directory cannot be removed. The copy's progress is forgotten
+    /// anyway, but some of its files may remain.
     pub fn discard(&mut self) -> Result<(), DiskError> {
         self.forget();
         self.target.ensure_online()?;
@@ -119,14 +127,15 @@ impl LogCopy {
 
     pub(super) fn missing_bytes(&self, log: &Shared) -> u64 {
         let snapshot = log.snapshot.load();
-        let missing = |it: &Arc<Segment>| it.size_bytes() - self.bytes_of(it, &snapshot);
+        let missing =
+            |segment: &Arc<Segment>| segment.size_bytes() - self.bytes_of(segment, &snapshot);
         snapshot.segments.iter().map(missing).sum()
     }
 
     fn bytes_of(&self, segment: &Segment, snapshot: &Snapshot) -> u64 {
         let copied = self.segments.get(&segment.base_offset);
-        let copied = copied.filter(|it| it.is_prefix_in(segment.base_offset, snapshot));
-        copied.map_or(0, |it| it.bytes)
+        let copied = copied.filter(|copied| copied.is_prefix_in(segment.base_offset, snapshot));
+        copied.map_or(0, |copied| copied.bytes)
     }
 
     /// Copies about `bytes_max` more, and blocks for that. Returns the bytes copied, and whether the
@@ -160,9 +169,14 @@ impl LogCopy {
                 .contains(&suffix)
                 .then_some(offset)
         };
-        let snapshots = BTreeSet::from_iter(entries.iter().filter_map(|it| snapshot_of(&it.name)));
+        let snapshots =
+            BTreeSet::from_iter(entries.iter().filter_map(|entry| snapshot_of(&entry.name)));
         let oldest_kept = snapshots.iter().rev().take(SNAPSHOTS).min();
-        for name in entries.iter().map(|it| &*it.name).filter(|it| is_state(it)) {
+        for name in entries
+            .iter()
+            .map(|entry| &*entry.name)
+            .filter(|name| is_state(name))
+        {
             if snapshot_of(name).is_none_or(|offset| Some(&offset) >= oldest_kept) {
                 // Transaction indexes and Kafka's snapshots have checksums, and can be rebuilt.
                 let needs_sync = names::parse_segment_file(name)
@@ -181,7 +195,7 @@ impl LogCopy {
         self.create()?;
         let snapshot = log.snapshot.load_full();
         let outdated = self.segments.iter();
-        let outdated = outdated.filter(|(base, it)| !it.is_prefix_in(**base, &snapshot));
+        let outdated = outdated.filter(|(base, copied)| !copied.is_prefix_in(**base, &snapshot));
         for base in Vec::from_iter(outdated.map(|(base, _)| *base)) {
             for suffix in INDEXES.into_iter().chain([names::LOG]) {
                 (self.target).remove_file(&self.dir.join(names::segment_file(base, suffix)))?;
@@ -213,7 +227,8 @@ impl LogCopy {
             copy_range(
                 &self.target,
                 &*segment.file,
-                (&*copied.file, &path),
+                &*copied.file,
+                &path,
                 range.clone(),
             )?;
             bytes += range.end - range.start;
@@ -231,7 +246,8 @@ impl LogCopy {
             if !copied.has_indexes && at + 1 < snapshot.segments.len() {
                 let index_bytes = self.copy_indexes(log, base)?;
                 bytes += index_bytes.unwrap_or(0);
-                (self.segments.entry(base)).and_modify(|it| it.has_indexes = index_bytes.is_some());
+                (self.segments.entry(base))
+                    .and_modify(|copied| copied.has_indexes = index_bytes.is_some());
             }
         }
         Ok((bytes, true))
@@ -269,7 +285,7 @@ impl LogCopy {
         };
         let size = check_partition_read("stat", &from, source.size())?;
         let file = self.create_file(&to)?;
-        copy_range(&self.target, &*source, (&*file, &to), 0..size)?;
+        copy_range(&self.target, &*source, &*file, &to, 0..size)?;
         if sync {
             self.target.check_sync("sync", &to, file.sync())?;
         }
@@ -289,7 +305,8 @@ pub(super) fn list(log: &Shared) -> Result<Vec<Entry>, DiskError> {
 fn copy_range(
     target: &DirState,
     source: &dyn File,
-    (file, path): (&dyn File, &Path),
+    file: &dyn File,
+    path: &Path,
     range: std::ops::Range<u64>,
 ) -> Result<(), DiskError> {
     let (mut position, mut buffer) = (range.start, Vec::new());
@@ -319,7 +336,7 @@ fn is_state(name: &str) -> bool {
         super::removals::READDED,
     ]
     .contains(&name)
-        || suffix.is_some_and(|it| [PRODUCERS, SNAPSHOT, TXN_INDEX].contains(&it))
+        || suffix.is_some_and(|suffix| [PRODUCERS, SNAPSHOT, TXN_INDEX].contains(&suffix))
         || names::parse_log_start_file(name).is_some()
 }
 

@@ -97,6 +97,10 @@ impl LogDir {
     /// Persists the current boot id after the controller has accepted the broker's registration.
     /// Later process crashes in this boot then do not count as a possible loss of unsynced data
     ///
+    ///
+    /// # Errors
+    /// The directory cannot be written. It then holds this boot id or the previous one, and the call
+    /// can be repeated.
     pub fn confirm_boot(&self) -> Result<(), LogDirError> {
         if !self.boot_recorded.load(Ordering::SeqCst) {
             write_boot(&self.state)?;

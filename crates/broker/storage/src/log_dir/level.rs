@@ -80,7 +80,7 @@ fn check_files(
             let counts = |level: &Level| *level > supported.max || entry.name == LEVEL_FILE;
             if let Some(Err(error)) = level_of(&header)
                 .filter(counts)
-                .map(|it| supported.check(it))
+                .map(|level| supported.check(level))
             {
                 return Err(ForeignFile::Level(path, error));
             }

@@ -34,15 +34,24 @@ impl LogDir {
 
     /// Creates the directory of `copy`, once no purge or import can be renaming an earlier one of
     /// that name. Call [`LogDir::set_moving_in`] first.
+    ///
+    /// # Errors
+    /// This log directory is offline, or the copy's directory cannot be replaced or synced. The next
+    /// call starts again.
     pub fn create_copy(&self, copy: &mut LogCopy) -> Result<(), DiskError> {
         let _changing = self.strays.changing.lock();
         copy.create()
     }
 
     /// Lists the copies that an earlier process began. A long topic name is returned truncated.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed.
     pub fn list_copies(&self) -> Result<Vec<(String, PartitionId)>, DiskError> {
         let entries = self.subdirectories()?;
-        let copies = entries.iter().filter_map(|it| names::parse_future_dir(it));
+        let copies = entries
+            .iter()
+            .filter_map(|entry| names::parse_future_dir(entry));
         Ok(copies.map(|(topic, id)| (topic.to_owned(), id)).collect())
     }
 
@@ -53,7 +62,8 @@ impl LogDir {
     /// `log` stays in use then, unless its directory has failed.
     pub fn take_over(
         &self,
-        (source, log): (&LogDir, &mut Log),
+        source: &LogDir,
+        log: &mut Log,
         copy: &mut LogCopy,
         high_watermark: Offset,
         now: WallClockMs,
@@ -61,8 +71,9 @@ impl LogDir {
         let reader = log.reader();
         let shared = reader.shared();
         // The indexes of a segment that compaction is swapping in would have to be rebuilt.
-        let is_busy =
-            |it: &Entry| it.name.ends_with(names::SWAP) || it.name.ends_with(names::DAMAGED);
+        let is_busy = |entry: &Entry| {
+            entry.name.ends_with(names::SWAP) || entry.name.ends_with(names::DAMAGED)
+        };
         if copy.missing_bytes(shared) > TAIL_BYTES_MAX
             || log.damage().is_some()
             || list(shared)?.iter().any(is_busy)
@@ -72,7 +83,7 @@ impl LogDir {
         let marker = log.path().join(MOVING);
         let created = source.state.files.open(&marker, Access::Create);
         source.state.check_read("create", &marker, created)?;
-        let moved = self.switch((source, log), copy, high_watermark, now);
+        let moved = self.switch(source, log, copy, high_watermark, now);
         if moved.is_err() {
             // The source stays current, so a twin on a disk that has just failed must not replace it.
             source.state.remove_file(&marker)?;
@@ -83,7 +94,8 @@ impl LogDir {
 
     fn switch(
         &self,
-        (source, log): (&LogDir, &mut Log),
+        source: &LogDir,
+        log: &mut Log,
         copy: &mut LogCopy,
         high_watermark: Offset,
         now: WallClockMs,
@@ -167,6 +179,10 @@ impl LogDir {
 
     /// Deletes the sources of switches that ended after the copy in `other` got its name. Call it
     /// at startup, before opening any log.
+    ///
+    /// # Errors
+    /// Either directory cannot be read or synced, or a source cannot be deleted. The remaining
+    /// partitions then stay in both directories.
     pub fn finish_moves_to(&self, other: &LogDir) -> Result<(), LogDirError> {
         for name in self
             .subdirectories()?
@@ -204,7 +220,7 @@ impl LogDir {
             if names::parse_segment_file(&name).is_some_and(|(_, suffix)| suffix == names::LOG) {
                 let size = files
                     .open(&dir.join(&name), Access::Read)
-                    .and_then(|it| it.size());
+                    .and_then(|file| file.size());
                 extent.insert((name, check_partition_read("stat", &dir, size)?));
             }
         }

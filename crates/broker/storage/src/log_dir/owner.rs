@@ -53,6 +53,10 @@ impl DirOwner {
 
     /// Durably writes `meta.properties` to a directory that is not a log directory, creating it if
     /// missing.
+    ///
+    /// # Errors
+    /// The directory cannot be created or written. The file is replaced atomically, so it is never left
+    /// incomplete.
     pub fn write(
         files: Arc<dyn Files>,
         dir: &Path,

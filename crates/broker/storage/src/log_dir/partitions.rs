@@ -94,6 +94,10 @@ impl LogDir {
     /// Marks half-created partition directories for [`LogDir::purge_deleted`] and returns their
     /// number. They hold no data, because the topic id is written before the first segment. Call it
     /// at startup, before opening any log. The partitions in `listed` are known to be complete.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed, listing a partition fails with a transient error, or a
+    /// deletion fails with a permanent one. Directories that were marked before stay marked.
     pub fn delete_half_created(
         &self,
         listed: &[(String, PartitionId)],
@@ -452,6 +456,10 @@ impl LogDir {
     }
 
     /// Removes the directories of deleted partitions and returns their number. May block for long.
+    ///
+    /// # Errors
+    /// The log directory is offline, or cannot be listed, synced or modified. What remains is still
+    /// marked as deleted, for a later call.
     pub fn purge_deleted(&self) -> Result<usize, LogDirError> {
         self.state.ensure_online()?;
         let entries =

@@ -25,6 +25,10 @@ impl LogDir {
     }
 
     /// Makes a directory count as an older copy at its next registration, without opening it.
+    ///
+    /// # Errors
+    /// The registration file cannot be read or replaced. The directory is then either marked or
+    /// unchanged.
     pub fn mark_as_copy(files: Arc<dyn Files>, path: &Path) -> Result<(), DiskError> {
         let state = DirState::new(files, path.to_owned());
         read(&state)?.map_or(Ok(()), |_| write(&state, BrokerEpoch::ZERO))

@@ -31,6 +31,10 @@ pub enum Disposal {
 impl LogDir {
     /// Durably records that this replica was assigned again after its removal in leader epoch
     /// `removal`.
+    ///
+    /// # Errors
+    /// The partition's directory cannot be read or written. It then holds this record or the previous
+    /// one.
     pub fn record_readded(
         &self,
         topic: &str,
@@ -46,7 +50,7 @@ impl LogDir {
         let is_undelete = |bytes: Vec<u8>| {
             ottla_format::READDED
                 .open_text(&bytes)
-                .is_ok_and(|it| it.ends_with(UNDELETED))
+                .is_ok_and(|text| text.ends_with(UNDELETED))
         };
         !marker.is_ok_and(|bytes| !bytes.is_some_and(is_undelete))
     }

@@ -55,6 +55,10 @@ impl RetainedLog {
 
 impl LogDir {
     /// Finds the retained logs on disk. Call it at startup, before opening any log.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed, or the marks of a retained log cannot be read. The logs
+    /// found until then stay loaded.
     pub fn load_retained(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
@@ -209,7 +213,7 @@ impl LogDir {
                 state.remove_file(&from.join(entry.name))?;
             }
         }
-        if final_state.is_some_and(|it| it.high_watermark == Offset::ZERO)
+        if final_state.is_some_and(|state| state.high_watermark == Offset::ZERO)
             && self.is_unwritten(topic, id.partition)
         {
             // Without a segment it would not count as intact, which a full disk may also cause.

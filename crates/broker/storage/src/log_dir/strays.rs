@@ -129,12 +129,19 @@ impl LogDir {
     }
 
     /// Counts the strays on disk, which an operator may have moved by hand.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed. The previous count then stays.
     pub fn recount_strays(&self) -> Result<usize, DiskError> {
         let _changing = self.strays.changing.lock();
         Ok(self.find_strays()?.len())
     }
 
     /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed. A stray that cannot be read is returned with its `error`
+    /// set.
     pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
         let mut strays = {
             let _changing = self.strays.changing.lock();
@@ -148,6 +155,10 @@ impl LogDir {
     }
 
     /// Deletes these strays; ids that do not exist are ignored. Blocks until the space is free.
+    ///
+    /// # Errors
+    /// The log directory is offline, or cannot be listed or modified. Some of the strays may have been
+    /// deleted.
     pub fn purge_strays(&self, ids: &[Uuid]) -> Result<(), LogDirError> {
         self.state.ensure_online()?;
         let changing = self.strays.changing.lock();

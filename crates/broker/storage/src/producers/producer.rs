@@ -172,6 +172,8 @@ impl Producer {
     }
 }
 
+/// How a batch's producer epoch and sequence number compare with the producer's state in the log
+/// (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceVerdict {
     New,

@@ -11,6 +11,7 @@ use super::{LogReader, Snapshot};
 use crate::scan::Corruption;
 use crate::segment::Segment;
 
+/// Where a log is known to be corrupt or to lack a segment (P-28).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first offset known to be lost.

@@ -165,14 +165,21 @@ impl LogScrub {
             return;
         }
         let opened = (self.next.checked_sub(1)).and_then(|at| before.segments.get(at));
-        if opened.is_none_or(|it| current.segment_in(it.base_offset, &it.file).is_none()) {
+        if opened.is_none_or(|segment| {
+            current
+                .segment_in(segment.base_offset, &segment.file)
+                .is_none()
+        }) {
             self.open = None;
         }
-        let next = before.segments.get(self.next).map(|it| it.base_offset);
-        let open = self.open.as_ref().map(|it| it.base_offset);
-        self.next = current.segments.partition_point(|it| match open {
-            Some(open) => it.base_offset <= open,
-            None => next.is_none_or(|next| it.base_offset < next),
+        let next = before
+            .segments
+            .get(self.next)
+            .map(|segment| segment.base_offset);
+        let open = self.open.as_ref().map(|open| open.base_offset);
+        self.next = current.segments.partition_point(|segment| match open {
+            Some(open) => segment.base_offset <= open,
+            None => next.is_none_or(|next| segment.base_offset < next),
         });
         self.snapshot = current;
     }

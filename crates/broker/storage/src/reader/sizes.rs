@@ -12,18 +12,22 @@ impl LogReader {
         snapshot
             .segments
             .last()
-            .map_or(Offset::ZERO, |it| it.base_offset)
+            .map_or(Offset::ZERO, |segment| segment.base_offset)
     }
 
     /// Returns the size of the batches from the one that contains `offset` on. May read the disk.
+    ///
+    /// # Errors
+    /// The segment that contains `offset` is corrupt or cannot be read, or truncations kept
+    /// invalidating the read.
     pub fn bytes_from(&self, offset: Offset) -> Result<u64, ReadError> {
         self.with_retries(offset, |snapshot| {
             let later = &snapshot.segments[snapshot.index_of(offset)..];
             let first = later[0].find(offset)?;
-            let skipped = first.map_or(later[0].size_bytes(), |it| it.position);
+            let skipped = first.map_or(later[0].size_bytes(), |batch| batch.position);
             Ok(later
                 .iter()
-                .map(|it| it.size_bytes())
+                .map(|segment| segment.size_bytes())
                 .sum::<u64>()
                 .saturating_sub(skipped))
         })

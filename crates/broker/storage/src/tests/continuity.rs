@@ -294,6 +294,6 @@ fn p13_a_corrupt_list_of_page_logs_does_not_turn_a_lost_tail_into_damage() {
         .corrupt(&path, |bytes| *bytes.last_mut().unwrap() ^= 1);
     let reopen = |seed| TestLog::open(rig.files.after_power_cut(seed), config()).recovery;
     let found = Vec::from_iter((0..20).map(reopen));
-    assert!(found.iter().any(|it| it.checkpoint_ahead));
-    assert!(found.iter().all(|it| !it.damaged_below_durable));
+    assert!(found.iter().any(|recovery| recovery.checkpoint_ahead));
+    assert!(found.iter().all(|recovery| !recovery.damaged_below_durable));
 }

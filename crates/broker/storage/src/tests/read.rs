@@ -327,7 +327,11 @@ fn old_pages_are_taken_once_and_never_near_the_log_end() {
     let mut taken = Vec::new();
     for mebibytes in 1..=14 {
         rig.append(&value, 1);
-        let ranges = rig.log.take_old_pages().into_iter().flat_map(|it| it.0);
+        let ranges = rig
+            .log
+            .take_old_pages()
+            .into_iter()
+            .flat_map(|pages| pages.0);
         let ranges = ranges.filter(|(_, range)| !range.is_empty());
         taken.extend(ranges.map(|(_, range)| (mebibytes, range.start >> 20..range.end >> 20)));
     }

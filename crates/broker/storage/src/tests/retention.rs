@@ -415,7 +415,12 @@ fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
         let locate = || log.reader().locate(offset(0), offset(1), 1, true).unwrap();
         let _slice = has_reader.then(locate);
         for segment in log.set_log_start_offset(offset(1)).unwrap() {
-            assert!(segment.unlink().unwrap().is_none_or(|mut it| it.shrink()));
+            assert!(
+                segment
+                    .unlink()
+                    .unwrap()
+                    .is_none_or(|mut file| file.shrink())
+            );
         }
         let file = observer.metadata().unwrap();
         assert_eq!((file.nlink(), file.len() > 8 << 20), (0, has_reader));

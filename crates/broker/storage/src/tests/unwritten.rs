@@ -76,7 +76,7 @@ fn s24_a_log_that_lost_its_files_is_not_unwritten() {
             rig.checkpoint();
         }
         for path in rig.files.paths(&rig.partition_dir()) {
-            let is_segment = path.extension().is_some_and(|it| it == "log");
+            let is_segment = path.extension().is_some_and(|extension| extension == "log");
             if is_segment || (is_checkpointed && !path.ends_with(names::PARTITION_METADATA)) {
                 rig.files.lose(&path);
             }

@@ -123,7 +123,7 @@ impl Compose {
             let hosts = ["localhost:", "127.", "[::1]"];
             hosts.iter().any(|host| address.starts_with(host))
         };
-        let mut addresses = self.nodes.iter().filter_map(|it| it.address.as_deref());
+        let mut addresses = self.nodes.iter().filter_map(|node| node.address.as_deref());
         if !engine.starts_with("unix://") && addresses.any(is_local) {
             return Err(ChaosError(format!(
                 "the containers run on {}, but advertise this host: run `ottla chaos` there",
@@ -222,7 +222,7 @@ impl Compose {
             container.id(),
         ];
         let output = self.docker.output(&command).await;
-        let bytes = output.map(|it| [it.stdout, it.stderr].concat());
+        let bytes = output.map(|output| [output.stdout, output.stderr].concat());
         String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 }
@@ -301,7 +301,8 @@ impl Cluster for Compose {
     }
 
     fn cut_obstacle(&self) -> Option<String> {
-        let obstacle = |it: &Member| discovery::cut_obstacle(&it.container, &it.configured.server);
+        let obstacle =
+            |member: &Member| discovery::cut_obstacle(&member.container, &member.configured.server);
         (self.members.iter().find_map(obstacle)).filter(|_| self.members.len() > 1)
     }
 
@@ -382,7 +383,9 @@ impl Cluster for Compose {
             }
             // A combined node reaches its own controller by one of these names.
             let options = wanted.0.into_values().flatten();
-            let mut aliases: Vec<_> = options.filter(|it| it.starts_with("--alias=")).collect();
+            let mut aliases: Vec<_> = options
+                .filter(|option| option.starts_with("--alias="))
+                .collect();
             aliases.push(format!("--alias={}", original.hostname()));
             wanted = Networks([(own_network(original), aliases)].into());
         }

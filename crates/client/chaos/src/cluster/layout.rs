@@ -168,6 +168,7 @@ fn check(settings: &[String]) -> Result {
     };
     let loaded = ServerConfig::load(&sources).context("configure the nodes")?;
     let mut warnings = loaded.warnings.into_iter();
-    let ignored = warnings.find(|it| it.contains("ignored") || it.contains("without effect"));
+    let ignored =
+        warnings.find(|warning| warning.contains("ignored") || warning.contains("without effect"));
     ignored.map_or(Ok(()), Err).context("configure the nodes")
 }

@@ -104,8 +104,9 @@ impl Processes {
                     "{path} is left from an earlier run: remove it, or use another directory"
                 )));
             }
-            let paths =
-                Vec::from_iter((1..=log_dirs).map(|it| directory.join(format!("data-{it}"))));
+            let paths = Vec::from_iter(
+                (1..=log_dirs).map(|number| directory.join(format!("data-{number}"))),
+            );
             let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
             children.push(Child {
                 settings: layout.settings(id, &names.join(","), setup)?,
@@ -180,7 +181,11 @@ impl Child {
         let switch = format!("{}:{}", std::process::id(), self.status.borrow().boot);
         let process = Command::new(binary)
             .arg("server")
-            .args(self.settings.iter().map(|it| format!("--override={it}")))
+            .args(
+                self.settings
+                    .iter()
+                    .map(|setting| format!("--override={setting}")),
+            )
             .env_clear()
             .envs(INHERITED_VARIABLES.into_iter().filter_map(is_inherited))
             .env("OTTLA_CHAOS_NODE", switch)
@@ -304,7 +309,7 @@ impl Cluster for Processes {
             let _ = relay.set_process(index, None).await;
             status.send_modify(|status| {
                 status.pid = None;
-                status.exit = exit.map_or_else(|error| error.to_string(), |it| it.to_string());
+                status.exit = exit.map_or_else(|error| error.to_string(), |exit| exit.to_string());
             });
         });
         Ok(())

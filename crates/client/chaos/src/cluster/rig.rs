@@ -51,6 +51,9 @@ struct Offer {
 
 impl Rig {
     /// Reads the JSON file that describes a rig. Its kinds of faults stay allocated.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not a valid description of a rig.
     pub fn read(path: &Path) -> Result<Rig> {
         let step = format!("read {}", path.display());
         let text = fs::read(path).context(&step)?;

@@ -59,9 +59,11 @@ pub(super) async fn wait(
 /// as its riskier value.
 pub(super) async fn facts(admin: &Admin, health: &Health) -> Result<Facts> {
     let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
-    for it in &health.partitions {
-        let least = copies.entry(&it.partition.topic).or_insert(usize::MAX);
-        *least = it.isr.len().min(*least);
+    for partition in &health.partitions {
+        let least = copies
+            .entry(&partition.partition.topic)
+            .or_insert(usize::MAX);
+        *least = partition.isr.len().min(*least);
     }
     let resource = |name: &str| ConfigResource::Topic(name.to_owned());
     let resources: Vec<_> = copies.keys().copied().map(resource).collect();
@@ -71,7 +73,9 @@ pub(super) async fn facts(admin: &Admin, health: &Health) -> Result<Facts> {
         configs.extend(described.await.context("read the topics' configs")?);
     }
     let topics = copies.iter().map(|(name, replicas)| {
-        let configs = configs.get(&resource(name)).and_then(|it| it.as_ref().ok());
+        let configs = configs
+            .get(&resource(name))
+            .and_then(|result| result.as_ref().ok());
         let value = |key| configs?.get(key)?.value.as_deref();
         TopicFacts {
             name: format!("topic {name}"),

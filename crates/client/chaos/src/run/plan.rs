@@ -18,6 +18,8 @@ use crate::{
     schedule::{Choice, Opening, Schedule},
 };
 
+/// What a chaos run does: the cluster that it uses, the faults that it injects, and the application
+/// that it checks.
 pub struct Plan {
     pub nodes: Nodes,
     pub faults: Faults,
@@ -34,6 +36,7 @@ pub struct Plan {
     pub protocol: SecurityProtocol,
 }
 
+/// Where the cluster of a run comes from.
 pub enum Nodes {
     /// Three new processes, whose data is temporary.
     Processes {
@@ -61,6 +64,7 @@ impl Nodes {
     }
 }
 
+/// Where the rounds of faults come from: a seeded schedule, a scenario, or the user's tests.
 pub enum Faults {
     Seeded {
         /// `None` draws one.
@@ -330,7 +334,9 @@ impl Plan {
             Faults::Scenario(rounds) => {
                 let times = rounds.iter().flat_map(|(_, round)| {
                     let faults = round.faults.iter();
-                    faults.map(|it| it.after + it.duration).chain([round.wait])
+                    faults
+                        .map(|fault| fault.after + fault.duration)
+                        .chain([round.wait])
                 });
                 times.sum()
             }

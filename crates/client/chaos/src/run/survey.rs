@@ -109,7 +109,10 @@ impl Survey {
 
     pub(super) fn history(&self) -> Vec<Leaders> {
         let log = self.log.lock();
-        let partitions = log.partitions.iter().map(|(at, it)| (at.to_string(), it));
+        let partitions = log
+            .partitions
+            .iter()
+            .map(|(at, leaders)| (at.to_string(), leaders));
         let all = [("controller".to_owned(), &log.controller)];
         let leaders = |(name, changes): (_, &Changes)| Leaders {
             name,
@@ -185,7 +188,7 @@ impl Survey {
         if leaders.keys().any(|at| in_use.partitions.contains(at)) {
             leaders.retain(|at, _| in_use.partitions.contains(at));
         }
-        let led_by = |node: &BrokerId| leaders.values().filter(|it| *it == node).count();
+        let led_by = |node: &BrokerId| leaders.values().filter(|leader| *leader == node).count();
         let node = *self.brokers.iter().max_by_key(|node| led_by(node))?;
         let (partition, _) = leaders.iter().find(|(_, leader)| **leader == node)?;
         Some((node, format!("leader of {partition}")))

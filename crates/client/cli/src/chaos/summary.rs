@@ -20,8 +20,13 @@ pub(super) fn text(outcome: &Outcome) -> String {
     }
     lines.extend(outcome.notes.iter().cloned());
     lines.extend(outcome.findings.iter().flat_map(explain));
-    lines.extend(outcome.failures.iter().map(|it| format!("FAILED: {it}")));
-    lines.extend(outcome.gaps.iter().map(|it| format!("not proven: {it}")));
+    lines.extend(
+        outcome
+            .failures
+            .iter()
+            .map(|failure| format!("FAILED: {failure}")),
+    );
+    lines.extend(outcome.gaps.iter().map(|gap| format!("not proven: {gap}")));
     if let Some(directory) = &outcome.directory {
         lines.push(format!("logs and data are kept in {}", directory.display()));
     }

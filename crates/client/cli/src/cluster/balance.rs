@@ -95,10 +95,18 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
 /// Fails if planned moves wait for a maintenance, which only an operator ends.
 fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
     let resting = status.brokers.iter().find(|broker| {
-        let is = |condition: &str| broker.conditions.iter().any(|it| it.as_str() == condition);
+        let is = |condition: &str| {
+            broker
+                .conditions
+                .iter()
+                .any(|reported| reported.as_str() == condition)
+        };
         is("maintenance") && !is("decommissioning")
     });
-    match resting.map(|it| it.id).filter(|_| status.planned > 0) {
+    match resting
+        .map(|broker| broker.id)
+        .filter(|_| status.planned > 0)
+    {
         Some(id) => Err(Failure::failed(format!(
             "leveling waits while broker {id} is in maintenance"
         ))

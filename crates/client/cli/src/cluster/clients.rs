@@ -15,13 +15,14 @@ use crate::{
 
 pub(super) async fn run(session: &Session) -> Outcome {
     let found = session.admin.describe_clients(None).await?;
-    let risks = |it: &DescribedClient| Vec::from_iter(it.risks.iter().map(ToString::to_string));
+    let risks =
+        |client: &DescribedClient| Vec::from_iter(client.risks.iter().map(ToString::to_string));
     if session.format == Format::Json {
-        let rows = found.clients.iter().map(|it| {
+        let rows = found.clients.iter().map(|client| {
             json!({
-                "client_id": *it.client_id, "principal": *it.principal, "address": *it.address,
-                "software": *it.software, "version": *it.version, "connections": it.connections,
-                "age_ms": it.age_ms, "risks": risks(it),
+                "client_id": *client.client_id, "principal": *client.principal, "address": *client.address,
+                "software": *client.software, "version": *client.version, "connections": client.connections,
+                "age_ms": client.age_ms, "risks": risks(client),
             })
         });
         print_json(&Value::from_iter(rows))?;
@@ -34,14 +35,14 @@ pub(super) async fn run(session: &Session) -> Outcome {
             "CONNECTIONS#",
             "RISKS",
         ]);
-        for it in &found.clients {
+        for client in &found.clients {
             columns.row([
-                it.client_id.to_string(),
-                it.principal.to_string(),
-                it.address.to_string(),
-                format!("{} {}", it.software, it.version),
-                it.connections.to_string(),
-                risks(it).join(", "),
+                client.client_id.to_string(),
+                client.principal.to_string(),
+                client.address.to_string(),
+                format!("{} {}", client.software, client.version),
+                client.connections.to_string(),
+                risks(client).join(", "),
             ]);
         }
         columns.print()?;

@@ -118,7 +118,8 @@ pub(crate) async fn check_replicas(config: ClientConfig, topics: Vec<String>) ->
     });
     for (partition, found) in checked {
         let violations = found.violations.iter();
-        let violations = violations.map(|it| format!("{partition}: {} ({})", it.what, it.id));
+        let violations = violations
+            .map(|violation| format!("{partition}: {} ({})", violation.what, violation.id));
         result.violations.extend(violations);
         let unchecked = found.unchecked.iter();
         (result.unchecked).extend(unchecked.map(|what| format!("{partition}: {what}")));

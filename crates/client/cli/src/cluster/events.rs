@@ -119,7 +119,7 @@ async fn follow(session: &Session, mut filter: EventFilter, first: EventHistory)
     seen.keep_new(first.events);
     let mut missing = first.unreachable;
     for is_full in (1..=FULL_READ_POLLS)
-        .map(|it| it == FULL_READ_POLLS)
+        .map(|poll| poll == FULL_READ_POLLS)
         .cycle()
     {
         let window = newest_ms.filter(|_| !is_full);
@@ -203,7 +203,8 @@ fn line(time: &str, severity: &str, kind: &str, text: &str) -> String {
 fn to_json(event: &ClusterEvent) -> Value {
     let optional = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let partitions = event.partitions.iter();
-    let partitions = partitions.map(|it| (it.topic.to_string(), Value::from(it.count)));
+    let partitions =
+        partitions.map(|affected| (affected.topic.to_string(), Value::from(affected.count)));
     json!({
         "time": show_timestamp(event.time_ms),
         "time_ms": event.time_ms,

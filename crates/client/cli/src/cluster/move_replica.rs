@@ -57,8 +57,9 @@ pub(crate) async fn run(session: &Session, arguments: &MoveArguments) -> Outcome
         if *wait && result.is_ok() {
             result = wait_for(session, arguments, partition).await;
         }
-        let stays = (dirs.iter()).any(|it| it.path == *to && it.replicas.contains_key(partition));
-        let was_moving = (dirs.iter()).any(|it| it.future_replicas.contains_key(partition));
+        let stays =
+            (dirs.iter()).any(|dir| dir.path == *to && dir.replicas.contains_key(partition));
+        let was_moving = (dirs.iter()).any(|dir| dir.future_replicas.contains_key(partition));
         let done = match (stays, was_moving) {
             (true, true) => format!("stays in {to}; its move is cancelled"),
             (true, false) => format!("is already in {to}"),
@@ -77,7 +78,7 @@ fn explain(error: AdminError, dirs: &[LogDir]) -> Failure {
     };
     let hint = match rejection.code {
         ErrorCode::LogDirNotFound => {
-            let paths = Vec::from_iter(dirs.iter().map(|it| it.path.as_str())).join(", ");
+            let paths = Vec::from_iter(dirs.iter().map(|dir| dir.path.as_str())).join(", ");
             format!("--to must be exactly one of {}", one_line(&paths))
         }
         ErrorCode::ReplicaNotAvailable => {
@@ -110,9 +111,11 @@ async fn wait_for(
             Some(dir) if dir.future_replicas.contains_key(partition) => {
                 if Instant::now() >= progress_due {
                     progress_due = Instant::now() + PROGRESS_INTERVAL;
-                    let current = dirs.iter().find_map(|it| it.replicas.get(partition));
-                    let [copied, total] = [dir.future_replicas.get(partition), current]
-                        .map(|it| show_bytes(it.map_or(0, |it| it.size_bytes.unsigned_abs())));
+                    let current = dirs.iter().find_map(|dir| dir.replicas.get(partition));
+                    let [copied, total] =
+                        [dir.future_replicas.get(partition), current].map(|found| {
+                            show_bytes(found.map_or(0, |replica| replica.size_bytes.unsigned_abs()))
+                        });
                     eprintln!("{partition}: {copied} of {total} copied");
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -28,7 +28,7 @@ impl FromStr for Template {
             // rpk's modifiers, such as `%v{hex}`, are not supported.
             let is_known = characters
                 .next()
-                .is_some_and(|it| PLACEHOLDERS.contains(it));
+                .is_some_and(|placeholder| PLACEHOLDERS.contains(placeholder));
             if !is_known || characters.peek() == Some(&'{') {
                 return Err(format!("unknown placeholder: {help}"));
             }
@@ -48,7 +48,7 @@ impl Template {
         let size = |field: &Option<Bytes>| {
             field
                 .as_ref()
-                .map_or("-1".into(), |it| it.len().to_string())
+                .map_or("-1".into(), |bytes| bytes.len().to_string())
         };
         let mut bytes = self.0.bytes();
         while let Some(byte) = bytes.next() {

@@ -305,7 +305,9 @@ async fn resolve(
         let indexes = topic.partitions.keys();
         partitions.extend(indexes.map(|index| TopicPartition::new(&**name, *index)));
     }
-    let led = partitions.iter().filter(|it| metadata.leader(it).is_some());
+    let led = partitions
+        .iter()
+        .filter(|partition| metadata.leader(partition).is_some());
     Ok(led.cloned().collect())
 }
 

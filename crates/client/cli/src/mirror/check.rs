@@ -24,7 +24,7 @@ Examples:
   ottla mirror check --source kafka-1:9093 --source-config old.properties --topics 'orders.*' -o json";
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_arg("source", |it| it.required(true)))]
+#[command(after_help = EXAMPLES, mut_arg("source", |argument| argument.required(true)))]
 pub(super) struct CheckArguments {
     #[command(flatten)]
     source: SourceArguments,
@@ -35,6 +35,7 @@ pub(super) struct CheckArguments {
 /// Reads a source without changing it. An error must hold no credentials.
 pub type SurveySource = fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, String>>;
 
+/// How to reach the cluster that a mirror would copy, and which parts of it to copy.
 #[derive(Debug, Default)]
 pub struct MirrorSource {
     pub bootstrap: Vec<String>,
@@ -58,6 +59,7 @@ pub struct SourceReport {
     pub notices: Vec<String>,
 }
 
+/// The name and size of a topic of the source cluster, as `ottla mirror check` reports it.
 #[derive(Debug, Serialize)]
 pub struct SourceTopic {
     pub name: String,

@@ -65,10 +65,10 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
     let request = request(name, "promote").with_mode(mode.to_owned().into());
     let begun = session.admin.alter_mirror(request).await;
     begun.map_err(|error| match Failure::from(error) {
-        it if it.message.contains("no consistent cut") => {
-            it.hint("--accept-incomplete takes whatever has been copied")
+        failure if failure.message.contains("no consistent cut") => {
+            failure.hint("--accept-incomplete takes whatever has been copied")
         }
-        it => it,
+        failure => failure,
     })?;
     if arguments.no_wait {
         return report(session.format, name, "is being promoted");
@@ -104,17 +104,23 @@ async fn wait(session: &Session, name: &str) -> Outcome {
                 continue;
             }
         };
-        let state = match mirrors.iter().find(|it| it.name.as_str() == name) {
-            Some(it) if it.state.as_str() == "promoted" => return Ok(()),
-            Some(it) if it.state.as_str() == "promoting" => {
-                let problems = it.problems.iter().filter(|it| it.as_str() != NOT_CHECKED);
-                let problems = problems.map(|it| format!("problem: {it}"));
-                let waiting = it.waiting_for.iter().map(|it| format!("waiting for {it}"));
+        let state = match mirrors.iter().find(|mirror| mirror.name.as_str() == name) {
+            Some(mirror) if mirror.state.as_str() == "promoted" => return Ok(()),
+            Some(mirror) if mirror.state.as_str() == "promoting" => {
+                let problems = mirror
+                    .problems
+                    .iter()
+                    .filter(|problem| problem.as_str() != NOT_CHECKED);
+                let problems = problems.map(|problem| format!("problem: {problem}"));
+                let waiting = mirror
+                    .waiting_for
+                    .iter()
+                    .map(|condition| format!("waiting for {condition}"));
                 progress.show(problems.chain(waiting).collect());
                 doubted_at = None;
                 continue;
             }
-            other => other.map_or("deleted", |it| it.state.as_str()),
+            other => other.map_or("deleted", |mirror| mirror.state.as_str()),
         };
         // The broker that responded may not know of the promotion yet.
         if let Some(reason) = session.admin.staleness().await {

@@ -49,8 +49,9 @@ impl SourceArguments {
         let properties = self.source_config.as_ref().map(read).transpose()?;
         let get = |key| properties.as_ref()?.get(key);
         let addresses = |list: &Option<String>, protocol| match list {
-            Some(list) => brokers(list, protocol)
-                .map_err(|it| it.hint("use HOST:PORT, and set TLS and SASL in --source-config")),
+            Some(list) => brokers(list, protocol).map_err(|failure| {
+                failure.hint("use HOST:PORT, and set TLS and SASL in --source-config")
+            }),
             None => Ok(Vec::new()),
         };
         let protocol = get("security.protocol").unwrap_or("PLAINTEXT");

@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Outco
     // A closed pipe counts as success, and must not replace a negative verdict.
     if is_late {
         Err(Failure::failed("timed out: a mirror has not caught up"))
-    } else if mirrors.iter().any(|it| !it.problems.is_empty()) {
+    } else if mirrors.iter().any(|mirror| !mirror.problems.is_empty()) {
         Err(Failure::already_reported(Exit::Failed))
     } else {
         shown
@@ -63,7 +63,9 @@ pub(super) async fn run(session: &Session, arguments: &StatusArguments) -> Outco
 
 pub(super) async fn find(session: &Session, name: &str) -> Outcome<DescribedMirror> {
     let mirrors = session.admin.describe_mirrors().await?;
-    let found = mirrors.into_iter().find(|it| it.name.as_str() == name);
+    let found = mirrors
+        .into_iter()
+        .find(|mirror| mirror.name.as_str() == name);
     found.ok_or_else(|| missing(Some(name)))
 }
 
@@ -87,8 +89,9 @@ async fn wait(
         let is_late = waited >= limit;
         match session.admin.describe_mirrors().await {
             Ok(mut mirrors) => {
-                mirrors.retain(|it| name.is_none_or(|name| it.name.as_str() == name));
-                let reasons = Vec::from_iter(mirrors.iter().filter_map(|it| obstacle(it, waited)));
+                mirrors.retain(|mirror| name.is_none_or(|name| mirror.name.as_str() == name));
+                let reasons =
+                    Vec::from_iter(mirrors.iter().filter_map(|mirror| obstacle(mirror, waited)));
                 if mirrors.is_empty() {
                     if is_late || waited > METADATA_DELAY {
                         return Err(missing(name));
@@ -107,7 +110,8 @@ async fn wait(
 
 /// Returns why a mirror does not count as caught up by a wait that began `waited` ago.
 fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
-    let is_recent = known(mirror.lag_ms).is_some_and(|it| Duration::from_millis(it) < waited);
+    let is_recent =
+        known(mirror.lag_ms).is_some_and(|lag_ms| Duration::from_millis(lag_ms) < waited);
     let reason = match (mirror.problems.first(), mirror.state.as_str()) {
         (Some(problem), _) => problem.as_str(),
         (None, state) if is_recent || state == "promoted" => return None,
@@ -123,7 +127,7 @@ pub(super) struct Progress(Vec<String>);
 
 impl Progress {
     pub(super) fn show(&mut self, lines: Vec<String>) {
-        for line in lines.iter().filter(|it| !self.0.contains(it)) {
+        for line in lines.iter().filter(|line| !self.0.contains(line)) {
             eprintln!("{}", one_line(line));
         }
         self.0 = lines;
@@ -132,9 +136,9 @@ impl Progress {
     /// Shows an error that a failover can cause, and fails with any other.
     pub(super) fn tolerate(&mut self, error: AdminError) -> Outcome {
         let may_pass = match &error {
-            AdminError::Rejected(it) => it.code.is_retriable(),
+            AdminError::Rejected(error) => error.code.is_retriable(),
             AdminError::Request(RequestError::NotSentInTime) => true,
-            AdminError::Request(it) => it.is_retriable(),
+            AdminError::Request(error) => error.is_retriable(),
             AdminError::TimedOut(_) => true,
         };
         if !may_pass {
@@ -172,7 +176,7 @@ fn show(mirrors: &[DescribedMirror], with_topics: bool) -> Outcome {
     let mut topics = Columns::new(&["TOPIC", "PARTITIONS#", "LAG#"]);
     let mut remarks = String::new();
     for mirror in mirrors {
-        let throttle = known(mirror.throttle_bytes).filter(|it| *it > 0);
+        let throttle = known(mirror.throttle_bytes).filter(|bytes| *bytes > 0);
         columns.row([
             mirror.name.to_string(),
             mirror.state.to_string(),
@@ -181,11 +185,11 @@ fn show(mirrors: &[DescribedMirror], with_topics: bool) -> Outcome {
             mirror.topics.len().to_string(),
             or_dash(known(mirror.lag_records)),
             or_dash(cut_age(mirror)),
-            or_dash(throttle.map(|it| show_bytes(it) + "/s")),
+            or_dash(throttle.map(|bytes| show_bytes(bytes) + "/s")),
         ]);
-        for it in mirror.topics.iter().filter(|_| with_topics) {
-            let lag = or_dash(known(it.lag_records));
-            topics.row([it.name.to_string(), it.partitions.to_string(), lag]);
+        for topic in mirror.topics.iter().filter(|_| with_topics) {
+            let lag = or_dash(known(topic.lag_records));
+            topics.row([topic.name.to_string(), topic.partitions.to_string(), lag]);
         }
         for (label, all) in [
             ("notice", &*mirror.notices),
@@ -195,7 +199,7 @@ fn show(mirrors: &[DescribedMirror], with_topics: bool) -> Outcome {
             remarks += &lines(&format!("{}: {label}", mirror.name), &texts(all));
         }
     }
-    let has_topics = with_topics && mirrors.iter().any(|it| !it.topics.is_empty());
+    let has_topics = with_topics && mirrors.iter().any(|mirror| !mirror.topics.is_empty());
     let mut parts = vec![columns.text()];
     parts.extend(has_topics.then(|| topics.text()));
     parts.extend((!remarks.is_empty()).then_some(remarks));
@@ -203,11 +207,11 @@ fn show(mirrors: &[DescribedMirror], with_topics: bool) -> Outcome {
 }
 
 fn to_json(mirror: &DescribedMirror) -> Value {
-    let topics = mirror.topics.iter().map(|it| {
+    let topics = mirror.topics.iter().map(|topic| {
         json!({
-            "name": it.name.as_str(),
-            "partitions": it.partitions,
-            "lag_records": known(it.lag_records),
+            "name": topic.name.as_str(),
+            "partitions": topic.partitions,
+            "lag_records": known(topic.lag_records),
         })
     });
     json!({

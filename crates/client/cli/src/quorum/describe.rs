@@ -112,7 +112,13 @@ pub(crate) async fn describe(session: &Session) -> Outcome {
 
 fn row(quorum: &QuorumDescription, replica: &QuorumReplica, end: Option<i64>) -> Replica {
     let endpoints = quorum.endpoints.get(&replica.id).into_iter().flatten();
-    let endpoints = endpoints.map(|it| format!("{}://{}", it.listener, address(&it.host, it.port)));
+    let endpoints = endpoints.map(|endpoint| {
+        format!(
+            "{}://{}",
+            endpoint.listener,
+            address(&endpoint.host, endpoint.port)
+        )
+    });
     Replica {
         endpoints: endpoints.collect(),
         id: replica.id.get(),

@@ -78,7 +78,8 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
     let names = Vec::from_iter(arguments.names.iter().map(String::as_str));
     let topics = select::named(session, &names).await?;
     let partitions = select::from_metadata(&topics).into_values();
-    let shrinking = partitions.filter(|it| it.replicas.len() > factor.unsigned_abs().into());
+    let shrinking =
+        partitions.filter(|partition| partition.replicas.len() > factor.unsigned_abs().into());
     if let count @ 1.. = shrinking.count() {
         let action = format!(
             "lower the replication factor to {factor} in {}",
@@ -149,7 +150,9 @@ async fn confirm_factor(session: &Session, name: &str, factor: i16) -> Outcome {
     for _ in 0..20 {
         let topics = select::named(session, &[name]).await?;
         let mut partitions = select::from_metadata(&topics).into_values();
-        if partitions.all(|it| it.replicas.len() == usize::from(factor.unsigned_abs())) {
+        if partitions
+            .all(|partition| partition.replicas.len() == usize::from(factor.unsigned_abs()))
+        {
             return Ok(());
         }
         tokio::time::sleep(std::time::Duration::from_millis(500)).await;

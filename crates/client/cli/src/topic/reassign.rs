@@ -178,7 +178,7 @@ async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
             "{id} needs {factor} replicas but there are only {count} brokers"
         )));
     }
-    let mut targets = Vec::from_iter(partitions.into_iter().map(|it| it.replicas));
+    let mut targets = Vec::from_iter(partitions.into_iter().map(|partition| partition.replicas));
     for step in planned.moves {
         targets[step.partition] = step.replicas;
     }

@@ -73,8 +73,9 @@ impl Admin {
             for (partition, range) in unstable {
                 let states = producers.remove(&partition).and_then(Result::ok);
                 let mut states = states.into_iter().flatten();
-                let owner = states.find(|it| it.transaction_start_offset == Some(range.start));
-                let blocking = by_producer.entry(owner.map(|it| it.producer_id));
+                let owner =
+                    states.find(|producer| producer.transaction_start_offset == Some(range.start));
+                let blocking = by_producer.entry(owner.map(|producer| producer.producer_id));
                 blocking.or_default().partitions.insert(partition, range);
             }
             let described = by_producer.into_iter().map(|(producer, mut blocking)| {

@@ -57,18 +57,18 @@ impl Admin {
                     "Broker {broker} has too many clients to list them all."
                 ));
             }
-            for it in response.clients {
+            for client in response.clients {
                 let key = [
-                    &it.client_id,
-                    &it.principal,
-                    &it.address,
-                    &it.software,
-                    &it.version,
+                    &client.client_id,
+                    &client.principal,
+                    &client.address,
+                    &client.software,
+                    &client.version,
                 ];
                 (rows
                     .entry(key.map(Clone::clone))
-                    .and_modify(|row| merge(row, &it)))
-                .or_insert(it);
+                    .and_modify(|row| merge(row, &client)))
+                .or_insert(client);
             }
         }
         Ok(ConnectedClients {

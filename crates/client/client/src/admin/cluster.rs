@@ -128,7 +128,7 @@ impl Admin {
             let brokers = response
                 .brokers
                 .iter()
-                .filter(|it| it.is_fenced == is_fenced);
+                .filter(|broker| broker.is_fenced == is_fenced);
             Vec::from_iter(brokers.map(|broker| Node {
                 id: BrokerId(broker.broker_id.0),
                 host: broker.host.to_string(),

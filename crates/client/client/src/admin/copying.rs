@@ -90,7 +90,7 @@ impl Admin {
     ) -> Result<Vec<Result<FetchedLog, ErrorCode>>, AdminError> {
         let deadline = self.deadline() + limits.wait;
         let connection = self.cluster.connect(broker, Lane::Data, deadline).await?;
-        let has_ids = positions.iter().all(|it| it.topic_id.is_some());
+        let has_ids = positions.iter().all(|position| position.topic_id.is_some());
         let cap = if has_ids { i16::MAX } else { LAST_BY_NAME };
         let version = connection.version_of::<FetchRequest>(cap)?;
         if version < LAST_BY_NAME {
@@ -104,7 +104,7 @@ impl Admin {
         let mut rows = HashMap::new();
         for topic in &response.responses {
             let key = |index| (topic.topic.as_str(), topic.topic_id, index);
-            rows.extend((topic.partitions.iter()).map(|it| (key(it.partition_index), it)));
+            rows.extend((topic.partitions.iter()).map(|row| (key(row.partition_index), row)));
         }
         let result = |position: &LogPosition| {
             let (name, id) = topic_key(position, version);
@@ -115,7 +115,7 @@ impl Admin {
             check(row.error_code).map(|()| FetchedLog {
                 high_watermark: row.high_watermark,
                 batches: row.records.clone().unwrap_or_default(),
-                diverges_at: Some(row.diverging_epoch.end_offset).filter(|it| *it >= 0),
+                diverges_at: Some(row.diverging_epoch.end_offset).filter(|offset| *offset >= 0),
             })
         };
         Ok(positions.iter().map(result).collect())
@@ -155,7 +155,7 @@ impl Admin {
             let row = response
                 .responses
                 .pop()
-                .and_then(|mut it| it.partitions.pop());
+                .and_then(|mut topic| topic.partitions.pop());
             let row: PartitionData = row.ok_or_else(|| missing_in_response(METADATA_TOPIC))?;
             if row.current_leader.leader_epoch > epoch {
                 epoch = row.current_leader.leader_epoch;
@@ -209,12 +209,15 @@ impl Admin {
                 .with_topics(vec![topic]);
             let mut response = connection.call(version, &request, self.deadline()).await?;
             check_item(response.error_code, None)?;
-            let row = response.topics.pop().and_then(|mut it| it.partitions.pop());
+            let row = response
+                .topics
+                .pop()
+                .and_then(|mut topic| topic.partitions.pop());
             let row = row.ok_or_else(|| missing_in_response(METADATA_TOPIC))?;
             check_item(row.error_code, None)?;
             unread.extend_from_slice(&row.unaligned_records);
             position += i64::try_from(row.unaligned_records.len()).unwrap_or(0);
-            let whole = batches(&unread).map_while(Result::ok).map(|it| it.1);
+            let whole = batches(&unread).map_while(Result::ok).map(|batch| batch.1);
             let visited = whole.inspect(|batch| visit(batch)).map(<[u8]>::len).sum();
             drop(unread.split_to(visited));
             if position >= row.size && unread.is_empty() {
@@ -244,12 +247,12 @@ fn request(
 ) -> FetchRequest {
     let runs = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic);
     let topics = runs.map(|run| {
-        let partitions = run.iter().map(|it| {
+        let partitions = run.iter().map(|position| {
             FetchPartition::default()
-                .with_partition(it.partition.partition)
+                .with_partition(position.partition.partition)
                 .with_current_leader_epoch(epoch)
-                .with_fetch_offset(it.offset)
-                .with_last_fetched_epoch(it.last_epoch.unwrap_or(-1))
+                .with_fetch_offset(position.offset)
+                .with_last_fetched_epoch(position.last_epoch.unwrap_or(-1))
                 .with_partition_max_bytes(limits.partition_bytes)
         });
         let (name, id) = topic_key(&run[0], version);

@@ -77,7 +77,13 @@ impl Admin {
         let request = DescribeEventsRequest::default()
             .with_since_ms(filter.since_ms)
             .with_limit(i32::try_from(filter.limit.saturating_add(1)).unwrap_or(i32::MAX))
-            .with_kinds(filter.kinds.iter().map(|it| it.clone().into()).collect())
+            .with_kinds(
+                filter
+                    .kinds
+                    .iter()
+                    .map(|kind| kind.clone().into())
+                    .collect(),
+            )
             .with_node(filter.node.unwrap_or(-1))
             .with_topic(filter.topic.clone().into())
             .with_group(filter.group.clone().into());
@@ -138,7 +144,7 @@ fn merge(
     let ranks = ranks(
         events
             .iter()
-            .map(|it| (&*it.kind, &*it.severity, &*it.principal)),
+            .map(|event| (&*event.kind, &*event.severity, &*event.principal)),
     );
     history.is_limited = ranks.iter().any(|rank| *rank >= filter.limit);
     let mut ranks = ranks.into_iter();
@@ -219,7 +225,7 @@ pub fn summarize_events(events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
             match first
                 .partitions
                 .iter_mut()
-                .find(|it| it.topic == added.topic)
+                .find(|known| known.topic == added.topic)
             {
                 Some(known) => known.count = known.count.saturating_add(added.count),
                 None => first.partitions.push(added),
@@ -231,7 +237,9 @@ pub fn summarize_events(events: Vec<ClusterEvent>) -> Vec<ClusterEvent> {
 }
 
 fn name_partitions(event: &mut ClusterEvent) {
-    event.partitions.sort_by_key(|it| it.topic.starts_with('_'));
+    event
+        .partitions
+        .sort_by_key(|affected| affected.topic.starts_with('_'));
     let (mut names, mut others) = (Vec::new(), i64::from(event.other_partitions));
     for partitions in &event.partitions {
         match partitions.count {
@@ -284,7 +292,11 @@ mod tests {
         let history = merge(&filter, responses.into());
         assert!(!history.is_limited && history.unreachable.keys().eq(&[BrokerId(3)]));
         let events = summarize_events(history.events);
-        let rows = Vec::from_iter(events.iter().map(|it| (it.time_ms, it.late, &*it.message)));
+        let rows = Vec::from_iter(
+            events
+                .iter()
+                .map(|event| (event.time_ms, event.late, &*event.message)),
+        );
         let expected = [
             (5, false, "joined: 2 partitions of orders"),
             (90_000, true, "joined: orders-0"),
@@ -311,7 +323,7 @@ mod tests {
         for (limit, expected) in [(5, &[0, 1, 2, 21, 22][..]), (1, &[22])] {
             assert!(limit_events(&mut history.events, limit));
             assert_eq!(
-                Vec::from_iter(history.events.iter().map(|it| it.time_ms)),
+                Vec::from_iter(history.events.iter().map(|event| event.time_ms)),
                 expected
             );
         }

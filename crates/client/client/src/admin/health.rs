@@ -201,7 +201,9 @@ impl Admin {
             Ok(dirs) => {
                 probe.has_failed_disk = dirs.iter().any(|dir| dir.error.is_some());
                 let replicas = dirs.iter().flat_map(|dir| dir.replicas.keys());
-                probe.topics = replicas.map(|it| Arc::clone(&it.topic)).collect();
+                probe.topics = replicas
+                    .map(|partition| Arc::clone(&partition.topic))
+                    .collect();
             }
             Err(error) => probe.unchecked.push(unchecked("the disks", &error)),
         }
@@ -263,8 +265,8 @@ impl Admin {
         let mut all = metadata
             .topics
             .values()
-            .flat_map(|it| it.partitions.values());
-        let moving = if all.any(|it| it.isr.len() < it.replicas.len()) {
+            .flat_map(|topic| topic.partitions.values());
+        let moving = if all.any(|partition| partition.isr.len() < partition.replicas.len()) {
             self.list_reassignments().await.unwrap_or_default()
         } else {
             BTreeMap::new()
@@ -275,9 +277,12 @@ impl Admin {
             }
             for (index, state) in &topic.partitions {
                 let partition = TopicPartition::new(Arc::clone(name), *index);
-                let (adding, removing) = moving.get(&partition).map_or((0, 0), |it| {
-                    let behind = it.adding.iter().filter(|id| !state.isr.contains(id));
-                    (behind.count(), it.removing.len())
+                let (adding, removing) = moving.get(&partition).map_or((0, 0), |reassignment| {
+                    let behind = reassignment
+                        .adding
+                        .iter()
+                        .filter(|id| !state.isr.contains(id));
+                    (behind.count(), reassignment.removing.len())
                 });
                 let (replicas, in_sync) = (state.replicas.len(), state.isr.len());
                 let factor = replicas.saturating_sub(adding.max(removing));
@@ -332,7 +337,7 @@ impl Admin {
                 {
                     metadata.topics.remove(name.as_str());
                 } else if let (ConfigResource::Topic(name), Ok(configs)) = described
-                    && let Some(value) = configs.get(KEY).and_then(|it| it.value.as_ref())
+                    && let Some(value) = configs.get(KEY).and_then(|config| config.value.as_ref())
                     && let Ok(value) = value.trim().parse()
                 {
                     found.insert(name, value);
@@ -347,8 +352,9 @@ impl Admin {
 /// stale.
 fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Option<BrokerId> {
     let current = || probes.iter().filter(|(_, probe)| !probe.is_stale);
-    let is_leader = |id: &BrokerId, it: &Probe| it.quorum.as_ref().is_some_and(|it| it.0 == *id);
-    let source = current().max_by_key(|(id, it)| (is_leader(id, it), it.quorum.is_some()));
+    let is_leader =
+        |id: &BrokerId, probe: &Probe| probe.quorum.as_ref().is_some_and(|quorum| quorum.0 == *id);
+    let source = current().max_by_key(|(id, probe)| (is_leader(id, probe), probe.quorum.is_some()));
     health.lacks_quorum = source.is_none() && !probes.is_empty();
     for (id, probe) in probes {
         let conditions = [
@@ -360,7 +366,7 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
         let found = conditions.into_iter().find(|(applies, _)| *applies);
         health
             .brokers
-            .insert(*id, found.map_or(NodeStatus::Up, |it| it.1));
+            .insert(*id, found.map_or(NodeStatus::Up, |condition| condition.1));
         health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
         if probe.own.possible_losses > 0 {
             health.possible_losses.push(*id);
@@ -386,7 +392,7 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
     health.unchecked.dedup();
     let trusted = probes
         .values()
-        .filter(|it| !it.is_stale || source.is_none());
+        .filter(|probe| !probe.is_stale || source.is_none());
     for id in trusted.flat_map(|probe| &probe.fenced) {
         health.brokers.insert(*id, NodeStatus::Down);
     }
@@ -395,7 +401,8 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
     if let Some((leader, controllers)) = &probe.quorum {
         (health.active_controller, health.controllers) = (Some(*leader), controllers.clone());
         let is_removed = |id: &BrokerId| probe.own.removed_voters.contains(&id.get());
-        (health.controllers).retain(|id, it| *it != NodeStatus::NotVoter || !is_removed(id));
+        (health.controllers)
+            .retain(|id, status| *status != NodeStatus::NotVoter || !is_removed(id));
     }
     Some(*source)
 }
@@ -430,7 +437,7 @@ fn capped_min_isr(
 
 fn impaired_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> {
     let dirs = response.directories.iter();
-    dirs.map(|it| (it.path.to_string(), it.condition.to_string()))
+    dirs.map(|directory| (directory.path.to_string(), directory.condition.to_string()))
         .collect()
 }
 
@@ -442,7 +449,10 @@ impl QuorumDescription {
         silence_max: Duration,
         committed: i64,
     ) -> BTreeMap<BrokerId, NodeStatus> {
-        let contacts = self.voters.iter().filter_map(|it| it.last_fetch_timestamp);
+        let contacts = self
+            .voters
+            .iter()
+            .filter_map(|voter| voter.last_fetch_timestamp);
         let (now, limit) = (contacts.max(), i64::try_from(silence_max.as_millis()));
         let voters = self.voters.iter().map(|voter| {
             let silence = now
@@ -474,7 +484,7 @@ fn is_unsupported(error: &AdminError) -> bool {
 }
 
 fn is_denied(error: &AdminError) -> bool {
-    matches!(error, AdminError::Rejected(it) if it.code == ErrorCode::ClusterAuthorizationFailed)
+    matches!(error, AdminError::Rejected(rejection) if rejection.code == ErrorCode::ClusterAuthorizationFailed)
 }
 
 fn unchecked(what: &str, error: &AdminError) -> String {

@@ -55,15 +55,22 @@ impl FetchedBatches {
         }
     }
 
-    /// Returns the offset after the last complete batch, or CORRUPT_MESSAGE if there is none.
+    /// Returns the offset after the last complete batch.
+    ///
+    /// # Errors
+    /// CORRUPT_MESSAGE if there is no complete batch.
     pub fn end_offset(&self) -> Result<i64, BrokerError> {
         let last = batches(&self.bytes).map_while(Result::ok).last();
         let (header, _) = last.ok_or_else(|| corrupt("the response has no complete batch"))?;
         Ok(header.last_offset().get() + 1)
     }
 
-    /// Visits the records in `offsets`, without control and aborted records. It decompresses one
-    /// batch at a time, and stops with CORRUPT_MESSAGE at one that is damaged or exceeds 128 MiB.
+    /// Visits the records in `offsets`, without control and aborted records. It decompresses one batch
+    /// at a time.
+    ///
+    /// # Errors
+    /// CORRUPT_MESSAGE at the first batch that is damaged or exceeds 128 MiB. The records before it
+    /// have been visited.
     pub fn for_each(
         &self,
         offsets: Range<i64>,
@@ -144,8 +151,8 @@ impl Admin {
     /// Appends `(key, value)` records atomically with acks=all, but only if the log ends at `offset`.
     /// Returns false if another writer's record was committed there. Only Ottla checks the condition.
     ///
-    /// Every record gets `header`. Its value must be unique to this call: after a lost response, it
-    /// tells this call's records from another writer's.
+    /// Every record gets the header `header_key`. `header_value` must be unique to this call: after a
+    /// lost response, it tells this call's records from another writer's.
     ///
     /// # Errors
     /// The leader rejected the batch, or the call timed out and the outcome is unknown.
@@ -154,7 +161,8 @@ impl Admin {
         partition: &TopicPartition,
         offset: i64,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
-        header: (&str, &[u8]),
+        header_key: &str,
+        header_value: &[u8],
     ) -> Result<bool, AdminError> {
         let (deadline, now) = (self.deadline(), crate::clock::wall_clock_ms());
         let mut batch = BatchBuilder::new(now);
@@ -163,7 +171,7 @@ impl Admin {
                 now,
                 Some(key),
                 value.as_deref(),
-                &[(header.0, Some(header.1))],
+                &[(header_key, Some(header_value))],
             ) {
                 return Err(PartitionError::Rejected(ErrorCode::MessageTooLarge).into());
             }
@@ -197,7 +205,7 @@ impl Admin {
             let (found, next) = self.read_log(partition, offset).await?;
             if next > offset {
                 let first = found.first().and_then(|record| record.headers.first());
-                return Ok(first.is_some_and(|(_, value)| value.as_deref() == Some(header.1)));
+                return Ok(first.is_some_and(|(_, value)| value.as_deref() == Some(header_value)));
             }
         }
         Err(AdminError::TimedOut(None))

@@ -59,12 +59,19 @@ impl Admin {
     }
 
     /// Lists the stray partitions of one broker: logs that the cluster metadata does not know.
+    ///
+    /// # Errors
+    /// The broker rejected the request or did not respond.
     pub async fn list_strays(&self, broker: BrokerId) -> Result<Vec<StrayPartition>, AdminError> {
         let request = ListStraysRequest::default();
         Ok(call!(self, broker, request)?.strays)
     }
 
     /// Permanently deletes a stray partition.
+    ///
+    /// # Errors
+    /// The broker rejected the request or did not respond. Without a response, the partition may have
+    /// been deleted.
     pub async fn purge_stray(&self, stray: &StrayPartition) -> Result<(), AdminError> {
         let request = PurgeStraysRequest::default().with_ids(vec![stray.id]);
         call!(self, BrokerId(stray.broker), request).map(drop)
@@ -72,6 +79,10 @@ impl Admin {
 
     /// Creates a topic if `is_new`, and otherwise grows it to `topic.partitions`. The new partitions
     /// start with the records of `strays`, at most one for each. The controller places the replicas.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no response arrived. The request is not sent again if a
+    /// broker may have processed it, so after a lost response or a timeout the outcome is unknown.
     pub async fn import_strays(
         &self,
         topic: &NewTopic,
@@ -103,6 +114,9 @@ impl Admin {
     }
 
     /// Lists the deleted topics that have not been purged.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time.
     pub async fn list_deleted_topics(&self) -> Result<Vec<DeletedTopic>, AdminError> {
         let request = ListDeletedTopicsRequest::default();
         Ok(call!(self, any Always, request)?.topics)
@@ -136,6 +150,10 @@ impl Admin {
     }
 
     /// Ends a deleted topic's delay, so that the brokers remove its files.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no response arrived. The request is not sent again if a
+    /// broker may have processed it, so after a lost response or a timeout the outcome is unknown.
     pub async fn purge_topic(&self, topic: &DeletedTopic) -> Result<(), AdminError> {
         let request = PurgeTopicRequest::default()
             .with_timeout_ms(self.timeout_ms())
@@ -147,6 +165,10 @@ impl Admin {
     /// Creates the topic `target` from `source` in the newest complete restore point up to
     /// `time_ms`, and returns the time of that point. A partition has no leader until its records
     /// are downloaded.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no response arrived. The request is not sent again if a
+    /// broker may have processed it, so after a lost response or a timeout the outcome is unknown.
     pub async fn restore_topic(
         &self,
         source: &str,
@@ -161,24 +183,38 @@ impl Admin {
     }
 
     /// Creates, changes, promotes or deletes a mirror.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no response arrived. The request is not sent again if a
+    /// broker may have processed it, so after a lost response or a timeout the outcome is unknown.
     pub async fn alter_mirror(&self, request: AlterMirrorRequest) -> Result<(), AdminError> {
         let request = request.with_timeout_ms(self.timeout_ms());
         call!(self, any IfNotSent, request).map(drop)
     }
 
     /// Returns the state, lag and problems of all mirrors.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time.
     pub async fn describe_mirrors(&self) -> Result<Vec<DescribedMirror>, AdminError> {
         let request = DescribeMirrorsRequest::default();
         Ok(call!(self, any Always, request)?.mirrors)
     }
 
     /// Has a broker verify the checksums of all its logs now.
+    ///
+    /// # Errors
+    /// The broker rejected the request or did not respond. Without a response, the scrub may have
+    /// started.
     pub async fn start_scrub(&self, broker: BrokerId) -> Result<(), AdminError> {
         let request = StartScrubRequest::default();
         call!(self, broker, request).map(drop)
     }
 
     /// Returns the progress of a broker's scrub, and its damaged replicas.
+    ///
+    /// # Errors
+    /// The broker rejected the request or did not respond.
     pub async fn describe_scrub(
         &self,
         broker: BrokerId,
@@ -203,6 +239,9 @@ pub enum BalancerScope<'a> {
 /// anything has moved.
 impl Admin {
     /// Returns the load of the brokers, and the partitions that move, would move or are blocked.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time.
     pub async fn describe_balancer(
         &self,
         scope: BalancerScope<'_>,
@@ -217,6 +256,10 @@ impl Admin {
     }
 
     /// Lets leveling start without waiting for `ottla.balancer.delay.ms`.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
+    /// have been made; the call is safe to repeat.
     pub async fn start_balancer(&self) -> Result<(), AdminError> {
         let request = StartBalancerRequest::default().with_timeout_ms(self.timeout_ms());
         call!(self, any Always, request).map(drop)
@@ -233,6 +276,10 @@ impl Admin {
 
     /// Begins a decommission, and lowers the factor of the topics that have more replicas than
     /// brokers remain. Returns these topics and their new factor.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
+    /// have been made; the call is safe to repeat.
     pub async fn force_decommission(
         &self,
         broker: BrokerId,
@@ -246,6 +293,10 @@ impl Admin {
     }
 
     /// Begins or ends maintenance. The leaderships that can move have moved when this returns.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
+    /// have been made; the call is safe to repeat.
     pub async fn set_maintenance(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
         let request = self.flag_request(broker, "maintenance", on);
         call!(self, any Always, request).map(drop)
@@ -260,6 +311,10 @@ impl Admin {
     }
 
     /// Has the balancer add or remove replicas until each partition of the topic has `factor`.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
+    /// have been made; the call is safe to repeat.
     pub async fn alter_replication_factor(
         &self,
         topic: &str,
@@ -275,6 +330,10 @@ impl Admin {
     }
 
     /// Lets the balancer move the partitions of these topics, or of all if none is named.
+    ///
+    /// # Errors
+    /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
+    /// have been made; the call is safe to repeat.
     pub async fn adopt_topics(&self, topics: &[String]) -> Result<(), AdminError> {
         let request = AdoptTopicsRequest::default()
             .with_timeout_ms(self.timeout_ms())

@@ -27,9 +27,19 @@ impl Admin {
         let group = self.streams_group(&coordinator, name, true).await?;
         let description = group.topology_description.unwrap_or_default();
         let own = description.subtopologies.into_iter();
-        let own = own.map(|it| (format!("Subtopology {}", it.subtopology_id), it.nodes));
+        let own = own.map(|subtopology| {
+            (
+                format!("Subtopology {}", subtopology.subtopology_id),
+                subtopology.nodes,
+            )
+        });
         let global = description.global_stores.into_iter();
-        let global = global.map(|it| ("Global store".to_owned(), vec![it.source, it.processor]));
+        let global = global.map(|store| {
+            (
+                "Global store".to_owned(),
+                vec![store.source, store.processor],
+            )
+        });
         Ok(own.chain(global).collect())
     }
 

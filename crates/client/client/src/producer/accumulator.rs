@@ -35,6 +35,15 @@ pub(super) struct Accumulator {
 #[derive(Debug)]
 pub(super) struct Closed;
 
+/// When a record was sent, and by when it must be delivered.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendTimes {
+    /// The time at which the application called `send`.
+    pub(super) now: Instant,
+    /// The end of the delivery timeout.
+    pub(super) deadline: Instant,
+}
+
 impl Accumulator {
     pub(super) fn new(rules: QueueRules) -> Accumulator {
         Accumulator {
@@ -57,7 +66,7 @@ impl Accumulator {
         record: ProducerRecord,
         timestamp: i64,
         permit: OwnedSemaphorePermit,
-        (now, deadline): (Instant, Instant),
+        SendTimes { now, deadline }: SendTimes,
         waiter: oneshot::Sender<Result<RecordMetadata, DeliveryError>>,
     ) -> Result<bool, Closed> {
         if self.is_closed {

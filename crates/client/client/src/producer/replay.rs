@@ -73,7 +73,10 @@ impl Replayer {
         let metadata = cluster.topic(topic, Instant::now() + config.block_max);
         let metadata = metadata.await?;
         let known = metadata.topic(topic).into_iter();
-        let indexes: Vec<i32> = known.flat_map(|it| it.partitions.keys()).copied().collect();
+        let indexes: Vec<i32> = known
+            .flat_map(|topic| topic.partitions.keys())
+            .copied()
+            .collect();
         let mut replayers = Vec::new();
         for index in indexes.iter().cycle().take(count) {
             let first = TopicPartition::new(topic, *index);
@@ -152,7 +155,9 @@ impl Replayer {
             }
             let response = decode_response::<ProduceRequest>(version, bytes);
             let topics = response.map_err(RequestError::from)?.responses;
-            let row = topics.first().and_then(|it| it.partition_responses.first());
+            let row = topics
+                .first()
+                .and_then(|topic| topic.partition_responses.first());
             row.map_or(Err(ErrorCode::UnknownServerError), |row| {
                 check(row.error_code)
             })

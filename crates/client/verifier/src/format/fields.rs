@@ -118,6 +118,10 @@ impl Op {
 impl Line<'_> {
     /// Validates the line's kind and fields, and returns the stage of the operation that it
     /// records.
+    ///
+    /// # Errors
+    /// The kind or the presence of an id does not fit the operation, a required field is missing, or a
+    /// field is not allowed. The error names `line` and the field.
     pub fn stage(&self, line: u64) -> Result<Stage, FormatError> {
         let (kind, op) = (self.kind, self.op);
         let wrong =

@@ -27,11 +27,17 @@ impl FormatError {
 }
 
 /// Parses the first line of a history file.
+///
+/// # Errors
+/// The text is not JSON, or a field of the header is missing or invalid.
 pub fn parse_header(text: &[u8]) -> Result<Header, FormatError> {
     serde_json::from_slice(text).map_err(|_| explain::<Header>(text, 1))
 }
 
 /// Parses the event at line `number`. Use [`Line::stage`] to validate its fields.
+///
+/// # Errors
+/// The text is not JSON, or does not have the field names and types of a history line.
 pub fn parse_line(text: &[u8], number: u64) -> Result<Line<'_>, FormatError> {
     serde_json::from_slice(text).map_err(|_| explain::<Line<'_>>(text, number))
 }

@@ -15,6 +15,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Reply = Result<(u16, String), String>;
 
+/// One HTTP request to a node or a schema registry. `json` is its body.
 #[derive(Clone, Copy)]
 pub struct HttpRequest<'a> {
     pub method: &'a str,

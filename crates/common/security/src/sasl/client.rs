@@ -15,6 +15,7 @@ use crate::{
     scram::ClientFirst,
 };
 
+/// A SASL mechanism with the credentials for it. Each login starts a new exchange from it.
 pub struct SaslClient {
     mechanism: Mechanism,
     credentials: Credentials,
@@ -98,6 +99,9 @@ impl SaslClient {
     }
 
     /// Returns the credentials as the value of an HTTP `Authorization` header.
+    ///
+    /// # Errors
+    /// With OAUTHBEARER, the token cannot be obtained or is malformed.
     pub async fn http_authorization(&self) -> Result<String, AuthError> {
         match &self.credentials {
             Credentials::Password(user, password) => {
@@ -111,6 +115,9 @@ impl SaslClient {
     }
 
     /// Starts an exchange and returns its first message. OAUTHBEARER may fetch a token first.
+    ///
+    /// # Errors
+    /// With OAUTHBEARER, the token cannot be obtained.
     pub async fn start(&self) -> Result<(ClientExchange, Vec<u8>), AuthError> {
         let (state, message) = match (&self.credentials, self.mechanism) {
             (Credentials::Token(source), _) => (State::CredentialsSent, source.message().await?),
@@ -144,6 +151,10 @@ enum State {
 
 impl ClientExchange {
     /// Handles a server message. Returns the next message, or `None` once the login is complete.
+    ///
+    /// # Errors
+    /// The server rejected the login, its SCRAM challenge is invalid, or its SCRAM signature does not
+    /// match.
     pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text = String::from_utf8_lossy(message);
         match &self.0 {

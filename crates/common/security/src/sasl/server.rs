@@ -18,6 +18,7 @@ use crate::{
 /// Upper bound of a session lifetime, which keeps deadlines from overflowing.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
+/// The SASL mechanisms that one listener enables, and the means to verify credentials for each.
 #[derive(Default)]
 pub struct SaslServer {
     /// Each mechanism with its `connections.max.reauth.ms`.
@@ -125,6 +126,10 @@ impl SaslServer {
 
     /// Verifies a clear-text password against the users of all enabled mechanisms. SCRAM takes
     /// milliseconds of CPU time, so call this on a blocking thread.
+    ///
+    /// # Errors
+    /// No enabled mechanism accepts the password. An unknown user gets the same error as a wrong
+    /// password.
     pub fn verify_password(
         &self,
         user: &str,
@@ -151,6 +156,9 @@ impl SaslServer {
 
     /// Verifies a bearer token. The login lasts until the token expires, at most
     /// `connections.max.reauth.ms`.
+    ///
+    /// # Errors
+    /// OAUTHBEARER is not enabled, or the token fails validation.
     pub fn verify_token(&self, token: &str) -> Result<Login, AuthError> {
         let disabled = || AuthError::new("OAUTHBEARER is not enabled");
         let mut login = self.validator().ok_or_else(disabled)?.validate(token)?;
@@ -217,6 +225,10 @@ impl ServerExchange {
     }
 
     /// Handles the client's next message. `users` are the SCRAM users in the cluster metadata.
+    ///
+    /// # Errors
+    /// The message is too large or malformed, the credentials are invalid, or the exchange has already
+    /// ended. Any error ends the exchange.
     pub fn step(&mut self, message: &[u8], users: &ScramUsers) -> Result<Step, AuthError> {
         let state = std::mem::replace(&mut self.state, State::Finished);
         if message.len() > self.server.message_bytes_max {

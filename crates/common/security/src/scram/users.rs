@@ -219,6 +219,9 @@ pub fn initial_user_entry(mechanism: ScramMechanism, name: &str, password: &str)
 }
 
 /// Parses `ottla.scram.initial.users`, a list in the syntax of `kafka-storage.sh --add-scram`.
+///
+/// # Errors
+/// An entry is malformed, has no name, or has an invalid credential.
 pub fn initial_users(properties: &Properties) -> Result<BTreeMap<String, ScramUser>, SettingError> {
     let mut users = BTreeMap::<String, ScramUser>::new();
     let mut text = properties.get(KEY).unwrap_or_default();

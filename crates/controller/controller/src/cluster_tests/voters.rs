@@ -18,7 +18,10 @@ async fn add(net: &TestQuorum, id: i32) -> Outcome {
     let command = QuorumCommand::AddVoter {
         node_id: BrokerId(id),
         directory_id: None,
-        address: voters.find(|it| it.node_id.get() == id).unwrap().address(),
+        address: voters
+            .find(|voter| voter.node_id.get() == id)
+            .unwrap()
+            .address(),
     };
     net.execute(Command::Quorum(command)).await.1
 }
@@ -82,7 +85,7 @@ async fn c17_a_voter_added_by_request_needs_no_entry_in_the_other_lists() {
         let own = config.node_id;
         config
             .voters
-            .retain(|it| it.node_id.get() == 1 || it.node_id == own);
+            .retain(|voter| voter.node_id.get() == 1 || voter.node_id == own);
     });
     net.start_all().await;
     for id in [2, 3] {

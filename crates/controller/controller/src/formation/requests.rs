@@ -66,8 +66,17 @@ impl Formation {
             ));
         }
         // A configured address takes precedence, so it must lead to the same store.
-        if let Some(listed) = self.peers.voters().get(&node_id).map(|it| it.address())
-            && self.identify(node_id, &listed).await.ok().map(|it| it.key) != Some(node.key)
+        if let Some(listed) = self
+            .peers
+            .voters()
+            .get(&node_id)
+            .map(|voter| voter.address())
+            && self
+                .identify(node_id, &listed)
+                .await
+                .ok()
+                .map(|identity| identity.key)
+                != Some(node.key)
         {
             return invalid(format!(
                 "controller.quorum.voters of the active controller has node {node_id} at {listed}: \

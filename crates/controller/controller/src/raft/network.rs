@@ -134,7 +134,8 @@ impl Link {
     fn count_vote(
         &self,
         request: &VoteRequest<TypeConfig>,
-        (report, response): (Report, VoteResponse<TypeConfig>),
+        report: Report,
+        response: VoteResponse<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, Unreachable<TypeConfig>> {
         self.shared.on_report(self.target, report);
         let allowed = self
@@ -223,7 +224,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let mut client = self.client()?;
         let call = client.pre_vote(self.message(&(self.shared.report(), &rpc)));
-        Ok(self.count_vote(&rpc, self.response(option.hard_ttl(), call).await?)?)
+        let (report, response) = self.response(option.hard_ttl(), call).await?;
+        Ok(self.count_vote(&rpc, report, response)?)
     }
 
     async fn vote(
@@ -233,7 +235,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let mut client = self.client()?;
         let call = client.vote(self.message(&(self.shared.report(), &rpc)));
-        Ok(self.count_vote(&rpc, self.response(option.hard_ttl(), call).await?)?)
+        let (report, response) = self.response(option.hard_ttl(), call).await?;
+        Ok(self.count_vote(&rpc, report, response)?)
     }
 
     async fn transfer_leader(

@@ -171,7 +171,9 @@ fn unavailable(error: impl ToString) -> Status {
 /// Reads `directory.id` from the `meta.properties` in `directory`.
 fn log_directory_id(directory: &Path) -> Option<Uuid> {
     let text = std::fs::read_to_string(directory.join("meta.properties")).ok()?;
-    let id = text.lines().find_map(|it| it.strip_prefix("directory.id="));
+    let id = text
+        .lines()
+        .find_map(|line| line.strip_prefix("directory.id="));
     Some(id?.trim().parse::<TopicId>().ok()?.uuid())
 }
 

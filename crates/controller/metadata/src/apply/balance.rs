@@ -53,7 +53,9 @@ impl Draft<'_> {
             }
             BalanceCommand::Remove(broker_id) => {
                 let broker = self.image.broker(broker_id);
-                if broker.is_some_and(|it| it.has(BrokerFlag::Decommissioning) && it.fenced) {
+                if broker
+                    .is_some_and(|broker| broker.has(BrokerFlag::Decommissioning) && broker.fenced)
+                {
                     return self.unregister_broker(broker_id, live);
                 }
                 Ok(())
@@ -152,7 +154,7 @@ impl Draft<'_> {
         let (others, stranded) = self.image.stranded_without(broker_id);
         let lower = |(id, before): (PartitionId, &PartitionRecord)| {
             let mut after = before.clone();
-            after.wanted_replicas = Some(others.try_into().ok().filter(|it| *it > 0)?);
+            after.wanted_replicas = Some(others.try_into().ok().filter(|factor| *factor > 0)?);
             forget_finished_move(&mut after);
             Some((id, bump_epochs(before, after)?))
         };
@@ -218,7 +220,8 @@ impl Draft<'_> {
         for (retired, &(id, epoch)) in self.image.decommissioned.iter() {
             if registration.directories().any(|(directory, recorded)| {
                 directory == *retired
-                    || (id == registration.broker_id && recorded.is_some_and(|it| it <= epoch))
+                    || (id == registration.broker_id
+                        && recorded.is_some_and(|recorded| recorded <= epoch))
             }) {
                 return Err(CommandError::PolicyViolation(format!(
                     "broker {id} was decommissioned, and a log directory that it used until then is \
@@ -240,7 +243,7 @@ impl Draft<'_> {
         });
         let resource = ConfigResource::Broker(broker_id);
         let configs = self.image.configs_of(&resource).into_iter();
-        for key in Vec::from_iter(configs.flat_map(|it| it.keys().cloned())) {
+        for key in Vec::from_iter(configs.flat_map(|configs| configs.keys().cloned())) {
             self.emit(Record::Config {
                 resource: resource.clone(),
                 key,

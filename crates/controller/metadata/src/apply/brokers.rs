@@ -85,7 +85,7 @@ impl Draft<'_> {
                 .min(Some(broker_epoch)),
             ..registration.directory_epoch
         };
-        let flags = former.as_ref().map(|it| it.flags.clone());
+        let flags = former.as_ref().map(|former| former.flags.clone());
         self.emit(Record::Broker(BrokerRecord {
             flags: flags.unwrap_or_default(),
             broker_id,
@@ -117,13 +117,19 @@ impl Draft<'_> {
             } else {
                 DataState::Clean
             };
-            let found = (end, change.as_ref());
-            self.restart_replicas(former, registration, broker_epoch, found, live);
+            self.restart_replicas(
+                former,
+                registration,
+                broker_epoch,
+                end,
+                change.as_ref(),
+                live,
+            );
             let replaced = (end == DataState::Replaced).then_some(former.as_ref());
             self.distrust_retained_logs(
                 registration,
                 broker_epoch,
-                end == DataState::Clean && change.is_none_or(|it| !it.has_outdated),
+                end == DataState::Clean && change.is_none_or(|change| !change.has_outdated),
                 replaced,
             );
         } else {
@@ -170,7 +176,8 @@ impl Draft<'_> {
         former: &BrokerRecord,
         registration: &Registration,
         broker_epoch: BrokerEpoch,
-        (end, change): (DataState, Option<&DirectoryChange>),
+        end: DataState,
+        change: Option<&DirectoryChange>,
         live: &BTreeSet<BrokerId>,
     ) {
         let broker_id = registration.broker_id;

@@ -42,8 +42,7 @@ impl Draft<'_> {
             self.alter_resource(alteration, &mut groups)
         };
         let results = alterations.iter().map(alter).collect();
-        let is_min_isr =
-            |it: &Record| matches!(it, Record::Config { key, .. } if key == MIN_INSYNC_REPLICAS);
+        let is_min_isr = |record: &Record| matches!(record, Record::Config { key, .. } if key == MIN_INSYNC_REPLICAS);
         if self.records[first..].iter().any(is_min_isr) {
             self.on_min_isr_changed();
         }
@@ -55,7 +54,11 @@ impl Draft<'_> {
         let stored = self.image.configs_of(&alteration.resource);
         let sizes = alteration.ops.iter().map(|(key, op)| match op {
             AlterConfigOp::Append { base, value } | AlterConfigOp::Subtract { base, value } => {
-                value.len() + stored.and_then(|it| it.get(key)).unwrap_or(base).len()
+                value.len()
+                    + stored
+                        .and_then(|configs| configs.get(key))
+                        .unwrap_or(base)
+                        .len()
             }
             AlterConfigOp::Set(_) | AlterConfigOp::Delete => 0,
         });
@@ -177,7 +180,11 @@ impl Altered {
             AlterConfigOp::Append { base, value } => {
                 let mut list = elements(before.unwrap_or(base));
                 let mut known = BTreeSet::from_iter(list.iter().copied());
-                list.extend(elements(value).into_iter().filter(|it| known.insert(it)));
+                list.extend(
+                    elements(value)
+                        .into_iter()
+                        .filter(|element| known.insert(element)),
+                );
                 Some(list.join(","))
             }
             AlterConfigOp::Subtract { base, value } => {

@@ -133,7 +133,8 @@ impl Electable {
             record.leader != Some(*id)
                 && record.isr.contains(id)
                 && electable.brokers.contains(id)
-                && electable.handicap(*id) <= record.leader.map_or(0, |it| electable.handicap(it))
+                && electable.handicap(*id)
+                    <= record.leader.map_or(0, |leader| electable.handicap(leader))
         })
     }
 }

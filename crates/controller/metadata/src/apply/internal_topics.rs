@@ -121,7 +121,7 @@ impl Draft<'_> {
                     && record.wanted_replicas.is_none()
                     && !record.is_reassigning()
             };
-            if !topic.partitions.values().any(|it| may_grow(it)) {
+            if !topic.partitions.values().any(|record| may_grow(record)) {
                 continue;
             }
             let (electable, rules) = (electable(image, live), image.topic_rules(name));

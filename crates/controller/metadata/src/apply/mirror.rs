@@ -32,16 +32,24 @@ impl Draft<'_> {
         MirrorCommand { name, id, change }: &MirrorCommand,
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
-        let known = self.image.mirrors.get(name).map(|it| Mirror::clone(it));
+        let known = self
+            .image
+            .mirrors
+            .get(name)
+            .map(|mirror| Mirror::clone(mirror));
         let applied = match (known, change) {
             (None, MirrorChange::Create(options)) => self.create_mirror(name, *id, options),
-            (Some(it), MirrorChange::Create(_)) if it.id != *id => {
+            (Some(mirror), MirrorChange::Create(_)) if mirror.id != *id => {
                 Err(invalid(format!("mirror {name} exists")))
             }
-            (Some(it), MirrorChange::AddTopics(topics)) if it.id == *id && !is_promoted(&it) => {
-                return self.add_mirrored_topics(name, it, topics, live);
+            (Some(mirror), MirrorChange::AddTopics(topics))
+                if mirror.id == *id && !is_promoted(&mirror) =>
+            {
+                return self.add_mirrored_topics(name, mirror, topics, live);
             }
-            (Some(it), _) if it.id == *id => self.change_existing(index, name, it, change),
+            (Some(mirror), _) if mirror.id == *id => {
+                self.change_existing(index, name, mirror, change)
+            }
             _ => Err(invalid(format!("there is no mirror {name}"))),
         };
         applied.map_or_else(Outcome::Refused, |()| Outcome::Done)
@@ -117,7 +125,7 @@ impl Draft<'_> {
                 replaces,
                 time,
                 bounds,
-            } => self.cut_mirror(name, (*replaces, *time), bounds)?,
+            } => self.cut_mirror(name, *replaces, *time, bounds)?,
             MirrorChange::Promote {
                 state,
                 version,
@@ -151,7 +159,12 @@ impl Draft<'_> {
     }
 
     fn store_mirror(&mut self, name: &str, mirror: Mirror) {
-        if self.image.mirrors.get(name).is_none_or(|it| **it != mirror) {
+        if self
+            .image
+            .mirrors
+            .get(name)
+            .is_none_or(|stored| **stored != mirror)
+        {
             self.emit(Record::Mirror(name.to_owned(), Some(Box::new(mirror))));
         }
     }
@@ -183,7 +196,7 @@ impl Draft<'_> {
                 "the source of mirror {name} may still deny writes: try again, or force a promotion if it is lost"
             )));
         }
-        for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|it| it.0)) {
+        for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|topic| topic.0)) {
             match delay {
                 Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
                 None => self.emit(Record::RemoveTopic { topic_id }),
@@ -196,7 +209,7 @@ impl Draft<'_> {
     }
 
     fn holds_source_state(&self, topic_id: TopicId) -> bool {
-        (self.image.topic_name(topic_id)).is_some_and(|it| it.starts_with(MIRROR_TOPIC_PREFIX))
+        (self.image.topic_name(topic_id)).is_some_and(|name| name.starts_with(MIRROR_TOPIC_PREFIX))
     }
 
     fn add_mirrored_topics(
@@ -227,13 +240,13 @@ impl Draft<'_> {
         source
             .partitions
             .iter()
-            .try_for_each(|it| check_epoch(it.2))?;
+            .try_for_each(|partition| check_epoch(partition.2))?;
         let count = i32::try_from(source.partitions.len()).unwrap_or(i32::MAX);
         let known = self.image.topic_ids.get(&source.topic.name).copied();
         let known = known.and_then(|id| Some((id, self.image.mirrored.get(&id)?.as_ref().clone())));
         let (topic_id, mut topic) = match known {
-            Some((id, it)) if it.mirror == name && it.source_id == source.source_id => {
-                if it.bounds.len() >= source.partitions.len() {
+            Some((id, topic)) if topic.mirror == name && topic.source_id == source.source_id => {
+                if topic.bounds.len() >= source.partitions.len() {
                     return Ok(());
                 }
                 let growth = CreatePartitions {
@@ -243,7 +256,7 @@ impl Draft<'_> {
                     seed: source.topic.seed,
                 };
                 self.add_partitions(&growth, live)?;
-                (id, it)
+                (id, topic)
             }
             _ => {
                 let topic = MirroredTopic {
@@ -252,10 +265,7 @@ impl Draft<'_> {
                     source_id: source.source_id,
                     bounds: Vec::new(),
                 };
-                (
-                    self.create_copy((name, mirror), source, count, live)?,
-                    topic,
-                )
+                (self.create_copy(name, mirror, source, count, live)?, topic)
             }
         };
         let has_cut = self.image.mirror_cut(name).time.is_some();
@@ -282,7 +292,8 @@ impl Draft<'_> {
 
     fn create_copy(
         &mut self,
-        (name, mirror): (&str, &mut Mirror),
+        name: &str,
+        mirror: &mut Mirror,
         source: &SourceTopic,
         count: i32,
         live: &BTreeSet<BrokerId>,
@@ -304,14 +315,17 @@ impl Draft<'_> {
             ..source.topic.clone()
         };
         if let Outcome::CreatedTopics(results) = self.create_topics(slice::from_ref(&topic), live) {
-            results.into_iter().try_for_each(|it| it.map(drop))?;
+            results
+                .into_iter()
+                .try_for_each(|result| result.map(drop))?;
         }
         if is_repeated {
             // The source had records in it at the last cut.
             self.next_cut(name, None);
         }
         let resource = ConfigResource::Topic(topic.name);
-        (mirror.copied).retain(|it, _| !matches!(it, Setting::Config(own, _) if *own == resource));
+        (mirror.copied)
+            .retain(|setting, _| !matches!(setting, Setting::Config(own, _) if *own == resource));
         if source.source_name == source.topic.name {
             mirror
                 .copied
@@ -336,7 +350,7 @@ impl Draft<'_> {
             return;
         };
         change(&mut state);
-        let least = source.map(|it| LeaderEpoch::saturating(it.get() + SKIPPED_EPOCHS));
+        let least = source.map(|epoch| LeaderEpoch::saturating(epoch.get() + SKIPPED_EPOCHS));
         state.leader_epoch = state
             .leader_epoch
             .next()
@@ -348,8 +362,9 @@ impl Draft<'_> {
 
     fn own_topic(&self, name: &str, topic_id: TopicId) -> Result<MirroredTopic, CommandError> {
         let topic = self.image.mirrored.get(&topic_id);
-        let own = topic.filter(|it| it.mirror == name);
-        own.map(|it| it.as_ref().clone()).ok_or_else(has_changed)
+        let own = topic.filter(|topic| topic.mirror == name);
+        own.map(|topic| topic.as_ref().clone())
+            .ok_or_else(has_changed)
     }
 
     fn advance_mirrored(
@@ -366,7 +381,8 @@ impl Draft<'_> {
             let bounds = topic
                 .bounds
                 .get_mut(id.partition.get().unsigned_abs() as usize);
-            if let Some((bounds, start)) = bounds.zip(start).filter(|(it, to)| it.end < *to) {
+            if let Some((bounds, start)) = bounds.zip(start).filter(|(bounds, to)| bounds.end < *to)
+            {
                 (bounds.start, bounds.stable, bounds.end) =
                     (start, start.max(bounds.stable), start);
                 self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
@@ -381,7 +397,8 @@ impl Draft<'_> {
     fn cut_mirror(
         &mut self,
         name: &str,
-        (replaces, time): (u64, Option<WallClockMs>),
+        replaces: u64,
+        time: Option<WallClockMs>,
         bounds: &[(TopicId, Vec<Bounds>)],
     ) -> Result<(), CommandError> {
         let mut records = Vec::new();
@@ -410,9 +427,9 @@ impl Draft<'_> {
     fn promote(&mut self, name: &str, committed: &[(PartitionId, ProducerId)]) -> Vec<TopicId> {
         let committed = BTreeSet::from_iter(committed.iter().copied());
         let topics = self.image.topics_of_mirror(name);
-        let topics = Vec::from_iter(topics.map(|(id, it)| (id, it.bounds.clone())));
+        let topics = Vec::from_iter(topics.map(|(id, topic)| (id, topic.bounds.clone())));
         let (state, topics): (Vec<_>, Vec<_>) =
-            (topics.into_iter()).partition(|it| self.holds_source_state(it.0));
+            (topics.into_iter()).partition(|topic| self.holds_source_state(topic.0));
         for (topic_id, bounds) in &topics {
             self.end_copy(*topic_id, bounds, &committed);
             self.emit(Record::MirroredTopic(*topic_id, None));
@@ -422,7 +439,7 @@ impl Draft<'_> {
             self.emit(Record::RemoveTopic { topic_id });
         }
         self.next_cut(name, cut.time);
-        topics.into_iter().map(|it| it.0).collect()
+        topics.into_iter().map(|topic| topic.0).collect()
     }
 
     fn end_copy(
@@ -441,7 +458,7 @@ impl Draft<'_> {
                 state.promotion = Some(Box::new(Promotion {
                     bounds,
                     last_epoch: state.leader_epoch,
-                    committed: own.map(|it| it.1).collect(),
+                    committed: own.map(|&(_, producer_id)| producer_id).collect(),
                 }));
             });
         }
@@ -454,7 +471,7 @@ impl Draft<'_> {
             return true;
         };
         let end = Offset::MAX;
-        let bounds = Vec::from_iter(topic.bounds.iter().map(|it| Bounds { end, ..*it }));
+        let bounds = Vec::from_iter(topic.bounds.iter().map(|bounds| Bounds { end, ..*bounds }));
         self.end_copy(topic_id, &bounds, &BTreeSet::new());
         !self.holds_source_state(topic_id)
     }

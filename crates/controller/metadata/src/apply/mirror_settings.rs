@@ -62,7 +62,9 @@ impl Draft<'_> {
         let Outcome::AlteredConfigs(results) = self.alter_configs(&alterations) else {
             return;
         };
-        for (alteration, _) in (alterations.into_iter().zip(results)).filter(|it| it.1.is_ok()) {
+        for (alteration, _) in
+            (alterations.into_iter().zip(results)).filter(|outcome| outcome.1.is_ok())
+        {
             for (config, _) in alteration.ops {
                 self.note_copied(copied, Setting::Config(alteration.resource.clone(), config));
             }
@@ -73,7 +75,8 @@ impl Draft<'_> {
         match key {
             Setting::Config(ConfigResource::Topic(topic), _) => {
                 let id = self.image.topic_ids.get(topic);
-                (id.and_then(|id| self.image.mirrored.get(id))).is_some_and(|it| it.mirror == name)
+                (id.and_then(|id| self.image.mirrored.get(id)))
+                    .is_some_and(|topic| topic.mirror == name)
             }
             Setting::Config(resource, _) => matches!(resource, ConfigResource::Group(_)),
             Setting::Acl(_) | Setting::Quota(..) | Setting::User(_) => true,

@@ -44,7 +44,7 @@ impl Draft<'_> {
     }
 
     fn use_bucket(&mut self, claim: Uuid) -> Result<(), CommandError> {
-        if self.image.bucket.is_some_and(|it| it != claim) && self.image.has_uploads() {
+        if self.image.bucket.is_some_and(|claimed| claimed != claim) && self.image.has_uploads() {
             return Err(invalid(
                 "the cluster has segments in another bucket, perhaps of a deleted topic that is not purged",
             ));
@@ -100,12 +100,17 @@ impl Draft<'_> {
     }
 
     fn restore(&mut self, restored: Restored, records: &[Record]) -> Result<(), CommandError> {
-        if self.image.cluster_id.is_some() || self.image.restored.is_some_and(|it| it != restored) {
+        if self.image.cluster_id.is_some()
+            || self.image.restored.is_some_and(|begun| begun != restored)
+        {
             return Err(invalid(
                 "the cluster has formed, or another restore has begun",
             ));
         }
-        if records.iter().any(|it| it.since() > self.image.level()) {
+        if records
+            .iter()
+            .any(|record| record.since() > self.image.level())
+        {
             return Err(invalid("the restore point has a higher ottla.version"));
         }
         self.emit(Record::Restored(restored));
@@ -143,7 +148,7 @@ impl Draft<'_> {
         partitions: &[PartitionId],
     ) -> Result<(), CommandError> {
         let broker = self.image.broker(broker_id);
-        if !broker.is_some_and(|it| it.epoch == broker_epoch && it.in_service()) {
+        if !broker.is_some_and(|broker| broker.epoch == broker_epoch && broker.in_service()) {
             return Err(CommandError::StaleBrokerEpoch);
         }
         for &id in partitions {

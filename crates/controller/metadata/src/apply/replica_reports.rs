@@ -22,7 +22,8 @@ impl Draft<'_> {
     /// Applies the parts of a report that are still valid. The broker repeats the rest.
     pub(super) fn report_replicas(
         &mut self,
-        (broker_id, broker_epoch): (BrokerId, BrokerEpoch),
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
         condition: ReplicaCondition,
         replicas: &ReportedReplicas,
         live: &BTreeSet<BrokerId>,
@@ -53,7 +54,7 @@ impl Draft<'_> {
                 });
                 if let Some((before, topic)) = before.zip(self.image.topic_name(topic_id))
                     && let Some(state) =
-                        self.after_report((topic, before), &broker, condition, &electable, live)
+                        self.after_report(topic, before, &broker, condition, &electable, live)
                 {
                     self.emit(Record::Partition { id, state });
                 }
@@ -64,7 +65,8 @@ impl Draft<'_> {
 
     fn after_report(
         &self,
-        (topic, before): (&str, &PartitionRecord),
+        topic: &str,
+        before: &PartitionRecord,
         broker: &BrokerRecord,
         condition: ReplicaCondition,
         electable: &Electable,

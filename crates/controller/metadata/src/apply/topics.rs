@@ -257,7 +257,7 @@ pub(super) fn check_capacity(
         let mut reason = format!(
             "replication factor {replicas} is larger than the number of brokers: {available}"
         );
-        let refusals = image.brokers.values().filter_map(|it| it.refusal());
+        let refusals = image.brokers.values().filter_map(|broker| broker.refusal());
         reason.extend(refusals.map(|refusal| format!("; {refusal}")));
         return Err(CommandError::InvalidReplicationFactor(reason));
     }

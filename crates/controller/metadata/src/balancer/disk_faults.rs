@@ -27,8 +27,11 @@ impl DiskFaults {
         let ([least, most], earlier) = (BACKOFF, std::mem::take(&mut self.since));
         self.backoffs.retain(|_, (end, _)| now < *end + most);
         for (id, record) in image.partitions() {
-            let lagging = record.replicas.iter().filter(|it| !record.isr.contains(it));
-            for broker in lagging.filter_map(|it| running(image, *it)) {
+            let lagging = record
+                .replicas
+                .iter()
+                .filter(|replica| !record.isr.contains(replica));
+            for broker in lagging.filter_map(|replica| running(image, *replica)) {
                 let replica = (id, broker.broker_id);
                 if let Some(since) = earlier.get(&replica) {
                     self.since.insert(replica, *since);
@@ -51,7 +54,9 @@ impl DiskFaults {
     /// Returns whether a replica has a fault, and has been out of sync since one at `cutoff`.
     pub(super) fn is_overdue(&self, image: &Image, replica: Replica, cutoff: Duration) -> bool {
         let state = || image.partition(replica.0).zip(running(image, replica.1));
-        self.since.get(&replica).is_some_and(|it| *it <= cutoff)
+        self.since
+            .get(&replica)
+            .is_some_and(|since| *since <= cutoff)
             && state().is_some_and(|(record, broker)| has_fault(record, broker))
     }
 
@@ -66,7 +71,7 @@ impl DiskFaults {
     }
 
     pub(super) fn deadlines(&self, repair_delay: Duration) -> impl Iterator<Item = Duration> {
-        let repairs = (self.since.values()).map(move |it| it.saturating_add(repair_delay));
+        let repairs = (self.since.values()).map(move |since| since.saturating_add(repair_delay));
         repairs.chain(self.backoffs.values().map(|(end, _)| *end))
     }
 }
@@ -74,7 +79,7 @@ impl DiskFaults {
 /// Returns the broker unless it is down, which has its own delay, or in maintenance.
 fn running(image: &Image, id: BrokerId) -> Option<&BrokerRecord> {
     let broker = image.broker(id);
-    broker.filter(|it| it.in_service() && !it.has(BrokerFlag::Maintenance))
+    broker.filter(|broker| broker.in_service() && !broker.has(BrokerFlag::Maintenance))
 }
 
 fn has_fault(record: &PartitionRecord, broker: &BrokerRecord) -> bool {

@@ -35,10 +35,14 @@ pub struct BalancerSettings {
 impl Image {
     pub fn balancer_settings(&self) -> BalancerSettings {
         let value = |key| self.cluster_wide(key).map(str::trim);
-        let number = |key, default| value(key).and_then(|it| it.parse().ok()).unwrap_or(default);
+        let number = |key, default| {
+            value(key)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(default)
+        };
         let enable = value("ottla.balancer.enable");
         BalancerSettings {
-            is_enabled: !enable.is_some_and(|it| it.eq_ignore_ascii_case("false")),
+            is_enabled: !enable.is_some_and(|text| text.eq_ignore_ascii_case("false")),
             repair_delay: Duration::from_millis(number("ottla.balancer.repair.delay.ms", 900_000)),
             delay: Duration::from_millis(number("ottla.balancer.delay.ms", 300_000)),
             moves_max: number("ottla.balancer.moves.max", 20),
@@ -72,9 +76,11 @@ pub type ReplicaUsage = (PartitionIndex, u64, u64);
 
 impl Usage {
     fn of(&self, id: PartitionId) -> Option<(u64, u64)> {
-        let at = self.topics.binary_search_by_key(&id.topic_id, |it| it.0);
+        let at = self
+            .topics
+            .binary_search_by_key(&id.topic_id, |topic| topic.0);
         let replicas = &self.topics[at.ok()?].1;
-        let at = replicas.binary_search_by_key(&id.partition, |it| it.0);
+        let at = replicas.binary_search_by_key(&id.partition, |replica| replica.0);
         let (_, bytes, rate) = replicas[at.ok()?];
         Some((bytes.min(REPLICA_BYTES_MAX), rate.min(u32::MAX.into())))
     }
@@ -84,7 +90,7 @@ impl Usage {
         let used = self.total_bytes.saturating_sub(self.usable_bytes);
         (self.total_bytes > 0).then(|| Disk {
             total_bytes: self.total_bytes,
-            other_bytes: replicas.fold(used, |rest, it| rest.saturating_sub(it.1)),
+            other_bytes: replicas.fold(used, |rest, replica| rest.saturating_sub(replica.1)),
             closed_bytes: self.closed_bytes,
             largest_free_bytes: self.largest_free_bytes,
         })
@@ -101,17 +107,19 @@ impl Balancer {
     /// Returns the brokers in service that no other has called yet, or that most have failed to
     /// reach. Such a broker can copy partitions, but none that it leads would be available.
     pub(super) fn find_unreached(&self, image: &Image) -> BTreeSet<BrokerId> {
-        let serving = || image.brokers.values().filter(|it| it.in_service());
-        let reports = Vec::from_iter(serving().filter_map(|it| self.usage_of(it)));
+        let serving = || image.brokers.values().filter(|broker| broker.in_service());
+        let reports = Vec::from_iter(serving().filter_map(|broker| self.usage_of(broker)));
         let mut votes = BTreeMap::<BrokerEpoch, i32>::new();
-        for &(epoch, is_reached) in reports.iter().flat_map(|it| &it.peers) {
+        for &(epoch, is_reached) in reports.iter().flat_map(|report| &report.peers) {
             *votes.entry(epoch).or_default() += if is_reached { 1 } else { -1 };
         }
         let unreached = serving().filter(|broker| match votes.get(&broker.epoch) {
             Some(votes) => *votes < 0,
-            None => reports.iter().any(|it| it.broker_id != broker.broker_id),
+            None => reports
+                .iter()
+                .any(|report| report.broker_id != broker.broker_id),
         });
-        unreached.map(|it| it.broker_id).collect()
+        unreached.map(|broker| broker.broker_id).collect()
     }
 
     /// Returns false while all moves still wait for the broker.
@@ -129,7 +137,7 @@ impl Balancer {
         let mut sizes = BTreeMap::<_, Vec<_>>::new();
         for (id, record) in image.partitions_of(broker_id) {
             let leader = record.leader.filter(|_| !record.isr.contains(&broker_id));
-            if let Some(usage) = leader.and_then(|it| self.usage_of(image.broker(it)?)) {
+            if let Some(usage) = leader.and_then(|leader| self.usage_of(image.broker(leader)?)) {
                 let bytes = usage.of(id).map_or(0, |(bytes, _)| bytes);
                 let topic = sizes.entry(id.topic_id).or_default();
                 topic.push((id.partition, bytes));
@@ -147,7 +155,8 @@ impl Balancer {
     ) -> Vec<Broker<'a>> {
         let accepts = |record: &BrokerRecord| {
             let usage = self.usage_of(record);
-            let has_disk = usage.is_none_or(|it| it.total_bytes == 0 || it.largest_free_bytes > 0);
+            let has_disk =
+                usage.is_none_or(|usage| usage.total_bytes == 0 || usage.largest_free_bytes > 0);
             // A broker that restarts keeps its share, which would otherwise be copied twice.
             !self.is_unfit(record, now)
                 && record.flags.is_empty()
@@ -168,7 +177,11 @@ impl Balancer {
             },
             disk: self.usage_of(record).and_then(Usage::disk),
         };
-        image.brokers.values().map(|it| broker(it)).collect()
+        image
+            .brokers
+            .values()
+            .map(|record| broker(record))
+            .collect()
     }
 
     /// Replicas with a disk fault since `repair_cutoff` are to be replaced.
@@ -190,17 +203,23 @@ impl Balancer {
         // A move that has filled another replica cannot be cancelled, so it gets a new target.
         let is_abandoned = |id: &BrokerId| {
             let is_pending = record.adding_replicas.contains(id) && !record.isr.contains(id);
-            let is_unfit = || image.broker(*id).is_some_and(|it| self.is_unfit(it, now));
+            let is_unfit = || {
+                image
+                    .broker(*id)
+                    .is_some_and(|broker| self.is_unfit(broker, now))
+            };
             record.balancing && is_pending && (is_unfit() || record.is_full_on(*id))
         };
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr.contains(id));
         let lagging = Vec::from_iter(lagging.copied());
         let faults = &self.disk_faults;
-        let is_overdue =
-            |it: &BrokerId| repair_cutoff.is_some_and(|at| faults.is_overdue(image, (id, *it), at));
+        let is_overdue = |broker_id: &BrokerId| {
+            repair_cutoff.is_some_and(|at| faults.is_overdue(image, (id, *broker_id), at))
+        };
         let backed_off = faults.backed_off(id, now);
-        let mut unfit = Vec::from_iter(backed_off.filter(|it| !replicas.contains(it)));
+        let mut unfit =
+            Vec::from_iter(backed_off.filter(|broker_id| !replicas.contains(broker_id)));
         unfit.extend(lagging.iter().copied().filter(is_overdue));
         let leaves = |id: &BrokerId| {
             unfit.contains(id) || image.broker(*id).is_some_and(BrokerRecord::is_leaving)

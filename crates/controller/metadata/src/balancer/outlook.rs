@@ -12,13 +12,13 @@ impl Balancer {
         if !broker.may_be_lost() || broker.is_leaving() {
             return None;
         }
-        let staying = image.brokers.values().filter(|it| !it.is_leaving());
+        let staying = image.brokers.values().filter(|other| !other.is_leaving());
         let others = staying.count().saturating_sub(1);
-        let has_target = |it: &PartitionRecord| it.final_replication_factor() <= others;
+        let has_target = |record: &PartitionRecord| record.final_replication_factor() <= others;
         let held = Vec::from_iter(image.partitions_of(id).map(|(_, record)| record));
         let rebuilt = held
             .iter()
-            .filter(|it| it.leader.is_some() && has_target(it));
+            .filter(|record| record.leader.is_some() && has_target(record));
         let (rebuilt, held) = (rebuilt.count(), held.len());
         let settings = image.balancer_settings();
         let when = if !settings.is_enabled {

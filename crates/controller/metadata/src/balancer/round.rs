@@ -93,7 +93,7 @@ impl Balancer {
         let records = Vec::from_iter(image.partitions());
         let is_limited = |id, kind| {
             let times = self.leveling_moves.get(&(id, kind));
-            !is_preview && times.is_some_and(|it| it.len() >= LEVELING_MOVES_MAX)
+            !is_preview && times.is_some_and(|times| times.len() >= LEVELING_MOVES_MAX)
         };
         let partition = |&(id, record): &_| Partition {
             keeps_brokers: is_limited(id, Leveling::Replicas),
@@ -165,12 +165,14 @@ impl Balancer {
         let is_stuck = |record: &PartitionRecord| {
             let pending = record.adding_replicas.iter();
             let pending = pending.filter(|id| !record.isr.contains(id));
-            pending.filter_map(|id| view.image.broker(*id)).any(|it| {
-                it.has(BrokerFlag::Decommissioning)
-                    || (it.is_leaving() && view.settings.is_enabled)
-                    || (record.balancing && self.is_unfit(it, now))
-                    || (record.balancing && record.is_full_on(it.broker_id))
-            })
+            pending
+                .filter_map(|id| view.image.broker(*id))
+                .any(|broker| {
+                    broker.has(BrokerFlag::Decommissioning)
+                        || (broker.is_leaving() && view.settings.is_enabled)
+                        || (record.balancing && self.is_unfit(broker, now))
+                        || (record.balancing && record.is_full_on(broker.broker_id))
+                })
         };
         let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));
         let moves = stuck.filter_map(|at| view.checked(at, None));
@@ -186,15 +188,16 @@ impl Balancer {
         now: Duration,
     ) -> Vec<PlannedMove> {
         // Leaders change last, because copies move leaders too.
-        let is_copying = !slots.is_empty() || moves.iter().any(|it| it.reason < Reason::Leaders);
+        let is_copying =
+            !slots.is_empty() || moves.iter().any(|step| step.reason < Reason::Leaders);
         let moves = moves.iter();
         let mut moves =
-            Vec::from_iter(moves.filter(|it| !is_copying || it.reason < Reason::Leaders));
-        moves.sort_by_key(|it| {
-            if it.reason.is_optional() {
-                (Some(it.reason), 0)
+            Vec::from_iter(moves.filter(|step| !is_copying || step.reason < Reason::Leaders));
+        moves.sort_by_key(|step| {
+            if step.reason.is_optional() {
+                (Some(step.reason), 0)
             } else {
-                (None, view.records[it.partition].1.isr.len())
+                (None, view.records[step.partition].1.isr.len())
             }
         });
         let mut admitted = Vec::new();
@@ -203,17 +206,19 @@ impl Balancer {
             let added = step
                 .replicas
                 .iter()
-                .filter(|it| !record.replicas.contains(it));
+                .filter(|broker_id| !record.replicas.contains(broker_id));
             let is_repair = !step.reason.is_optional();
-            let is_ready = |it: &BrokerId| {
-                view.image.broker(*it).is_some_and(BrokerRecord::in_service)
-                    && slots.admits(id, *it, is_repair)
+            let is_ready = |broker_id: &BrokerId| {
+                view.image
+                    .broker(*broker_id)
+                    .is_some_and(BrokerRecord::in_service)
+                    && slots.admits(id, *broker_id, is_repair)
             };
             if admitted.len() < MOVES_PER_ROUND_MAX
                 && added.clone().all(is_ready)
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
-                added.for_each(|it| slots.take(id, *it, is_repair));
+                added.for_each(|broker_id| slots.take(id, *broker_id, is_repair));
                 if let Some(kind) = leveling(step.reason) {
                     self.leveling_moves.entry((id, kind)).or_default().push(now);
                 }

@@ -28,7 +28,8 @@ impl<'a> Slots<'a> {
             for broker in record.balancer_targets() {
                 let mut removed = record.removing_replicas.iter();
                 let is_repair = record.wanted_replicas.is_some()
-                    || removed.any(|it| leaves(it) || !record.isr.contains(it));
+                    || removed
+                        .any(|broker_id| leaves(broker_id) || !record.isr.contains(broker_id));
                 slots.take(id, broker, is_repair);
             }
         }

@@ -25,6 +25,7 @@ pub enum Request {
     Sizes(BrokerId),
 }
 
+/// The part of the cluster that a balancer status covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
     Cluster,
@@ -34,6 +35,8 @@ pub enum Scope {
     Topic(TopicId),
 }
 
+/// The balancer's report to an operator: the load of the brokers, and the moves that are blocked,
+/// in progress or planned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// Why some moves may not start.
@@ -59,6 +62,7 @@ pub struct Totals {
     pub unmanaged: u64,
 }
 
+/// One broker's load and conditions in the balancer's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
@@ -74,6 +78,7 @@ pub struct BrokerBalance {
     pub outlook: Option<String>,
 }
 
+/// Whether a partition's move cannot be made, is in progress, or has yet to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MoveState {
     Blocked,
@@ -81,6 +86,7 @@ pub enum MoveState {
     Planned,
 }
 
+/// One partition that the balancer moves, plans to move or cannot move, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionBalance {
     pub id: PartitionId,
@@ -181,7 +187,11 @@ impl Survey {
             hold,
             is_paused: !view.image.balancer_settings().is_enabled,
             brokers: brokers(balancer, view),
-            unmanaged: view.records.iter().filter(|(_, it)| !it.managed).count() as u64,
+            unmanaged: view
+                .records
+                .iter()
+                .filter(|(_, record)| !record.managed)
+                .count() as u64,
             rows,
             preview: None,
         }
@@ -211,7 +221,7 @@ impl Survey {
         let listed = |state| {
             let rows = self
                 .rows_in(scope)
-                .filter(move |it| it.cause.state() == state);
+                .filter(move |row| row.cause.state() == state);
             rows.take(LISTED_MAX).map(move |row| PartitionBalance {
                 id: row.id,
                 state,
@@ -224,7 +234,7 @@ impl Survey {
         let states = [MoveState::Blocked, MoveState::Moving, MoveState::Planned];
         // The other holds do not delay a decommission or a change of the replication factor.
         let hold =
-            (self.hold).filter(|it| scope == Scope::Cluster || matches!(it, Hold::Starting(_)));
+            (self.hold).filter(|hold| scope == Scope::Cluster || matches!(hold, Hold::Starting(_)));
         Status {
             waiting: hold.map(Hold::describe),
             is_paused: self.is_paused,
@@ -236,9 +246,12 @@ impl Survey {
     }
 
     fn rows_in(&self, scope: Scope) -> impl Iterator<Item = &Row> {
-        let is_draining = self.brokers.iter().any(|it| {
-            scope == Scope::Broker(it.broker_id)
-                && it.conditions.iter().any(|it| it == "decommissioning")
+        let is_draining = self.brokers.iter().any(|broker| {
+            scope == Scope::Broker(broker.broker_id)
+                && broker
+                    .conditions
+                    .iter()
+                    .any(|condition| condition == "decommissioning")
         });
         let preview = self.preview.as_ref().filter(|_| scope == Scope::Cluster);
         (preview.unwrap_or(&self.rows).iter()).filter(move |row| match (scope, row.cause) {
@@ -300,7 +313,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
         );
         let has_failed_disk = balancer
             .usage_of(broker)
-            .is_some_and(|it| it.has_failed_disk);
+            .is_some_and(|usage| usage.has_failed_disk);
         conditions.extend(has_failed_disk.then_some("failed disk"));
         if broker.has(BrokerFlag::Decommissioning) {
             conditions.extend((replicas == 0).then_some("drained"));
@@ -308,7 +321,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
             conditions.extend(is_voter.then_some("voter"));
             let retained = view.image.retained_topics.values();
             let mut retained = retained.flat_map(|topic| topic.partitions.values());
-            let has_deleted = retained.any(|it| it.replicas.contains(&broker_id));
+            let has_deleted = retained.any(|record| record.replicas.contains(&broker_id));
             conditions.extend(has_deleted.then_some("has deleted topics"));
         }
         let disk_percent = balancer.usage_of(broker).and_then(|usage| {

@@ -31,6 +31,8 @@ pub enum BalanceCommand {
     Remove(BrokerId),
 }
 
+/// A change of one partition's replicas that the balancer proposes. It is skipped if the partition
+/// has changed since it was planned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedMove {

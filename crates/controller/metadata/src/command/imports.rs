@@ -7,6 +7,7 @@ use ottla_types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::{CreatePartitions, CreateTopic};
 
+/// The topic or partitions that an import creates for its stray directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImportTarget {
     Topic(CreateTopic),

@@ -17,6 +17,8 @@ pub struct MirrorCommand {
     pub change: MirrorChange,
 }
 
+/// An operation on one mirror: a step in its life cycle, or an update with what was found at the
+/// source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum MirrorChange {
@@ -50,6 +52,7 @@ pub enum MirrorChange {
     },
 }
 
+/// A topic as found in a mirror's source cluster, with the request that creates its copy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceTopic {

@@ -20,6 +20,8 @@ pub struct Restoration {
     pub records: Vec<Record>,
 }
 
+/// A metadata change that records what is in the bucket, or that restores a cluster or a topic from
+/// it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum RemoteCommand {

@@ -13,7 +13,10 @@ impl Image {
         &'a self,
         name: &'a str,
     ) -> impl Iterator<Item = (TopicId, &'a MirroredTopic)> {
-        let own = self.mirrored.iter().filter(move |it| it.1.mirror == name);
+        let own = self
+            .mirrored
+            .iter()
+            .filter(move |topic| topic.1.mirror == name);
         own.map(|(id, topic)| (*id, &**topic))
     }
 

@@ -105,10 +105,12 @@ impl Site {
             let held = image.partitions_of(broker.broker_id);
             let held = held.filter(|_| self.bytes > 0 && broker.broker_id.get() <= 3);
             let held = held.map(|(id, _)| (id.partition, self.bytes, 0));
-            let others = image.live_brokers().filter(|it| it.epoch != broker.epoch);
+            let others = image
+                .live_brokers()
+                .filter(|peer| peer.epoch != broker.epoch);
             let from = broker.broker_id.get();
-            let peers =
-                others.filter_map(|it| Some((it.epoch, (self.reaches)(from, it.broker_id.get())?)));
+            let peers = others
+                .filter_map(|peer| Some((peer.epoch, (self.reaches)(from, peer.broker_id.get())?)));
             self.balancer.report(Usage {
                 broker_id: broker.broker_id,
                 broker_epoch: broker.epoch,
@@ -149,8 +151,8 @@ impl Site {
             let live = record
                 .replicas
                 .iter()
-                .filter(|it| self.can_sync(&record, **it));
-            let live = Vec::from_iter(live.map(|it| it.get()));
+                .filter(|replica| self.can_sync(&record, **replica));
+            let live = Vec::from_iter(live.map(|replica| replica.get()));
             if record.leader.is_some() && live.len() > record.isr.len() {
                 self.world.set_isr(id, &live).unwrap();
                 self.assert_no_copy_lost(&[(id, record)]);
@@ -203,7 +205,10 @@ fn a_new_broker_is_filled_after_the_delay_and_explicit_assignments_stay() {
     let status = site.settle(4 * MINUTE);
     assert!(status.waiting.is_some() && status.totals.planned > 0 && site.held(4) == 0);
     let status = site.settle(MINUTE);
-    let loads = status.brokers.iter().map(|it| (it.replicas, it.leaders));
+    let loads = status
+        .brokers
+        .iter()
+        .map(|broker| (broker.replicas, broker.leaders));
     assert_eq!(Vec::from_iter(loads), [(19, 7), (19, 6), (19, 6), (18, 6)]);
     assert_eq!(site.world.record(explicit).replicas, ids(&[1, 2, 3]));
     assert_eq!(status.totals.unmanaged, 1);
@@ -237,7 +242,10 @@ fn a_moved_partition_keeps_its_size_until_its_new_replicas_report() {
     (4..=6).for_each(|id| site.world.start(id));
     site.world.reassign(part(1, 0), Some(&[4, 5, 6])).unwrap();
     let brokers = site.settle(5 * MINUTE).brokers;
-    assert!(brokers.iter().all(|it| it.bytes == 1 << 30), "{brokers:?}");
+    assert!(
+        brokers.iter().all(|broker| broker.bytes == 1 << 30),
+        "{brokers:?}"
+    );
 }
 
 #[test]
@@ -264,7 +272,7 @@ fn a_drain_that_cannot_finish_names_the_partitions() {
     site.world.fence(3);
     site.flag(3, Decommissioning, true);
     let blocked = site.settle(Duration::ZERO).partitions;
-    assert!(blocked.len() == 3 && blocked.iter().all(|it| it.state == MoveState::Blocked));
+    assert!(blocked.len() == 3 && blocked.iter().all(|row| row.state == MoveState::Blocked));
     for row in blocked {
         let expected = if row.id == sole {
             "no leader"
@@ -284,7 +292,7 @@ fn a_drain_survives_a_failover_a_dead_target_a_dead_source_and_a_deletion() {
     let target = site
         .records()
         .iter()
-        .find_map(|it| it.1.adding_replicas.first().copied());
+        .find_map(|partition| partition.1.adding_replicas.first().copied());
     site.balancer = Balancer::default();
     site.world.fence(target.unwrap().get());
     site.world.fence(1);
@@ -308,7 +316,7 @@ fn a_cancelled_drain_ends_its_moves() {
     assert!(
         site.records()
             .iter()
-            .all(|(_, it)| it.managed && !it.balancing)
+            .all(|(_, record)| record.managed && !record.balancing)
     );
 }
 
@@ -367,10 +375,10 @@ fn the_replication_factor_changes_within_the_limit_even_when_paused() {
         site.round();
         assert_eq!(site.moving(), moving);
         site.settle(Duration::ZERO);
-        let is_done = |it: &PartitionRecord| {
-            it.isr.len() == usize::from(factor) && it.wanted_replicas.is_none()
+        let is_done = |record: &PartitionRecord| {
+            record.isr.len() == usize::from(factor) && record.wanted_replicas.is_none()
         };
-        assert!(site.records().iter().all(|(_, it)| is_done(it)));
+        assert!(site.records().iter().all(|(_, record)| is_done(record)));
     }
 }
 
@@ -437,12 +445,12 @@ fn a_partition_makes_at_most_four_optional_moves_a_day() {
         changes += site
             .records()
             .iter()
-            .filter(|it| it.1.replicas[0] != BrokerId(1))
+            .filter(|partition| partition.1.replicas[0] != BrokerId(1))
             .count();
     }
     assert_eq!(changes, 2 * 4);
     let leaders = site.settle(24 * 60 * MINUTE).brokers.into_iter();
-    assert_eq!(leaders.map(|it| it.leaders).max(), Some(1));
+    assert_eq!(leaders.map(|broker| broker.leaders).max(), Some(1));
 }
 
 #[test]

@@ -41,8 +41,8 @@ fn r25_a_copy_never_replaces_a_broker_that_sends_heartbeats() {
 #[test]
 fn a_process_with_another_directory_or_address_waits_until_the_former_is_fenced() {
     let changes: [fn(&mut Registration); 2] = [
-        |it| it.directory_ids = vec![Uuid::from_u128(99)],
-        |it| it.replication_address = "elsewhere:9094".to_owned(),
+        |registration| registration.directory_ids = vec![Uuid::from_u128(99)],
+        |registration| registration.replication_address = "elsewhere:9094".to_owned(),
     ];
     for change in changes {
         let mut world = World::with_brokers(3);

@@ -102,9 +102,9 @@ fn r26_an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
 #[test]
 fn r26_a_directory_that_returns_without_some_records_is_not_elected() {
     let changes: [fn(&mut Registration, PartitionId); 3] = [
-        |it, id| _ = it.damaged.insert(id),
-        |it, _| it.power_cut = Some(FlushMode::Page),
-        |it, _| it.directory_epoch.recorded = Some(BrokerEpoch::ZERO),
+        |registration, id| _ = registration.damaged.insert(id),
+        |registration, _| registration.power_cut = Some(FlushMode::Page),
+        |registration, _| registration.directory_epoch.recorded = Some(BrokerEpoch::ZERO),
     ];
     for change in changes {
         let (mut world, id, disks, _) = stopped();

@@ -131,7 +131,7 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
         ConfigResource::Topic(name.clone()),
         "retention.ms".to_owned(),
     );
-    let value = |it: &str| SettingValue::Config(it.to_owned());
+    let value = |text: &str| SettingValue::Config(text.to_owned());
     let sync = |world: &mut World, theirs: Option<&str>| {
         let changes = vec![(key.clone(), theirs.map(value))];
         assert!(accepts(world, MirrorChange::Sync(changes)));

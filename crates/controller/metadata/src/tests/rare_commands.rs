@@ -92,7 +92,10 @@ fn racks() -> World {
     for (id, rack) in [(2, "a"), (3, "b"), (4, "a"), (5, "b"), (6, "c")] {
         start(&mut world, id, Some(rack));
         let image = world.folded.clone();
-        for (id, record) in image.partitions().filter(|(_, it)| it.is_reassigning()) {
+        for (id, record) in image
+            .partitions()
+            .filter(|(_, record)| record.is_reassigning())
+        {
             let isr = Vec::from_iter(record.replicas.iter().map(|id| id.get()));
             world.set_isr(id, &isr).unwrap();
         }
@@ -216,8 +219,8 @@ fn configs() -> World {
         ("c", "l", None),
         ("c", "list", None),
     ] {
-        let op = value.map_or(AlterConfigOp::Delete, |it| {
-            AlterConfigOp::Set(it.to_owned())
+        let op = value.map_or(AlterConfigOp::Delete, |text| {
+            AlterConfigOp::Set(text.to_owned())
         });
         let owner = (GROUP_CONFIG_OWNER, AlterConfigOp::Set(owner.to_owned()));
         drop(world.alter(group.clone(), &[(key, op), owner]));

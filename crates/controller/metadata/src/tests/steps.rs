@@ -188,7 +188,8 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             let former = image.broker(BrokerId(broker));
             registration.directory_epoch.recorded = former.map(|former| former.epoch);
             registration.directory_epoch.will_record = true;
-            if let Some(former) = former.filter(|it| it.directory_ids != registration.directory_ids)
+            if let Some(former) =
+                former.filter(|former| former.directory_ids != registration.directory_ids)
             {
                 world
                     .recorded

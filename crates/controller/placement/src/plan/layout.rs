@@ -105,11 +105,14 @@ impl<'a> Layout<'a> {
             })
         };
         let replicas = partitions.iter();
-        let replicas =
-            Vec::from_iter(replicas.map(|it| it.replicas.iter().map(&mut position).collect()));
-        let staying = nodes.iter().filter(|it| it.state != BrokerState::Leaving);
-        let racks = BTreeSet::from_iter(staying.map(|it| it.rack)).len();
-        let total: u64 = partitions.iter().map(|it| it.bytes).sum();
+        let replicas = Vec::from_iter(
+            replicas.map(|partition| partition.replicas.iter().map(&mut position).collect()),
+        );
+        let staying = nodes
+            .iter()
+            .filter(|node| node.state != BrokerState::Leaving);
+        let racks = BTreeSet::from_iter(staying.map(|node| node.rack)).len();
+        let total: u64 = partitions.iter().map(|partition| partition.bytes).sum();
         let mut layout = Layout {
             small_bytes: total / (partitions.len() as u64).max(1) / SMALL_FRACTION,
             reasons: vec![None; partitions.len()],
@@ -145,7 +148,8 @@ impl<'a> Layout<'a> {
         }
         scatter(&mut self.crowded);
         for (salt, node) in (1_u64..).zip(&mut self.nodes) {
-            (node.movable).sort_unstable_by_key(|it| mix(it.partition as u64 ^ (salt << 32)));
+            (node.movable)
+                .sort_unstable_by_key(|movable| mix(movable.partition as u64 ^ (salt << 32)));
         }
     }
 
@@ -172,8 +176,10 @@ impl<'a> Layout<'a> {
     pub(super) fn need(&self, partition: usize) -> Option<Reason> {
         let replicas = &self.replicas[partition];
         let is_incomplete = replicas.len() != self.partitions[partition].replication_factor;
-        (replicas.iter().find_map(|it| self.eviction(partition, *it)))
-            .or(is_incomplete.then_some(Reason::ReplicationFactor))
+        (replicas
+            .iter()
+            .find_map(|node| self.eviction(partition, *node)))
+        .or(is_incomplete.then_some(Reason::ReplicationFactor))
     }
 
     /// Returns why a broker must not hold the partition.
@@ -211,7 +217,9 @@ impl<'a> Layout<'a> {
         let rack = self.nodes[node].rack;
         let nodes = self.replicas[partition].iter().copied();
         nodes
-            .filter(|it| self.nodes[*it].rack == rack && self.eviction(partition, *it).is_none())
+            .filter(|other| {
+                self.nodes[*other].rack == rack && self.eviction(partition, *other).is_none()
+            })
             .count()
     }
 
@@ -301,7 +309,7 @@ impl<'a> Layout<'a> {
 
 /// Puts partitions in an order that mixes topics and sizes, so that a broker gets some of each.
 pub(super) fn scatter(partitions: &mut [usize]) {
-    partitions.sort_unstable_by_key(|it| mix(*it as u64));
+    partitions.sort_unstable_by_key(|partition| mix(*partition as u64));
 }
 
 fn is_within(part: u64, whole: u64, percent: u64) -> bool {

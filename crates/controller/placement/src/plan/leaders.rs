@@ -45,11 +45,12 @@ impl Leaders<'_, '_> {
     fn level_counts(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.counts[node]);
         let count = |this: &Self, node: usize| this.counts[node];
-        let peers = (peers, tolerance.max(1));
+        let tolerance = tolerance.max(1);
         let direct = |this: &mut Self, from, to| this.pass_on(&[to, from]);
         let chained =
             |this: &mut Self, from, to| this.path(from, to).is_some_and(|path| this.pass_on(&path));
-        level(self, peers.clone(), count, direct) || level(self, peers, count, chained)
+        level(self, peers.clone(), tolerance, count, direct)
+            || level(self, peers, tolerance, count, chained)
     }
 
     /// Returns the shortest chain of brokers that can each take a leadership from the next, from
@@ -82,7 +83,7 @@ impl Leaders<'_, '_> {
     fn offer(&mut self, leader: usize, follower: usize) -> Option<usize> {
         let offers = &mut self.offers[leader][follower];
         while offers
-            .pop_if(|it| self.layout.replicas[*it][0] != leader)
+            .pop_if(|partition| self.layout.replicas[*partition][0] != leader)
             .is_some()
         {}
         offers.last().copied()
@@ -96,8 +97,9 @@ impl Leaders<'_, '_> {
             let (layout, gap) = (&*this.layout, this.rates[from] - this.rates[to]);
             let offers = |leader: usize, follower: usize| {
                 let offers = this.offers[leader][follower].iter().copied();
-                let current = offers.filter(move |it| layout.replicas[*it][0] == leader);
-                current.map(|it| (layout.partitions[it].bytes_per_second, it))
+                let current =
+                    offers.filter(move |partition| layout.replicas[*partition][0] == leader);
+                current.map(|partition| (layout.partitions[partition].bytes_per_second, partition))
             };
             let pair = offers(to, from).min().and_then(|(low, quiet)| {
                 let helps = |(rate, _): &(u64, usize)| {
@@ -114,7 +116,8 @@ impl Leaders<'_, '_> {
         };
         level(
             self,
-            (peers, tolerance),
+            peers,
+            tolerance,
             |this, node| this.rates[node],
             exchange,
         )

@@ -16,7 +16,8 @@ const MARGIN_FRACTION: u64 = 4;
 /// it found one. Returns whether any was made.
 pub(super) fn level<S>(
     state: &mut S,
-    (peers, tolerance): (Vec<usize>, u64),
+    peers: Vec<usize>,
+    tolerance: u64,
     load: impl Fn(&S, usize) -> u64,
     mut step: impl FnMut(&mut S, usize, usize) -> bool,
 ) -> bool {
@@ -114,6 +115,6 @@ impl Layout<'_> {
             layout.change(movable[at].partition, Some(from), Some(to), reason);
             true
         };
-        level(self, (peers, tolerance), load, step)
+        level(self, peers, tolerance, load, step)
     }
 }

@@ -16,12 +16,13 @@ impl Layout<'_> {
     /// Empties the leaving brokers, and gives each partition its replication factor.
     pub(super) fn place_required(&mut self) -> Vec<(usize, Obstacle)> {
         let mut needy = Vec::from_iter(0..self.partitions.len());
-        needy.retain(|it| {
-            self.partitions[*it].mobility != Mobility::Fixed && self.need(*it).is_some()
+        needy.retain(|partition| {
+            self.partitions[*partition].mobility != Mobility::Fixed
+                && self.need(*partition).is_some()
         });
         scatter(&mut needy);
         // The small ones come last, and even out what the large ones leave.
-        needy.sort_by_key(|it| Reverse(self.partitions[*it].bytes));
+        needy.sort_by_key(|partition| Reverse(self.partitions[*partition].bytes));
         let blocked = |partition| Some((partition, self.satisfy(partition).err()?));
         needy.into_iter().filter_map(blocked).collect()
     }

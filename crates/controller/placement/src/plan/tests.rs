@@ -53,8 +53,8 @@ fn disk(total: u64) -> Disk {
 
 /// Returns partitions of 1 to 100 MiB as a new topic would have them.
 fn striped(brokers: &[Broker<'_>], count: usize) -> Vec<Partition> {
-    let sites = Vec::from_iter(brokers.iter().map(|it| it.site));
-    let active = sites.iter().map(|it| it.broker).collect();
+    let sites = Vec::from_iter(brokers.iter().map(|broker| broker.site));
+    let active = sites.iter().map(|site| site.broker).collect();
     let placed = Striping::new(&sites, &active).place(0, count, 3);
     let partition = |(at, replicas): (u64, _)| Partition {
         replicas,
@@ -71,14 +71,18 @@ fn converge(brokers: &[Broker<'_>], partitions: &mut [Partition], batch: usize) 
     let (mut copied, mut seen) = (0, BTreeSet::new());
     loop {
         let mut moves = plan(brokers, partitions, GOALS).moves;
-        if moves.iter().any(|it| it.reason < Reason::Leaders) {
-            moves.retain(|it| it.reason < Reason::Leaders);
+        if moves.iter().any(|step| step.reason < Reason::Leaders) {
+            moves.retain(|step| step.reason < Reason::Leaders);
             moves.truncate(batch);
         } else if moves.is_empty() {
             return copied;
         }
         copied += apply(partitions, moves);
-        let state = Vec::from_iter(partitions.iter().map(|it| it.replicas.clone()));
+        let state = Vec::from_iter(
+            partitions
+                .iter()
+                .map(|partition| partition.replicas.clone()),
+        );
         assert!(seen.insert(state), "the plans go round in a circle");
     }
 }
@@ -101,11 +105,15 @@ fn totals(loads: impl Iterator<Item = (BrokerId, u64)>) -> BTreeMap<BrokerId, u6
 
 fn bytes(partitions: &[Partition]) -> BTreeMap<BrokerId, u64> {
     let all = partitions.iter();
-    totals(all.flat_map(|it| it.replicas.iter().map(|id| (*id, it.bytes))))
+    totals(all.flat_map(|partition| partition.replicas.iter().map(|id| (*id, partition.bytes))))
 }
 
 fn leaders(partitions: &[Partition]) -> BTreeMap<BrokerId, u64> {
-    totals(partitions.iter().map(|it| (it.replicas[0], 1)))
+    totals(
+        partitions
+            .iter()
+            .map(|partition| (partition.replicas[0], 1)),
+    )
 }
 
 #[track_caller]
@@ -117,7 +125,7 @@ fn assert_even(loads: &BTreeMap<BrokerId, u64>, brokers: usize) {
 }
 
 fn racks_used(brokers: &[Broker<'_>], replicas: &[BrokerId]) -> usize {
-    let used = brokers.iter().map(|it| it.site);
+    let used = brokers.iter().map(|broker| broker.site);
     let used = used.filter(|site| replicas.contains(&site.broker));
     BTreeSet::from_iter(used.map(|site| site.rack.ok_or(site.broker))).len()
 }
@@ -128,7 +136,7 @@ fn cluster() -> impl Strategy<Value = (Vec<Broker<'static>>, Vec<Partition>)> {
     let state = prop::sample::select(&[Open, Open, Open, Open, Closed, Leaving][..]);
     let broker = (0..RACKS.len(), state, prop::option::of(100..3_000_u64));
     prop::collection::vec(broker, 2..9).prop_flat_map(|drawn| {
-        let mut brokers = open(drawn.iter().map(|it| it.0));
+        let mut brokers = open(drawn.iter().map(|broker| broker.0));
         for (broker, (_, state, total)) in brokers.iter_mut().zip(drawn) {
             broker.state = state;
             broker.disk = total.map(|total| Disk {
@@ -164,12 +172,12 @@ proptest! {
     fn a_plan_keeps_the_rules((brokers, partitions) in cluster()) {
         let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
         let state = |id: &BrokerId| {
-            let broker = brokers.iter().find(|it| it.site.broker == *id);
-            broker.map_or(BrokerState::Leaving, |it| it.state)
+            let broker = brokers.iter().find(|broker| broker.site.broker == *id);
+            broker.map_or(BrokerState::Leaving, |broker| broker.state)
         };
-        let is_complete = |it: &Partition| {
-            it.replicas.len() == it.replication_factor
-                && it.replicas.iter().all(|id| state(id) != BrokerState::Leaving && !it.unfit.contains(id))
+        let is_complete = |partition: &Partition| {
+            partition.replicas.len() == partition.replication_factor
+                && partition.replicas.iter().all(|id| state(id) != BrokerState::Leaving && !partition.unfit.contains(id))
         };
         let mut after = partitions.clone();
         apply(&mut after, moves);
@@ -181,7 +189,7 @@ proptest! {
             if old.mobility == Mobility::Fixed || (old.mobility != Mobility::Free && is_complete(old)) {
                 prop_assert_eq!(&old.replicas, &new.replicas);
             } else {
-                prop_assert_ne!(is_complete(new), blocked.iter().any(|it| it.0 == at));
+                prop_assert_ne!(is_complete(new), blocked.iter().any(|blocked| blocked.0 == at));
             }
             if is_complete(old) {
                 prop_assert!(racks_used(&brokers, &new.replicas) >= racks_used(&brokers, &old.replicas));
@@ -202,7 +210,7 @@ proptest! {
         let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
         apply(&mut partitions, moves);
         // The moves may have freed the space that a blocked partition needs.
-        if blocked.iter().all(|it| it.1 != Obstacle::NoSpace) {
+        if blocked.iter().all(|blocked| blocked.1 != Obstacle::NoSpace) {
             prop_assert_eq!(plan(&brokers, &partitions, GOALS).moves, []);
         }
     }
@@ -250,7 +258,7 @@ fn a_drain_copies_only_the_replicas_of_that_broker_and_keeps_the_racks() {
     assert!(
         partitions
             .iter()
-            .all(|it| racks_used(&brokers, &it.replicas) == 3)
+            .all(|partition| racks_used(&brokers, &partition.replicas) == 3)
     );
     assert_even(&leaders(&partitions), 8);
 }
@@ -273,7 +281,7 @@ fn a_full_disk_is_relieved_within_its_rack_or_not_at_all() {
     ]
     .concat();
     converge(&brokers, &mut partitions, 1);
-    let held = Vec::from_iter(bytes(&partitions).into_values().map(|it| it / MIB));
+    let held = Vec::from_iter(bytes(&partitions).into_values().map(|size| size / MIB));
     assert_eq!(held, [100, 20, 80]);
 }
 
@@ -285,7 +293,7 @@ fn a_partition_that_cannot_be_placed_is_named_with_the_cause() {
     let partitions = [on(&[0, 1], 20 * MIB), on(&[0, 1, 2], MIB), on(&[0, 1], 0)];
     let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
     assert_eq!(blocked, [(0, Obstacle::NoSpace), (1, Obstacle::NoBroker)]);
-    assert_eq!(Vec::from_iter(moves.iter().map(|it| it.partition)), [2]);
+    assert_eq!(Vec::from_iter(moves.iter().map(|step| step.partition)), [2]);
 }
 
 #[test]
@@ -314,7 +322,7 @@ fn a_partition_that_has_made_its_moves_still_leaves_a_full_disk_or_a_crowded_rac
     brokers[0].disk = Some(disk(50));
     let partitions = [vec![limited(&[0, 1])], vec![limited(&[0]); 5]].concat();
     let moves = plan(&brokers, &partitions, GOALS).moves;
-    let reasons = Vec::from_iter(moves.iter().map(|it| it.reason));
+    let reasons = Vec::from_iter(moves.iter().map(|step| step.reason));
     assert_eq!(reasons, [Reason::Racks, Reason::DiskSpace]);
 }
 
@@ -334,7 +342,10 @@ fn a_lower_replication_factor_drops_a_lagging_replica_and_then_a_crowded_rack() 
 fn a_lower_replication_factor_keeps_a_replica_on_an_open_broker() {
     for kept in 0..3 {
         let mut brokers = open([1, 1, 2]);
-        for broker in brokers.iter_mut().filter(|it| it.site.broker.get() != kept) {
+        for broker in brokers
+            .iter_mut()
+            .filter(|broker| broker.site.broker.get() != kept)
+        {
             broker.state = BrokerState::Closed;
         }
         let partition = Partition {
@@ -400,14 +411,14 @@ fn planning_100_000_partitions_on_100_brokers_converges() {
     for (case, leaving) in [("50 brokers added", 0), ("balanced", 0), ("10 leave", 10)] {
         brokers[..leaving]
             .iter_mut()
-            .for_each(|it| it.state = BrokerState::Leaving);
+            .for_each(|broker| broker.state = BrokerState::Leaving);
         let timed = |_| {
             let start = std::time::Instant::now();
             let moves = plan(&brokers, &partitions, GOALS).moves;
             (moves, start.elapsed())
         };
         // The best of three, because other processes may interrupt it.
-        let (moves, time) = (0..3).map(timed).min_by_key(|it| it.1).unwrap();
+        let (moves, time) = (0..3).map(timed).min_by_key(|run| run.1).unwrap();
         println!("{case}: {} moves in {time:?}", moves.len());
         apply(&mut partitions, moves);
         assert_even(&bytes(&partitions), 100 - leaving);

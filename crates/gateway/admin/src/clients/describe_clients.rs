@@ -21,7 +21,7 @@ pub(crate) async fn describe(
 ) -> Result<DescribeClientsResponse, Rejection> {
     let (now, sees_all) = (cx.clock().now(), cx.allows_item(Resource::CLUSTER));
     let mut connections = cx.clients().all();
-    connections.retain(|it| sees_all || it.identity.tenant == cx.peer.tenant);
+    connections.retain(|connection| sees_all || connection.identity.tenant == cx.peer.tenant);
     let (mut rows, mut is_limited) = (BTreeMap::new(), false);
     for connected in &connections {
         let instance_id = connected.last_push(now).map(|(id, _)| id);

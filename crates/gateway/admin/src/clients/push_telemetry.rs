@@ -15,11 +15,11 @@ pub(crate) async fn handle(
         payload: &request.metrics,
         bytes_max: super::bytes_max(cx).unsigned_abs() as usize,
     };
-    let client = (&cx.identity(), &*cx.peer.client);
+    let identity = cx.identity();
     let error = cx
         .clients()
-        .push(cx.clock().now(), client, &offer, &push)
+        .push(cx.clock().now(), &identity, &cx.peer.client, &offer, &push)
         .err();
     PushTelemetryResponse::default()
-        .with_error_code(error.map_or(0, |it| error_code::telemetry(it).code()))
+        .with_error_code(error.map_or(0, |error| error_code::telemetry(error).code()))
 }

@@ -53,14 +53,16 @@ pub(crate) async fn describe(
         .with_brokers(status.brokers.into_iter().map(broker_row).collect())
         .with_partitions(
             partitions
-                .filter_map(|it| partition_row(&image, it))
-                .filter(|it| cx.allows_item(Resource::topic(&it.topic)))
+                .filter_map(|partition| partition_row(&image, partition))
+                .filter(|row| cx.allows_item(Resource::topic(&row.topic)))
                 .collect(),
         ))
 }
 
 fn broker_row(broker: BrokerBalance) -> BalancedBroker {
-    let percent = broker.disk_percent.and_then(|it| it.try_into().ok());
+    let percent = broker
+        .disk_percent
+        .and_then(|percent| percent.try_into().ok());
     BalancedBroker::default()
         .with_id(broker.broker_id.get())
         .with_rack(broker.rack.map(Into::into))
@@ -139,7 +141,12 @@ fn lowered_topics(image: &Image, broker_id: BrokerId) -> AlterBrokerFlagResponse
     let (factor, stranded) = image.stranded_without(broker_id);
     let names = BTreeSet::from_iter(stranded.filter_map(|(id, _)| image.topic_name(id.topic_id)));
     AlterBrokerFlagResponse::default()
-        .with_lowered_topics(names.into_iter().map(|it| it.to_owned().into()).collect())
+        .with_lowered_topics(
+            names
+                .into_iter()
+                .map(|name| name.to_owned().into())
+                .collect(),
+        )
         .with_replication_factor(factor.try_into().unwrap_or(i16::MAX))
 }
 
@@ -210,8 +217,8 @@ async fn submit(
         deadline: cx.controller_deadline(timeout_ms),
         validate_only,
     };
-    let results = execute(cx, call, |it| {
-        done(it).map(|()| vec![Ok::<_, CommandError>(())])
+    let results = execute(cx, call, |outcome| {
+        done(outcome).map(|()| vec![Ok::<_, CommandError>(())])
     });
     results.await.pop().unwrap_or_else(missing_result)
 }

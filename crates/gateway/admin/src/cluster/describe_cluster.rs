@@ -72,7 +72,7 @@ async fn controllers(cx: &RequestContext) -> DescribeClusterResponse {
     });
     DescribeClusterResponse::default()
         .with_endpoint_type(ENDPOINTS_OF_CONTROLLERS)
-        .with_controller_id(BrokerId(quorum.map_or(-1, |it| it.leader.get())))
+        .with_controller_id(BrokerId(quorum.map_or(-1, |quorum| quorum.leader.get())))
         .with_brokers(rows.collect())
 }
 

@@ -70,7 +70,7 @@ fn topics(
         let row = partition(id.partition, &status);
         if current == log_dir {
             by_topic.entry(name).or_default().push(row);
-        } else if let Some(future) = future.filter(|it| it.log_dir == log_dir) {
+        } else if let Some(future) = future.filter(|future| future.log_dir == log_dir) {
             let row = row
                 .with_partition_size(i64::try_from(future.size_bytes).unwrap_or(i64::MAX))
                 .with_offset_lag(future.offset_lag)

@@ -66,28 +66,30 @@ pub(super) fn controllers(
 ) -> BTreeMap<ottla_types::BrokerId, ControllerAddress> {
     let image = cx.image();
     let configured = cx.config().server.quorum.voters().iter();
-    let wanted = image.quorum.wanted(configured.clone().map(|it| it.id));
-    let configured = configured.filter(|it| wanted.contains(&it.id));
-    let configured = configured.map(|it| {
+    let wanted = image
+        .quorum
+        .wanted(configured.clone().map(|voter| voter.id));
+    let configured = configured.filter(|voter| wanted.contains(&voter.id));
+    let configured = configured.map(|voter| {
         (
-            it.id,
+            voter.id,
             ControllerAddress {
-                host: it.host.clone(),
-                port: it.port,
+                host: voter.host.clone(),
+                port: voter.port,
             },
         )
     });
     let members = quorum
         .iter()
-        .flat_map(|it| it.voters.iter().chain(&it.observers));
-    let members = members.filter_map(|it| Some((it.node_id, it.address.clone()?)));
+        .flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
+    let members = members.filter_map(|member| Some((member.node_id, member.address.clone()?)));
     // A node without a list of voters knows itself only by the address of its socket.
     let server = &cx.config().server;
     let own = server
         .listeners
         .controllers
         .first()
-        .and_then(|it| it.advertised.clone());
+        .and_then(|listener| listener.advertised.clone());
     let own = own.filter(|(_, port)| *port != 0 && server.quorum.voters().is_empty());
     configured
         .chain(image.quorum.added.clone())

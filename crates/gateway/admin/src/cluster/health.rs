@@ -25,7 +25,10 @@ pub(crate) async fn describe(
     let timeout = Duration::from_millis(request.confirm_timeout_ms.try_into().unwrap_or(0));
     let reason = match broker.staleness() {
         // A short gap may be an election, which the barrier waits for.
-        known if sees_cluster && known.map_or(Duration::ZERO, |it| it.age) < timeout => {
+        known
+            if sees_cluster
+                && known.map_or(Duration::ZERO, |staleness| staleness.age) < timeout =>
+        {
             let deadline = cx.controller_deadline(request.confirm_timeout_ms);
             let confirmed = cx.call_controller(deadline, broker.barrier(deadline)).await;
             confirmed.err().map(|_| match broker.staleness() {
@@ -36,13 +39,15 @@ pub(crate) async fn describe(
         known => known.map(|staleness| staleness.to_string()),
     };
     let id = broker.broker_id();
-    let stale = reason.map(|it| format!("the metadata of broker {id} is stale: {it}").into());
+    let stale =
+        reason.map(|reason| format!("the metadata of broker {id} is stale: {reason}").into());
     let response = DescribeHealthResponse::default().with_stale(stale);
     if !sees_cluster {
         return Ok(response);
     }
     let image = cx.image();
-    let has_full_disk = (broker.log_dirs().iter()).any(|it| !it.failed && (it.full || it.stalled));
+    let has_full_disk =
+        (broker.log_dirs().iter()).any(|dir| !dir.failed && (dir.full || dir.stalled));
     let flags = image.brokers.values().flat_map(|record| {
         record.flag_names().map(move |name| {
             BrokerFlag::default()

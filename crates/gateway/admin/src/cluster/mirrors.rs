@@ -51,8 +51,8 @@ pub(crate) async fn alter(
             return reject(ErrorCode::InvalidRequest, format!("mirror {name} exists"));
         }
         (_, None) => return reject(ErrorCode::ResourceNotFound, "there is no such mirror"),
-        ("alter", Some(it)) => {
-            MirrorChange::SetOptions(changed_options(cx, &request, it.options.clone()).await?)
+        ("alter", Some(mirror)) => {
+            MirrorChange::SetOptions(changed_options(cx, &request, mirror.options.clone()).await?)
         }
         ("pause", _) => MirrorChange::SetState(MirrorState::Paused),
         ("resume", _) => MirrorChange::SetState(MirrorState::Copying),
@@ -68,7 +68,7 @@ pub(crate) async fn alter(
         ("delete", _) => MirrorChange::Delete(delete_delay(cx, "")),
         _ => return reject(ErrorCode::InvalidRequest, "unknown action"),
     };
-    let id = known.map_or_else(Uuid::new_v4, |it| it.id);
+    let id = known.map_or_else(Uuid::new_v4, |mirror| mirror.id);
     let command = Command::Mirror(MirrorCommand { name, id, change });
     execute_one(
         cx,
@@ -104,7 +104,7 @@ async fn changed_options(
         let secret = |text: &StrBytes| SecretBytes(text.as_bytes().to_vec());
         options.properties = properties
             .iter()
-            .map(|it| (it.name.to_string(), secret(&it.value)))
+            .map(|property| (property.name.to_string(), secret(&property.value)))
             .collect();
     } else if !options.properties.is_empty()
         && (&options.bootstrap, &options.controllers) != (&before.bootstrap, &before.controllers)
@@ -162,7 +162,7 @@ pub(crate) async fn describe(
             now,
         );
         row.topics
-            .retain(|it| cx.allows_item(Resource::topic(&it.name)));
+            .retain(|topic| cx.allows_item(Resource::topic(&topic.name)));
         row
     });
     Ok(DescribeMirrorsResponse::default().with_mirrors(rows.collect()))
@@ -170,13 +170,14 @@ pub(crate) async fn describe(
 
 fn row(name: &str, mirror: &Mirror, status: MirrorStatus, now: WallClockMs) -> DescribedMirror {
     let texts = |all: Vec<String>| Vec::from_iter(all.into_iter().map(Into::into));
-    let number = |it: Option<u64>| it.map_or(-1, |it| it.try_into().unwrap_or(i64::MAX));
+    let number =
+        |count: Option<u64>| count.map_or(-1, |count| count.try_into().unwrap_or(i64::MAX));
     let is_open = mirror.state != MirrorState::Promoted;
-    let topics = status.topics.iter().map(|it| {
+    let topics = status.topics.iter().map(|topic| {
         MirroredTopic::default()
-            .with_name(it.name.clone().into())
-            .with_partitions(it.partitions.try_into().unwrap_or(i32::MAX))
-            .with_lag_records(number(it.records))
+            .with_name(topic.name.clone().into())
+            .with_partitions(topic.partitions.try_into().unwrap_or(i32::MAX))
+            .with_lag_records(number(topic.records))
     });
     DescribedMirror::default()
         .with_name(name.to_owned().into())
@@ -196,15 +197,15 @@ fn row(name: &str, mirror: &Mirror, status: MirrorStatus, now: WallClockMs) -> D
 pub(super) fn problems(cx: &RequestContext) -> Vec<StrBytes> {
     let mirrors = Admin::of(cx).mirrors.as_ref();
     let Some(statuses) = mirrors
-        .filter(|it| it.runs_rounds())
+        .filter(|mirrors| mirrors.runs_rounds())
         .map(Mirrors::own_statuses)
     else {
         return Vec::new();
     };
     let image = cx.image();
     let problems = image.mirrors.keys().filter_map(|name| {
-        let first = statuses.get(name).map_or(Some(NOT_CHECKED), |it| {
-            it.problems.first().map(String::as_str)
+        let first = statuses.get(name).map_or(Some(NOT_CHECKED), |status| {
+            status.problems.first().map(String::as_str)
         });
         Some(format!("mirror {name}: {}", first?).into())
     });

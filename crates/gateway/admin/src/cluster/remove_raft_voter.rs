@@ -49,7 +49,7 @@ async fn confirm(
     loop {
         let quorum = cx.describe_quorum(deadline).await;
         let quorum = quorum.map_err(|_| (ErrorCode::RequestTimedOut, INCOMPLETE.to_owned()))?;
-        if quorum.voters.iter().all(|it| it.node_id != node_id) {
+        if quorum.voters.iter().all(|voter| voter.node_id != node_id) {
             return Ok(());
         }
         cx.clock().sleep(Duration::from_millis(50)).await;

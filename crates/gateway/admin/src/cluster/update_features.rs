@@ -36,7 +36,8 @@ pub(crate) async fn handle(
             .with_error_message(Some(format!("nothing was updated: {reason}").into()));
     }
     let listed = request.feature_updates.iter().filter(|_| cx.version() < 2);
-    let rows = listed.map(|it| UpdatableFeatureResult::default().with_feature(it.feature.clone()));
+    let rows =
+        listed.map(|update| UpdatableFeatureResult::default().with_feature(update.feature.clone()));
     response.with_results(rows.collect())
 }
 
@@ -58,10 +59,10 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
     }
     let level = levels
         .get(Level::FEATURE)
-        .map_or(cx.image().level(), |it| Level(*it));
+        .map_or(cx.image().level(), |level| Level(*level));
     if let Some(name) = RAISABLE
         .iter()
-        .find(|it| levels.contains_key(**it) && level < Level::V2)
+        .find(|feature| levels.contains_key(**feature) && level < Level::V2)
     {
         let reason = format!("{name}: needs level 2 of ottla.version: see `ottla cluster upgrade`");
         return Err((ErrorCode::InvalidUpdateVersion, reason));

@@ -148,7 +148,7 @@ pub(super) fn check(
 fn check_cordoned(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
     let dirs = cx.broker().log_dirs();
     let is_known =
-        |entry: &str| entry.is_empty() || dirs.iter().any(|it| it.path == Path::new(entry));
+        |entry: &str| entry.is_empty() || dirs.iter().any(|dir| dir.path == Path::new(entry));
     if value.trim() == "*" || value.split(',').map(str::trim).all(is_known) {
         return Ok(());
     }
@@ -196,15 +196,22 @@ fn check_remote_broker(
     if !cx.is_on_controller() || !matches!(resource, ConfigResource::Broker(_)) {
         return Ok(());
     }
-    let (deleted, set): (Vec<_>, Vec<_>) = ops.iter().partition(|it| it.1 == AlterConfigOp::Delete);
+    let (deleted, set): (Vec<_>, Vec<_>) = ops
+        .iter()
+        .partition(|change| change.1 == AlterConfigOp::Delete);
     let needs_broker =
-        |name: &str| dynamic_key(name).is_some_and(|it| it.dynamic != Dynamic::ClusterWide);
-    if let Some((name, _)) = set.iter().find(|it| needs_broker(&it.0)) {
+        |name: &str| dynamic_key(name).is_some_and(|key| key.dynamic != Dynamic::ClusterWide);
+    if let Some((name, _)) = set.iter().find(|change| needs_broker(&change.0)) {
         let reason = format!("{name}: only the broker can check it: use --bootstrap-server");
         return reject(ErrorCode::InvalidRequest, reason);
     }
-    let is_tls = |name: &str| dynamic_key(name).is_some_and(|it| it.name.starts_with("ssl."));
-    let deleted = BTreeSet::from_iter(deleted.iter().map(|it| &it.0).filter(|it| is_tls(it)));
+    let is_tls = |name: &str| dynamic_key(name).is_some_and(|key| key.name.starts_with("ssl."));
+    let deleted = BTreeSet::from_iter(
+        deleted
+            .iter()
+            .map(|change| &change.0)
+            .filter(|name| is_tls(name)),
+    );
     if deleted.is_empty() {
         return Ok(());
     }

@@ -41,7 +41,7 @@ pub(crate) fn check(
     before: Option<&Configs>,
     after: &Configs,
 ) -> Result<(), Rejection> {
-    let before = before.filter(|it| it.contains_key(REMOTE_STORAGE_ENABLE));
+    let before = before.filter(|configs| configs.contains_key(REMOTE_STORAGE_ENABLE));
     if before.is_none() && !after.contains_key(REMOTE_STORAGE_ENABLE) {
         return Ok(());
     }
@@ -56,9 +56,16 @@ pub(crate) fn check(
 
 /// Returns why a topic cannot become tiered.
 fn obstacle(image: &Image, server: &ServerConfig, topic: &str) -> Option<&'static str> {
-    if image.restored.is_some_and(|it| it.era.is_none()) {
+    if image
+        .restored
+        .is_some_and(|restored| restored.era.is_none())
+    {
         Some("this cluster is a restore drill, which only reads the bucket")
-    } else if !server.remote.as_ref().is_some_and(|it| it.is_writable) {
+    } else if !server
+        .remote
+        .as_ref()
+        .is_some_and(|remote| remote.is_writable)
+    {
         Some("needs a bucket: set ottla.remote.storage.url on every node")
     } else if image.level() < Level::V2 {
         Some("needs level 2 of ottla.version: see `ottla cluster upgrade`")

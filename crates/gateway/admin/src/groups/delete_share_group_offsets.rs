@@ -31,7 +31,7 @@ pub(crate) async fn handle(
     .about(Subject::Group(group_id.clone()));
     let topics = found.iter().flatten().map(|topic| topic.topic_id).collect();
     let denied = Some(ErrorCode::TopicAuthorizationFailed);
-    let result = if !found.is_empty() && found.iter().all(|it| it.err() == denied) {
+    let result = if !found.is_empty() && found.iter().all(|lookup| lookup.err() == denied) {
         Ok(Default::default())
     } else {
         cx.groups()

@@ -76,7 +76,7 @@ fn with_description(
     };
     // Unlike the topology, it also names the output topics.
     let mut topics =
-        (description.nodes()).flat_map(|it| it.source_topics.iter().chain(&it.sink_topic));
+        (description.nodes()).flat_map(|node| node.source_topics.iter().chain(&node.sink_topic));
     if !topics.all(|name| cx.allows_item(Resource::topic(name))) {
         return row.with_topology_description_status(FAILED);
     }

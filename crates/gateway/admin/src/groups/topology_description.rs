@@ -38,15 +38,15 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
         global_stores,
         ..
     } = &request.topology_description;
-    let subtopologies = (subtopologies.iter()).map(|it| {
+    let subtopologies = (subtopologies.iter()).map(|subtopology| {
         (
-            it.subtopology_id.to_string(),
-            it.nodes.iter().map(node).collect(),
+            subtopology.subtopology_id.to_string(),
+            subtopology.nodes.iter().map(node).collect(),
         )
     });
     let stores = global_stores
         .iter()
-        .map(|it| [&it.source, &it.processor].map(node));
+        .map(|store| [&store.source, &store.processor].map(node));
     let description = Description {
         subtopologies: subtopologies.collect(),
         global_stores: stores.collect(),
@@ -57,7 +57,7 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
         "the group id or the member id is empty"
     } else if description
         .nodes()
-        .any(|it| !(SOURCE..=SINK).contains(&it.kind))
+        .any(|node| !(SOURCE..=SINK).contains(&node.kind))
     {
         "a node has an unknown type"
     } else if !description.global_stores.iter().all(is_store) {
@@ -85,8 +85,14 @@ fn node(sent: &sent::TopologyDescriptionNode) -> Node {
         ..Node::default()
     };
     match node.kind {
-        SOURCE => node.source_topics = sent.source_topics.iter().map(|it| it.to_string()).collect(),
-        SINK => node.sink_topic = sent.sink_topic.as_ref().map(|it| it.to_string()),
+        SOURCE => {
+            node.source_topics = sent
+                .source_topics
+                .iter()
+                .map(|topic| topic.to_string())
+                .collect()
+        }
+        SINK => node.sink_topic = sent.sink_topic.as_ref().map(|topic| topic.to_string()),
         _ => node.stores = names(&sent.stores),
     }
     node

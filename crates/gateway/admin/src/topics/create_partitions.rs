@@ -79,7 +79,9 @@ pub(crate) async fn handle(
                     .with_error_message(Some(message.into())),
             }
         });
-    let rows = rows.filter(first_by(|it: &CreatePartitionsTopicResult| it.name.clone()));
+    let rows = rows.filter(first_by(|row: &CreatePartitionsTopicResult| {
+        row.name.clone()
+    }));
     CreatePartitionsResponse::default().with_results(rows.collect())
 }
 

@@ -105,7 +105,7 @@ async fn delete(
     .about(Subject::Topic(name.clone()));
     let deletion = cx.broker().delete_records(id, before, deadline);
     // The start of an uploaded log is in the metadata.
-    let deleted = match cx.broker().led_log(id).and_then(|it| it.remote) {
+    let deleted = match cx.broker().led_log(id).and_then(|log| log.remote) {
         Some(_) => cx
             .call_controller(deadline, deletion.map(Ok))
             .await

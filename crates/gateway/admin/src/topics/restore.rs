@@ -26,7 +26,7 @@ pub(crate) async fn restore(
         }
     }
     let time = (request.time_ms >= 0).then_some(WallClockMs(request.time_ms));
-    let limit = time.map_or_else(String::new, |it| format!(" as of {}", it.0));
+    let limit = time.map_or_else(String::new, |time| format!(" as of {}", time.0));
     let change = format!("restore topic {target} from the backup, source {source}{limit}");
     let entry = audit(cx, change).about(Subject::Topic(target.clone()));
     let result = begin(cx, source, target.clone(), time).await;

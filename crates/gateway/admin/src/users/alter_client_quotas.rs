@@ -76,7 +76,7 @@ fn parse(entry: &EntryData) -> Result<QuotaAlteration, String> {
 }
 
 fn parse_entity(parts: &[EntityData]) -> Result<QuotaEntity, &'static str> {
-    let parts = (parts.iter()).map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));
+    let parts = (parts.iter()).map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
     QuotaEntity::from_components(&Vec::from_iter(parts))
 }
 

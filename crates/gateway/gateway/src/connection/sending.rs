@@ -52,8 +52,9 @@ impl<S: Service> Connection<S> {
                 }
                 Response::Close => return Err(Closed::ByHandler),
             }
-            let queue = (before, self.outbox.bytes());
-            self.response_timers.on_ready(&timer, queue, &self.metrics);
+            let after = self.outbox.bytes();
+            self.response_timers
+                .on_ready(&timer, before, after, &self.metrics);
         }
         Ok(progress)
     }

@@ -57,6 +57,7 @@ pub(crate) trait Service: Send {
     fn call(&mut self, frame: BytesMut, decoded_bytes: usize) -> Call<Self::File>;
 }
 
+/// Whether a request that a connection has read is admitted, waits for admission, or is rejected.
 pub enum Call<F> {
     /// The request is admitted. The future is polled after all earlier requests have completed.
     Admitted(BoxFuture<'static, Response<F>>),
@@ -77,6 +78,7 @@ pub struct Admitted<F> {
     pub(crate) permit: MemoryPermit,
 }
 
+/// What a connection sends, or does instead, when a request has completed.
 pub enum Response<F> {
     /// No response is sent, as for a Produce request with acks=0.
     Nothing,

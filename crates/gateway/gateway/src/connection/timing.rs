@@ -75,7 +75,8 @@ impl ResponseTimers {
     pub(super) fn on_ready(
         &mut self,
         request: &RequestTimer,
-        (before, after): (usize, usize),
+        before: usize,
+        after: usize,
         metrics: &GatewayMetrics,
     ) {
         let Some((api, metrics)) = request.api.and_then(|api| Some((api, metrics.api(api)?)))
@@ -130,11 +131,11 @@ mod tests {
         let (metrics, received) = (GatewayMetrics::new(Vec::new(), apis), Instant::now());
         let at = |millis| received + Duration::from_millis(millis);
         let mut responses = ResponseTimers::default();
-        for (api, queue) in apis.into_iter().zip([(0, 40), (40, 100)]) {
+        for (api, (before, after)) in apis.into_iter().zip([(0, 40), (40, 100)]) {
             let mut request = RequestTimer::new(received, at(0));
             request.on_admitted(Some(api), at(1));
             request.on_polled(at(11), at(11));
-            responses.on_ready(&request, queue, &metrics);
+            responses.on_ready(&request, before, after, &metrics);
         }
         for (millis, unsent) in [(50, 61), (111, 60), (611, 0)] {
             responses.on_written(unsent, at(millis), &metrics);

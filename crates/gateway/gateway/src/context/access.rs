@@ -22,12 +22,20 @@ const NOT_REQUESTED: i32 = i32::MIN;
 
 impl RequestContext {
     /// Requires an operation on a resource, and records a denial in the audit log.
+    ///
+    /// # Errors
+    /// Returns the resource type's authorization error, such as TOPIC_AUTHORIZATION_FAILED, if the
+    /// operation is denied.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         self.enforce(operation, resource, |decision| decision)
     }
 
     /// Requires ALTER on the cluster from an ACL or `super.users`, for a change with which the
     /// client could act as a node or as another user.
+    ///
+    /// # Errors
+    /// Returns CLUSTER_AUTHORIZATION_FAILED if there is an authorizer and neither grants the
+    /// operation.
     pub fn authorize_delegation(&self) -> Result<(), ErrorCode> {
         self.enforce(Operation::Alter, Resource::CLUSTER, |decision| {
             decision.without_fallback()
@@ -72,6 +80,9 @@ impl RequestContext {
 
     /// Applies the route's `each` rule to one item of the request. A resource type that the rule
     /// does not name is denied.
+    ///
+    /// # Errors
+    /// Returns the resource type's authorization error if the item is denied.
     pub fn authorize_item(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
         match self.item_operation(resource) {
             Some(operation) => self.authorize(operation, resource),
@@ -97,6 +108,10 @@ impl RequestContext {
     }
 
     /// Authorizes a topic as an item of the request, then looks it up.
+    ///
+    /// # Errors
+    /// Returns TOPIC_AUTHORIZATION_FAILED if the topic is denied, whether or not it exists, and
+    /// otherwise UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
     pub fn topic_by_name<'a>(
         &self,
         image: &'a Image,

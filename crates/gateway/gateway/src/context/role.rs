@@ -81,6 +81,12 @@ impl RequestContext {
     }
 
     /// Writes a command to the metadata log in one of the tenant's slots. Returns its index too.
+    ///
+    /// # Errors
+    /// Fails if the command is too large to send, or if no slot becomes free or no active
+    /// controller responds before the deadline. After a timeout, the command may or may not have
+    /// been applied. A command that the controller rejects is not an error here: its outcome says
+    /// so.
     pub async fn execute(
         &self,
         command: Command,
@@ -96,6 +102,10 @@ impl RequestContext {
     }
 
     /// Waits until the image has every change that was committed before the call.
+    ///
+    /// # Errors
+    /// Fails if no slot becomes free, no active controller responds, or the image does not catch up
+    /// before the deadline.
     pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
         if let Some(parts) = self.shared.role.as_broker() {
             return self
@@ -109,6 +119,10 @@ impl RequestContext {
         is_current.then_some(()).ok_or(ControllerError::TimedOut)
     }
 
+    /// Returns the state of the controller quorum, as reported by its leader.
+    ///
+    /// # Errors
+    /// Fails if no active controller responds before the deadline.
     pub async fn describe_quorum(
         &self,
         deadline: Instant,
@@ -120,6 +134,10 @@ impl RequestContext {
     }
 
     /// Runs a call that writes to the metadata log in one of the tenant's slots.
+    ///
+    /// # Errors
+    /// Times out without polling `call` if no slot becomes free before the deadline. Otherwise
+    /// returns the error of `call`, which must enforce the deadline itself.
     pub async fn call_controller<T>(
         &self,
         deadline: Instant,

@@ -46,6 +46,10 @@ impl Route {
     }
 
     /// Decodes the request type that a handler takes.
+    ///
+    /// # Errors
+    /// Fails if the body is not a valid request of this version, or if a length or an element count
+    /// in it is out of bounds.
     pub fn decode_for<R: Request, T>(
         _handler: impl AsyncFn(&RequestContext, R) -> T,
         version: i16,

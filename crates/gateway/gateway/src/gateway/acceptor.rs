@@ -50,8 +50,10 @@ pub(super) struct Acceptor {
 
 impl Acceptor {
     pub(super) fn new(
-        (shared, shutdown): (&Arc<Shared>, &CancellationToken),
-        (listener, security): (String, Arc<ListenerSecurity>),
+        shared: &Arc<Shared>,
+        shutdown: &CancellationToken,
+        listener: String,
+        security: Arc<ListenerSecurity>,
         replication: Option<mpsc::Sender<(Stream, Principal)>>,
         rate: Arc<ConnectionRate>,
     ) -> Arc<Acceptor> {
@@ -149,8 +151,10 @@ impl Acceptor {
         let needs_login = self.needs_login();
         let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
         let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        let (connections, listener) = (&self.shared.connections, (self.listener.as_str(), own));
-        if let Some(slot) = connections.try_register(address.ip(), listener, &limits, needs_login) {
+        let (connections, listener) = (&self.shared.connections, self.listener.as_str());
+        if let Some(slot) =
+            connections.try_register(address.ip(), listener, own, &limits, needs_login)
+        {
             let served = async move {
                 let routed = this.route(stream, address, rates);
                 this.serve(routed, address, slot).await;
@@ -172,7 +176,7 @@ impl Acceptor {
         let limits = &self.shared.config.server.network.connection_limits;
         let (connections, needs_login) = (&self.shared.connections, self.needs_login());
         let Some(slot) =
-            connections.try_register(address.ip(), (&self.listener, own), limits, needs_login)
+            connections.try_register(address.ip(), &self.listener, own, limits, needs_login)
         else {
             return self.count_over_limit(address);
         };

@@ -41,6 +41,8 @@ pub(super) const CONNECTIONS_MAX: usize = 32;
 pub(super) const LOGINS_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
+/// Serves Kafka's administrative APIs on connections that a controller's listener has accepted
+/// (KIP-919). Its limits on connections and request size are lower than a broker's.
 pub struct ControllerGateway {
     gateway: Gateway,
     security: Arc<ListenerSecurity>,
@@ -71,15 +73,20 @@ impl ControllerGateway {
     /// or ACLs could be missing.
     pub fn serve(&mut self, stream: Stream, principal: Principal) {
         let acceptor = self.acceptor.get_or_insert_with(|| {
-            let parts = (&self.gateway.shared, &self.gateway.shutdown.child_token());
-            let listener = (self.security.name().to_owned(), Arc::clone(&self.security));
-            Acceptor::new(parts, listener, None, Arc::default())
+            Acceptor::new(
+                &self.gateway.shared,
+                &self.gateway.shutdown.child_token(),
+                self.security.name().to_owned(),
+                Arc::clone(&self.security),
+                None,
+                Arc::default(),
+            )
         });
         acceptor.adopt(stream, principal);
     }
 
     pub fn has_connections(&self) -> bool {
-        (self.acceptor.as_ref()).is_some_and(|it| Arc::strong_count(it) > 1)
+        (self.acceptor.as_ref()).is_some_and(|acceptor| Arc::strong_count(acceptor) > 1)
     }
 
     /// Closes the open connections, once they have responded to the requests that they have read.

@@ -22,8 +22,15 @@ pub(super) async fn handle(
     );
     let code = match groups.topic().partition_for(&cx.image(), group_id) {
         Some((partition, _)) => {
-            let producer = (request.producer_id.0, request.producer_epoch);
-            add(cx, &request.transactional_id, producer, vec![partition]).await
+            let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+            add(
+                cx,
+                &request.transactional_id,
+                producer_id,
+                epoch,
+                vec![partition],
+            )
+            .await
         }
         None => ErrorCode::CoordinatorLoadInProgress,
     };

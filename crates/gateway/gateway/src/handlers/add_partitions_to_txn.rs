@@ -44,14 +44,11 @@ pub(super) async fn handle(
         .collect();
     let code = match partitions {
         Ok(partitions) => {
-            let producer = (
-                request.v3_and_below_producer_id.0,
-                request.v3_and_below_producer_epoch,
-            );
             add(
                 cx,
                 &request.v3_and_below_transactional_id,
-                producer,
+                request.v3_and_below_producer_id.0,
+                request.v3_and_below_producer_epoch,
                 partitions,
             )
             .await
@@ -87,7 +84,8 @@ fn respond(
 pub(super) async fn add(
     cx: &RequestContext,
     transactional_id: &str,
-    (producer_id, producer_epoch): (i64, i16),
+    producer_id: i64,
+    producer_epoch: i16,
     partitions: Vec<PartitionId>,
 ) -> ErrorCode {
     let added = async {

@@ -85,7 +85,7 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
     }
     let status: Vec<PartitionStatus> = read.iter().map(status).collect();
     if (request.max_wait_ms < 10 || request.min_bytes <= 0)
-        && !status.iter().any(|it| it.has_records)
+        && !status.iter().any(|partition| partition.has_records)
     {
         cx.peer.client.note(crate::telemetry::Risk::BusyPolling);
     }
@@ -114,7 +114,7 @@ fn gone_in_session(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
     };
     let id = ottla_types::TopicId::new(*id)?;
     let retained = image.retained_topics.get(&id);
-    if retained.is_some_and(|it| cx.topic_by_name(&image, &it.name).is_ok()) {
+    if retained.is_some_and(|topic| cx.topic_by_name(&image, &topic.name).is_ok()) {
         return Some(ErrorCode::InconsistentTopicId);
     }
     (retained.is_some() || image.deleted_topics.contains(&id))

@@ -74,7 +74,7 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
                 match result {
                     Ok(topics) => row.with_topics(
                         authorized(cx, topics, group.topics.is_some())
-                            .map(|topic| new_topic(&image, topic))
+                            .map(|(name, partitions)| new_topic(&image, name, partitions))
                             .filter(|topic| !(by_id && topic.topic_id.is_nil()))
                             .chain(unknown)
                             .collect(),
@@ -104,7 +104,7 @@ fn resolve_ids(
     let rows = unknown.map(|topic| {
         let indexes = topic.partition_indexes.iter();
         let rows = indexes.map(|index| without_offset(*index, ErrorCode::UnknownTopicId));
-        new_topic(image, (String::new(), rows.collect())).with_topic_id(topic.topic_id)
+        new_topic(image, String::new(), rows.collect()).with_topic_id(topic.topic_id)
     });
     rows.collect()
 }
@@ -218,10 +218,7 @@ fn authorized(
     })
 }
 
-fn new_topic(
-    image: &Image,
-    (name, partitions): (String, Vec<Stored>),
-) -> OffsetFetchResponseTopics {
+fn new_topic(image: &Image, name: String, partitions: Vec<Stored>) -> OffsetFetchResponseTopics {
     let rows = partitions.into_iter().map(|stored| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(stored.partition_index)

@@ -37,10 +37,9 @@ pub(super) async fn handle(
         access.is_ok()
     });
     let exists = |name: &str, index| lookup::partition_by_name(&image, name, index).is_ok();
-    let names_partition = request
-        .topics
-        .iter()
-        .any(|topic| (topic.partitions.iter()).any(|it| exists(&topic.name, it.partition_index)));
+    let names_partition = request.topics.iter().any(|topic| {
+        (topic.partitions.iter()).any(|partition| exists(&topic.name, partition.partition_index))
+    });
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let mut response = if names_partition {
         commit_authorized(cx, request).await

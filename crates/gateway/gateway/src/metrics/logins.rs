@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 
+/// The numbers of logins and re-authentications since the gateway started, by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoginCounts {
     pub succeeded: u64,

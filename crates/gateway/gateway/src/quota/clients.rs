@@ -60,7 +60,8 @@ impl ClientMetrics {
         kind: QuotaKind,
         meter: u64,
         limit: f64,
-        (user, client_id): (&str, &str),
+        user: &str,
+        client_id: &str,
     ) -> Arc<Mutex<QuotaUsage>> {
         let (now, mut entries) = (Instant::now(), self.0.lock());
         let is_named = user.len() + client_id.len() <= NAMES_BYTES_MAX
@@ -110,7 +111,7 @@ mod tests {
     fn clients_beyond_the_limits_share_a_series_until_others_are_idle() {
         let metrics = ClientMetrics::default();
         let charge = |meter: u64, client_id: &str| {
-            let usage = metrics.usage(QuotaKind::Produce, meter, 9.0, ("", client_id));
+            let usage = metrics.usage(QuotaKind::Produce, meter, 9.0, "", client_id);
             usage.lock().used += 1.0;
         };
         charge(0, &"x".repeat(NAMES_BYTES_MAX + 1));

@@ -12,6 +12,7 @@ use ottla_access::QuotaKind;
 
 use crate::quota::clients::{ClientMetrics, QuotaClient, QuotaUsage};
 
+/// Live counters of the throttling by kind of quota, and of the usage of each client's quotas.
 #[derive(Debug, Default)]
 pub struct QuotaMetrics {
     /// The number of throttles and their total microseconds, by kind of quota.
@@ -19,6 +20,7 @@ pub struct QuotaMetrics {
     pub(crate) clients: ClientMetrics,
 }
 
+/// How often, and for how long in total, one kind of quota has throttled clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottleSnapshot {
     /// The quota's config key, such as `producer_byte_rate`.

@@ -134,7 +134,7 @@ impl Connected {
         let instance = self.client.instance.lock();
         instance
             .as_ref()
-            .map_or_else(Vec::new, |it| it.series.samples())
+            .map_or_else(Vec::new, |instance| instance.series.samples())
     }
 }
 
@@ -147,6 +147,8 @@ impl Drop for Listing {
     }
 }
 
+/// A broker's open client connections, with the metrics subscriptions (KIP-714) and the memory
+/// budget for the metrics that clients push.
 pub struct Clients {
     table: Mutex<BTreeMap<u64, Arc<Connected>>>,
     next_key: AtomicU64,
@@ -182,15 +184,17 @@ impl Clients {
     /// Returns for each client instance that pushes to this broker its id and its latest connection.
     pub fn pushing(&self, now: MonotonicMs) -> Vec<(Uuid, Arc<Connected>)> {
         let all = self.all().into_iter();
-        let mut pushes = Vec::from_iter(all.filter_map(|it| Some((it.last_push(now)?, it))));
+        let mut pushes = Vec::from_iter(
+            all.filter_map(|connected| Some((connected.last_push(now)?, connected))),
+        );
         pushes.sort_by_key(|((_, at), _)| *at);
         // The principal is part of the key, so that nobody hides a client by using its id.
         let keyed = pushes
             .into_iter()
-            .map(|((id, _), it)| ((id, it.identity.principal.clone()), it));
+            .map(|((id, _), connected)| ((id, connected.identity.principal.clone()), connected));
         BTreeMap::from_iter(keyed)
             .into_iter()
-            .map(|((id, _), it)| (id, it))
+            .map(|((id, _), connected)| (id, connected))
             .collect()
     }
 
@@ -213,7 +217,8 @@ impl Clients {
     pub fn push(
         &self,
         now: MonotonicMs,
-        (identity, client): (&Identity, &Client),
+        identity: &Identity,
+        client: &Client,
         offer: &Offer,
         push: &Push<'_>,
     ) -> Result<(), TelemetryError> {
@@ -281,7 +286,7 @@ mod tests {
                 address,
                 client_id: String::new(),
             };
-            (clients.push(MonotonicMs::default(), (&identity, &client), &offer, &push)).unwrap();
+            (clients.push(MonotonicMs::default(), &identity, &client, &offer, &push)).unwrap();
             client
         };
         let flood = Vec::from_iter((0..100).map(|_| connect("User:flood")));

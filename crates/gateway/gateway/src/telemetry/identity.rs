@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use ottla_budget::Tenant;
 
+/// Who a connection belongs to, as client listings and client metrics show it.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub principal: String,

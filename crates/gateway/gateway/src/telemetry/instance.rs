@@ -12,6 +12,7 @@ use crate::telemetry::{series::Series, subscriptions::Offer};
 /// Metrics are shown for three intervals after their push, and at least this long.
 const SHOWN_MS_MIN: u64 = 15_000;
 
+/// Why a client's telemetry request is rejected (KIP-714).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TelemetryError {
     /// The push interval has not passed.
@@ -57,17 +58,17 @@ impl Instance {
     /// Returns the connection's instance, which starts anew if the offer has changed. Only a change of
     /// the subscriptions lets it push early: the client can choose another id at any time.
     pub(crate) fn of<'a>(slot: &'a mut Option<Box<Instance>>, offer: &Offer) -> &'a mut Instance {
-        let old = slot.take_if(|it| {
-            (it.id, it.subscription_id) != (offer.instance_id, offer.subscription_id)
+        let old = slot.take_if(|instance| {
+            (instance.id, instance.subscription_id) != (offer.instance_id, offer.subscription_id)
         });
-        let renamed = old.filter(|it| it.id != offer.instance_id);
+        let renamed = old.filter(|old| old.id != offer.instance_id);
         slot.get_or_insert_with(|| {
             Box::new(Instance {
                 id: offer.instance_id,
                 subscription_id: offer.subscription_id,
                 interval_ms: offer.interval_ms.unsigned_abs().into(),
-                pushed_at: renamed.as_ref().and_then(|it| it.pushed_at),
-                has_terminated: renamed.is_some_and(|it| it.has_terminated),
+                pushed_at: renamed.as_ref().and_then(|renamed| renamed.pushed_at),
+                has_terminated: renamed.is_some_and(|renamed| renamed.has_terminated),
                 ..Instance::default()
             })
         })

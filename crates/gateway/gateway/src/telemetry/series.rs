@@ -23,6 +23,7 @@ const ENTRY_BYTES: usize = 128;
 /// The labels that the broker or Prometheus adds.
 const RESERVED: [&str; 5] = ["client_id", "client_instance_id", "user", "instance", "job"];
 
+/// The Prometheus name and labels of one time series that a client pushes.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesName {
     /// Ends in `_total` if the metric is a counter.
@@ -31,6 +32,7 @@ pub struct SeriesName {
     pub labels: Vec<(String, String)>,
 }
 
+/// A client's time series and its current value.
 pub type Sample = (Arc<SeriesName>, f64);
 
 #[derive(Debug, Default)]
@@ -117,7 +119,10 @@ impl SeriesName {
 
     /// Returns the length of the name and the labels together.
     pub fn text_bytes(&self) -> usize {
-        let labels = self.labels.iter().map(|it| it.0.len() + it.1.len());
+        let labels = self
+            .labels
+            .iter()
+            .map(|label| label.0.len() + label.1.len());
         self.name.len() + labels.sum::<usize>()
     }
 
@@ -128,7 +133,7 @@ impl SeriesName {
 
 /// Replaces all but letters and digits by underscores. `None` unless it starts with a letter.
 fn identifier(text: &str) -> Option<String> {
-    let is_valid =
-        text.len() <= TEXT_BYTES_MAX && text.starts_with(|it: char| it.is_ascii_alphabetic());
-    is_valid.then(|| text.replace(|it: char| !it.is_ascii_alphanumeric(), "_"))
+    let is_valid = text.len() <= TEXT_BYTES_MAX
+        && text.starts_with(|character: char| character.is_ascii_alphabetic());
+    is_valid.then(|| text.replace(|character: char| !character.is_ascii_alphanumeric(), "_"))
 }

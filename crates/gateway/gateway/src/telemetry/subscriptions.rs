@@ -51,28 +51,32 @@ impl Subscriptions {
     ) -> Offer {
         let mut compiled = self.0.lock();
         let mut before = std::mem::take(&mut *compiled);
-        compiled.extend(current.map(
-            |configs| match before.iter().position(|it| it.0 == *configs) {
+        compiled.extend(current.map(|configs| {
+            match before.iter().position(|entry| entry.0 == *configs) {
                 Some(at) => before.remove(at),
                 None => (Arc::clone(configs), Subscription::parse(configs)),
-            },
-        ));
+            }
+        }));
         // Kafka writes every UUID as it does a topic id.
         let id = TopicId::new(instance_id)
-            .map(|it| it.to_string())
+            .map(|id| id.to_string())
             .unwrap_or_default();
         let (address, port) = (
             identity.address.ip().to_string(),
             identity.address.port().to_string(),
         );
         let client = [&id, &identity.client_id, software, version, &address, &port];
-        let all = compiled.iter().filter_map(|it| it.1.as_ref());
-        let matching = Vec::from_iter(all.filter(|it| it.matches(&client)));
-        let mut metrics = BTreeSet::from_iter(matching.iter().flat_map(|it| it.metrics.clone()));
+        let all = compiled.iter().filter_map(|entry| entry.1.as_ref());
+        let matching = Vec::from_iter(all.filter(|subscription| subscription.matches(&client)));
+        let mut metrics = BTreeSet::from_iter(
+            matching
+                .iter()
+                .flat_map(|subscription| subscription.metrics.clone()),
+        );
         if metrics.contains(ALL) {
             metrics.retain(|prefix| prefix == ALL);
         }
-        let intervals = matching.iter().map(|it| it.interval_ms);
+        let intervals = matching.iter().map(|subscription| subscription.interval_ms);
         let interval_ms = intervals.fold(DEFAULT_INTERVAL_MS, i32::min);
         let content = format!("{id} {metrics:?} {interval_ms}");
         // With any other id, librdkafka prints its instance id, although nothing was asked of it.

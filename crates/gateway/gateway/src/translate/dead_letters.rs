@@ -77,7 +77,8 @@ pub(crate) fn target(
         check_topic(image, server, name)?;
     } else if settings.flag(DEAD_LETTER_CREATION) {
         if let Some((authorizer, owner)) = server.authorizer.as_ref().zip(owner) {
-            let decide = |it| authorizer.authorize(&image.acls, owner, Operation::Create, it);
+            let decide =
+                |resource| authorizer.authorize(&image.acls, owner, Operation::Create, resource);
             if !decide(Resource::CLUSTER).is_allowed() {
                 require(
                     decide(Resource::topic(name)).is_allowed(),
@@ -86,7 +87,8 @@ pub(crate) fn target(
                 )?;
             }
         }
-        target.creation = Some(creation(default_topic_size(image, server), name, owner));
+        let (partitions, replication_factor) = default_topic_size(image, server);
+        target.creation = Some(creation(name, partitions, replication_factor, owner));
     } else {
         return Err(format!(
             "topic {name} does not exist, and {DEAD_LETTER_CREATION} is false"
@@ -110,7 +112,7 @@ fn authorize(
         let decide =
             |owner| authorizer.authorize(&image.acls, owner, operation, Resource::topic(topic));
         require(
-            owner.is_some_and(|it| decide(it).is_allowed()),
+            owner.is_some_and(|owner| decide(owner).is_allowed()),
             operation,
             topic,
         )?;
@@ -149,8 +151,9 @@ fn check_topic(image: &Image, server: &ServerConfig, name: &str) -> Result<(), S
 }
 
 fn creation(
-    (partitions, replication_factor): (i32, Option<i16>),
     name: &str,
+    partitions: i32,
+    replication_factor: Option<i16>,
     owner: Option<Subject<'_>>,
 ) -> CreateTopic {
     let configs = [
@@ -158,7 +161,7 @@ fn creation(
         ("message.timestamp.type", "CreateTime"),
         ("cleanup.policy", "delete"),
     ];
-    let tenant = owner.map(|it| ottla_budget::Tenant::of(it.principal, it.address));
+    let tenant = owner.map(|owner| ottla_budget::Tenant::of(owner.principal, owner.address));
     CreateTopic {
         name: name.to_owned(),
         topic_id: fresh_topic_id(),
@@ -169,7 +172,7 @@ fn creation(
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .into(),
         seed: rand::random(),
-        owner: tenant.map(|it| it.to_string()).unwrap_or_default(),
+        owner: tenant.map(|tenant| tenant.to_string()).unwrap_or_default(),
     }
 }
 
@@ -185,7 +188,7 @@ pub fn record_owner(image: &Image, owner: Subject<'_>, alteration: &mut ConfigAl
     let op = |name: &str| ops.iter().find(|(key, _)| key == name).map(|(_, op)| op);
     let is_deleted = |name| matches!(op(name), Some(AlterConfigOp::Delete));
     let is_set = |name| op(name).is_some() && !is_deleted(name);
-    let has_topic = stored.is_some_and(|it| it.contains_key(DEAD_LETTER_TOPIC));
+    let has_topic = stored.is_some_and(|configs| configs.contains_key(DEAD_LETTER_TOPIC));
     let mut owners = Vec::new();
     if is_deleted(DEAD_LETTER_TOPIC) {
         owners.push((OWNER.to_owned(), AlterConfigOp::Delete));
@@ -193,7 +196,7 @@ pub fn record_owner(image: &Image, owner: Subject<'_>, alteration: &mut ConfigAl
         let owner = format!("{} {}", owner.address, owner.principal);
         owners.push((OWNER.to_owned(), AlterConfigOp::Set(owner)));
     }
-    let has = |name: &str| stored.is_some_and(|it| it.contains_key(name));
+    let has = |name: &str| stored.is_some_and(|configs| configs.contains_key(name));
     let replaces_pairs = is_set(DEAD_LETTER_TOPIC) && has(DEAD_LETTER_PAIRS);
     if replaces_pairs && op(DEAD_LETTER_PAIRS).is_none() {
         owners.push((DEAD_LETTER_PAIRS.to_owned(), AlterConfigOp::Delete));

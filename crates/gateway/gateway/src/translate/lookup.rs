@@ -28,10 +28,18 @@ pub fn topic<'a>(image: &'a Image, key: &TopicKey) -> TopicResult<'a> {
     }
 }
 
+/// Looks up a topic by name, without authorizing it.
+///
+/// # Errors
+/// Returns UNKNOWN_TOPIC_OR_PARTITION if the topic does not exist.
 pub fn topic_by_name<'a>(image: &'a Image, name: &str) -> TopicResult<'a> {
     image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
+/// Looks up a topic by the id in a request, without authorizing it.
+///
+/// # Errors
+/// Returns UNKNOWN_TOPIC_ID if the id is not valid or no topic has it.
 pub fn topic_by_id(image: &Image, id: Uuid) -> TopicResult<'_> {
     let topic = TopicId::new(id).and_then(|id| image.topics.get(&id));
     topic.ok_or(ErrorCode::UnknownTopicId)
@@ -44,7 +52,10 @@ pub fn topic_id(image: &Image, name: &str) -> Uuid {
         .map_or(Uuid::nil(), |topic| topic.topic_id.uuid())
 }
 
-/// Returns the id of a topic's partition, or UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
+/// Returns the id of a topic's partition.
+///
+/// # Errors
+/// Returns UNKNOWN_TOPIC_OR_PARTITION if the topic has no partition with this index.
 pub fn partition(topic: &TopicImage, index: i32) -> Result<PartitionId, ErrorCode> {
     let partition = PartitionIndex::new(index)
         .filter(|partition| topic.partitions.contains_key(partition))
@@ -55,6 +66,10 @@ pub fn partition(topic: &TopicImage, index: i32) -> Result<PartitionId, ErrorCod
     })
 }
 
+/// Returns the id of the partition that a request names by topic and index, without authorizing it.
+///
+/// # Errors
+/// Returns UNKNOWN_TOPIC_OR_PARTITION if the topic or the partition does not exist.
 pub fn partition_by_name(image: &Image, topic: &str, index: i32) -> Result<PartitionId, ErrorCode> {
     partition(topic_by_name(image, topic)?, index)
 }

@@ -7,6 +7,8 @@ use ottla_wire::ErrorCode;
 /// The error message of a denial. Only the audit log has the reason.
 pub const DENIED: &str = "authorization failed";
 
+/// The error code and the error message that a response carries for a request, or for one of its
+/// items.
 pub type Rejection = (ErrorCode, String);
 
 /// Returns an `Err` with the given Kafka error code and message.

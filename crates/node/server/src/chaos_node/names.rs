@@ -43,7 +43,7 @@ impl Names {
     pub(super) fn create_dir(&self, path: &Path) -> io::Result<()> {
         let pending = &mut *self.pending.lock();
         let create = || fs::create_dir_all(path);
-        let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
+        let is_missing = |ancestor: &&Path| !ancestor.as_os_str().is_empty() && !ancestor.exists();
         match path.ancestors().take_while(is_missing).last() {
             Some(top) => self.record(pending, &self.saved(pending.end), top, &create),
             None => create(),

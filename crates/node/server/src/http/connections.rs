@@ -67,11 +67,17 @@ impl Connections {
 
     fn evict(&mut self) {
         let (open, ledger) = self.snapshot();
-        let logins = open.iter().filter(|it| it.has_login()).count();
+        let logins = open
+            .iter()
+            .filter(|connection| connection.has_login())
+            .count();
         let takes_login = logins > ledger.share_max();
-        let victim = open.iter().min_by_key(|it| {
-            let (held, last) = (ledger.held(it.tenant()), it.activity.lock().last);
-            (it.has_login() != takes_login, Reverse(held), last)
+        let victim = open.iter().min_by_key(|connection| {
+            let (held, last) = (
+                ledger.held(connection.tenant()),
+                connection.activity.lock().last,
+            );
+            (connection.has_login() != takes_login, Reverse(held), last)
         });
         if let Some(victim) = victim {
             victim.evicted.cancel();
@@ -83,7 +89,7 @@ impl Connections {
 
     fn snapshot(&self) -> (Vec<Arc<Connection>>, Ledger) {
         let open = Vec::from_iter(self.open.iter().filter_map(Weak::upgrade));
-        let owners = open.iter().map(|it| it.tenant());
+        let owners = open.iter().map(|connection| connection.tenant());
         let ledger = Ledger::counting(self.resource, self.capacity, owners);
         (open, ledger)
     }
@@ -239,7 +245,7 @@ mod tests {
             admin
                 .iter()
                 .chain([&probe])
-                .all(|it| !it.evicted.is_cancelled())
+                .all(|connection| !connection.evicted.is_cancelled())
         );
         assert_eq!(table.lock().usage().used, 16);
     }

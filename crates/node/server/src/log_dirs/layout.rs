@@ -49,7 +49,7 @@ impl Layout {
     pub(super) fn missing_mount(&self, dir: &Path) -> Option<&Path> {
         let real = resolve(dir);
         let mut earlier = self.mounts.iter().rev().map(PathBuf::as_path);
-        let earlier = earlier.find(|it| real.starts_with(it))?;
+        let earlier = earlier.find(|mount| real.starts_with(mount))?;
         let is_mounted = mount_point(&real).is_some_and(|now| now.starts_with(earlier));
         (!is_mounted && !is_used(dir)).then_some(earlier)
     }
@@ -90,8 +90,8 @@ fn is_used(dir: &Path) -> bool {
 /// Returns where the file system that has, or would get, `path` is mounted, unless that is the root.
 fn mount_point(path: &Path) -> Option<&Path> {
     let device = |path: &Path| Some(fs::metadata(path).ok()?.dev());
-    path.ancestors().find(|it| {
-        let devices = device(it).zip(it.parent().and_then(device));
+    path.ancestors().find(|ancestor| {
+        let devices = device(ancestor).zip(ancestor.parent().and_then(device));
         devices.is_some_and(|(own, outer)| own != outer)
     })
 }

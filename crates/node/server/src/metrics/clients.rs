@@ -40,7 +40,7 @@ impl ClientMetrics {
         // Tenants get equal parts of the page.
         let tenants = pushing
             .iter()
-            .map(|(_, it)| (it.identity.tenant.clone(), 0));
+            .map(|(_, connected)| (connected.identity.tenant.clone(), 0));
         let (mut shown, mut hidden) = (BTreeMap::from_iter(tenants), 0);
         let share = config.series_max / shown.len().max(1);
         let instances = Vec::from_iter(pushing.into_iter().filter_map(|(id, connected)| {
@@ -57,7 +57,11 @@ impl ClientMetrics {
         }));
         let all = clients.all();
         ClientMetrics {
-            risky: Risk::ALL.map(|risk| all.iter().filter(|it| it.client.has(risk)).count()),
+            risky: Risk::ALL.map(|risk| {
+                all.iter()
+                    .filter(|connected| connected.client.has(risk))
+                    .count()
+            }),
             dropped: clients.dropped(),
             hidden,
             instances,

@@ -144,8 +144,8 @@ impl Exporter {
                     let committed = || rows.iter().filter(|row| row.committed.is_some());
                     let offsets = rows.iter().filter_map(|row| Some(row.committed? as f64));
                     let topic = self.image.topic(&rows[0].topic);
-                    let is_whole =
-                        lists_all || topic.is_some_and(|it| it.partitions.len() == rows.len());
+                    let is_whole = lists_all
+                        || topic.is_some_and(|topic| topic.partitions.len() == rows.len());
                     let sums = TopicSums {
                         committed: offsets.reduce(|sum, offset| sum + offset),
                         lag: rows.iter().map(|row| row.lag.filter(|_| is_whole)).sum(),

@@ -21,7 +21,8 @@ pub(crate) struct MirrorMetrics {
 impl MirrorMetrics {
     /// A mirror that has not finished a round has an unknown lag and one problem.
     pub(crate) fn of(mirrors: Option<&Mirrors>, broker: Option<&BrokerHandle>) -> Vec<Self> {
-        let Some((mirrors, broker)) = mirrors.filter(|it| it.runs_rounds()).zip(broker) else {
+        let Some((mirrors, broker)) = mirrors.filter(|mirrors| mirrors.runs_rounds()).zip(broker)
+        else {
             return Vec::new();
         };
         let (statuses, image) = (mirrors.own_statuses(), broker.image());
@@ -31,8 +32,8 @@ impl MirrorMetrics {
                 name: name.clone(),
                 is_promoted: mirror.state == MirrorState::Promoted,
                 lag_records: status.and_then(MirrorStatus::lag_records),
-                lag_ms: status.and_then(|it| it.lag_ms(broker.time().timestamp)),
-                problems: status.map_or(1, |it| it.problems.len()),
+                lag_ms: status.and_then(|status| status.lag_ms(broker.time().timestamp)),
+                problems: status.map_or(1, |status| status.problems.len()),
             }
         });
         all.collect()
@@ -47,24 +48,24 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, all: &[MirrorMetrics]) -> 
     if all.is_empty() {
         return Ok(());
     }
-    let open = || all.iter().filter(|it| !it.is_promoted);
-    let or_infinite = |lag: Option<u64>| lag.map_or(f64::INFINITY, |it| it as f64);
+    let open = || all.iter().filter(|mirror| !mirror.is_promoted);
+    let or_infinite = |lag: Option<u64>| lag.map_or(f64::INFINITY, |lag| lag as f64);
     gauge_family(
         encoder,
         "ottla_mirror_lag_records",
         "Offsets that a mirror's source has, and that are not committed here; infinite if unknown.",
-        open().map(|it| (it.labels(), or_infinite(it.lag_records))),
+        open().map(|mirror| (mirror.labels(), or_infinite(mirror.lag_records))),
     )?;
     gauge_family(
         encoder,
         "ottla_mirror_lag_seconds",
         "Age of the cut to which a forced promotion would return; infinite if unknown.",
-        open().map(|it| (it.labels(), or_infinite(it.lag_ms) / 1000.0)),
+        open().map(|mirror| (mirror.labels(), or_infinite(mirror.lag_ms) / 1000.0)),
     )?;
     gauge_family(
         encoder,
         "ottla_mirror_problems",
         "Problems of a mirror that need an operator.",
-        all.iter().map(|it| (it.labels(), it.problems)),
+        all.iter().map(|mirror| (mirror.labels(), mirror.problems)),
     )
 }

@@ -26,7 +26,9 @@ pub(crate) struct RemoteMetrics {
 
 impl RemoteMetrics {
     pub(crate) fn of(remote: &Remote) -> RemoteMetrics {
-        let (traffic, load) = (remote.bucket().traffic(), |it: &AtomicU64| it.load(Relaxed));
+        let (traffic, load) = (remote.bucket().traffic(), |counter: &AtomicU64| {
+            counter.load(Relaxed)
+        });
         RemoteMetrics {
             status: remote.status(),
             backup_age: remote.backup_age(),
@@ -44,13 +46,15 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &RemoteMetrics) -> 
         encoder,
         "ottla_remote_requests_total",
         "Requests to the object store, by operation.",
-        Operation::ALL.map(|(it, name)| ([("operation", name)], stats.requests[it as usize])),
+        Operation::ALL
+            .map(|(operation, name)| ([("operation", name)], stats.requests[operation as usize])),
     )?;
     counter_family(
         encoder,
         "ottla_remote_errors_total",
         "Requests that the object store failed or did not answer, by operation.",
-        Operation::ALL.map(|(it, name)| ([("operation", name)], stats.errors[it as usize])),
+        Operation::ALL
+            .map(|(operation, name)| ([("operation", name)], stats.errors[operation as usize])),
     )?;
     metrics! { encoder;
         gauge "ottla_remote_up" = i64::from(stats.status.problems.is_empty()),
@@ -73,7 +77,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &RemoteMetrics) -> 
     };
     let age = stats.backup_age;
     metrics! { encoder;
-        gauge "ottla_backup_age_seconds" = age.map_or(f64::INFINITY, |it| it.as_secs_f64()),
+        gauge "ottla_backup_age_seconds" = age.map_or(f64::INFINITY, |age| age.as_secs_f64()),
             "Age of the newest complete restore point; infinite while this broker knows of none.";
         gauge "ottla_backup_incomplete_partitions" = backup.incomplete_partitions,
             "Partitions that the last restore point has only as of an earlier one.";

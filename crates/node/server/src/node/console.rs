@@ -90,7 +90,7 @@ impl ottla_console::Node for ConsoleNode {
             problems: status.problems,
             is_drill: status.is_drill,
             has_backup: status.backup.is_some(),
-            backup_age_ms: age.and_then(|it| it.as_millis().try_into().ok()),
+            backup_age_ms: age.and_then(|age| age.as_millis().try_into().ok()),
         })
     }
 

@@ -61,7 +61,7 @@ impl Node {
                 }
                 has_warned = false;
                 let published = link.metadata.load().index;
-                let newer = controller.with_image(|it| (it.index != published).then(|| it.clone()));
+                let newer = controller.with_image(|image| (image.index != published).then(|| image.clone()));
                 link.metadata.publish(newer, drop);
                 if let Some((stream, principal)) = connection {
                     gateway.serve(stream, principal);

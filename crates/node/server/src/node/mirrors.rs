@@ -17,7 +17,8 @@ impl Node {
     pub(super) fn start_mirrors(
         &self,
         broker: BrokerHandle,
-        (groups, transactions): (GroupsHandle, TransactionsHandle),
+        groups: GroupsHandle,
+        transactions: TransactionsHandle,
     ) -> ServeEncoded {
         let mirrors = Mirrors::new(broker, Arc::clone(&self.config), groups, transactions);
         let (own, stop) = (mirrors.clone(), self.stop_services.clone());

@@ -40,7 +40,8 @@ impl QuorumContact {
     /// an election may explain it.
     pub(super) fn staleness(&self, (broker, controller): &Roles) -> Option<Staleness> {
         if let Some(broker) = broker {
-            let is_stale = |it: &Staleness| it.age >= ELECTION_GRACE || !broker.is_ready();
+            let is_stale =
+                |staleness: &Staleness| staleness.age >= ELECTION_GRACE || !broker.is_ready();
             return broker.staleness().filter(is_stale);
         }
         let contact = controller.as_ref().and_then(ControllerHandle::last_contact);

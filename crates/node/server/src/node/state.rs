@@ -195,8 +195,9 @@ impl NodeState {
         }
         let damaged = broker.scrub_status().damaged;
         let is_damaged = |id: PartitionId| {
-            damaged.iter().any(|it| {
-                image.topic_name(id.topic_id) == Some(&*it.topic) && it.partition == id.partition
+            damaged.iter().any(|damage| {
+                image.topic_name(id.topic_id) == Some(&*damage.topic)
+                    && damage.partition == id.partition
             })
         };
         let backlog = catch_up.backlog(&image, broker_id, is_damaged)?;
@@ -222,7 +223,7 @@ impl NodeState {
         let broker = self.broker.lock().clone();
         let of_image = |broker: &BrokerHandle| {
             let image = broker.image();
-            [image.group_config_ledger(), image.partition_ledger()].map(|it| it.usage())
+            [image.group_config_ledger(), image.partition_ledger()].map(|ledger| ledger.usage())
         };
         let pairs = [
             self.groups.lock().as_ref().map(GroupsHandle::usage),
@@ -246,7 +247,12 @@ impl NodeStatus for NodeState {
         let mut budgets = self.port_budgets();
         budgets.extend(self.state_usage());
         budgets.extend(self.events.usage());
-        budgets.extend(self.gateway.lock().iter().flat_map(|it| it.budgets()));
+        budgets.extend(
+            self.gateway
+                .lock()
+                .iter()
+                .flat_map(|gateway| gateway.budgets()),
+        );
         budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
         let remote = self.remote.lock().clone();
         budgets.extend(remote.iter().flat_map(Remote::usage));
@@ -255,7 +261,7 @@ impl NodeStatus for NodeState {
             .controller
             .lock()
             .as_ref()
-            .and_then(|it| it.with_image(finalized));
+            .and_then(|controller| controller.with_image(finalized));
         let on_broker = broker
             .as_ref()
             .and_then(|broker| finalized(&broker.image()));

@@ -49,13 +49,13 @@ async fn probe(broker: BrokerHandle, monitor: Monitor, peers: &watch::Sender<Pee
         images.mark_unchanged();
         let (image, known, monitor) = (broker.image(), peers.borrow().clone(), &monitor);
         let others = image.brokers.values();
-        let others = others.filter(|it| it.broker_id != broker.broker_id());
+        let others = others.filter(|peer| peer.broker_id != broker.broker_id());
         let probes = others
             .filter(|_| image.level() >= Level::V2)
-            .filter_map(|it| {
-                let (id, epoch) = (it.broker_id, it.epoch);
+            .filter_map(|peer| {
+                let (id, epoch) = (peer.broker_id, peer.epoch);
                 let is_known = known.contains(&(epoch, true));
-                (is_known || it.in_service())
+                (is_known || peer.in_service())
                     .then_some(async move { (epoch, is_known || monitor.reaches(id, epoch).await) })
             });
         let probes = Vec::from_iter(probes);
@@ -92,14 +92,17 @@ async fn report(
         images.mark_unchanged();
         let image = broker.image();
         let own = image.broker(broker.broker_id());
-        let own = own.filter(|it| Some(it.epoch) == broker.broker_epoch());
+        let own = own.filter(|record| Some(record.epoch) == broker.broker_epoch());
         let own = own.filter(|_| image.level() >= Level::V2);
         let mut is_done = match own {
             Some(own) => declare_cordon(&broker, &config, &image, own).await,
             None => true,
         };
         let serving = own.filter(|own| own.in_service());
-        let activation = image.history.position(image.index).map(|it| it.activation);
+        let activation = image
+            .history
+            .position(image.index)
+            .map(|position| position.activation);
         let current = serving.map(|own| (activation, own.epoch));
         if let Some(own) = serving.filter(|_| current != recipient || Instant::now() >= due) {
             let elapsed = std::mem::replace(&mut sampled_at, Instant::now()).elapsed();
@@ -107,7 +110,9 @@ async fn report(
             due = sampled_at + INTERVAL + Duration::from_millis(replicas.len() as u64);
             samples = advance(
                 &samples,
-                replicas.iter().map(|it| (it.id, it.size_bytes)),
+                replicas
+                    .iter()
+                    .map(|replica| (replica.id, replica.size_bytes)),
                 elapsed,
             );
             let (dirs, peers) = (broker.log_dirs(), peers.borrow().clone());
@@ -212,17 +217,17 @@ fn usage(
         topics.entry(id.topic_id).or_default().push(replica);
     }
     let usable = |is_open: bool| {
-        let disks = disks.iter().filter(move |it| it.is_open == is_open);
-        disks.map(|it| it.usable_bytes)
+        let disks = disks.iter().filter(move |disk| disk.is_open == is_open);
+        disks.map(|disk| disk.usable_bytes)
     };
     Usage {
         broker_id: own.broker_id,
         broker_epoch: own.epoch,
-        total_bytes: disks.iter().map(|it| it.total_bytes).sum(),
-        usable_bytes: disks.iter().map(|it| it.usable_bytes).sum(),
+        total_bytes: disks.iter().map(|disk| disk.total_bytes).sum(),
+        usable_bytes: disks.iter().map(|disk| disk.usable_bytes).sum(),
         closed_bytes: usable(false).sum(),
         largest_free_bytes: usable(true).max().unwrap_or(0),
-        has_failed_disk: dirs.iter().any(|it| it.failed),
+        has_failed_disk: dirs.iter().any(|dir| dir.failed),
         topics: topics.into_iter().collect(),
         peers,
     }
@@ -230,7 +235,13 @@ fn usage(
 
 fn is_alike(one: &Usage, other: &Usage) -> bool {
     let step = (one.total_bytes / SPACE_STEPS).max(1);
-    let free = |it: &Usage| [it.usable_bytes, it.closed_bytes, it.largest_free_bytes];
+    let free = |usage: &Usage| {
+        [
+            usage.usable_bytes,
+            usage.closed_bytes,
+            usage.largest_free_bytes,
+        ]
+    };
     let is_near = |(one, other): (u64, u64)| one.abs_diff(other) < step && (one > 0) == (other > 0);
     (one.total_bytes, &one.topics, &one.peers) == (other.total_bytes, &other.topics, &other.peers)
         && one.has_failed_disk == other.has_failed_disk

@@ -161,7 +161,10 @@ impl Scan {
         let mut ranges = cx.console.block_on(ranges)?;
         // A search that ends earlier is not cut short by the transaction.
         ranges.retain(|key, range| self.whole.0[&key.partition].end >= range.start);
-        Ok(ranges.values().map(|it| it.end.abs_diff(it.start)).sum())
+        Ok(ranges
+            .values()
+            .map(|range| range.end.abs_diff(range.start))
+            .sum())
     }
 
     /// Returns the cursor that continues this search, and retries its failed partitions.

@@ -78,7 +78,10 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     rows.retain(|Broker { record, .. }| {
         matches(&record.broker_id.to_string())
             || record.rack.as_deref().is_some_and(&matches)
-            || record.endpoints.iter().any(|it| matches(&it.host))
+            || record
+                .endpoints
+                .iter()
+                .any(|endpoint| matches(&endpoint.host))
     });
     render(&List {
         cx: &cx,
@@ -109,7 +112,10 @@ impl Reports {
         cx.set_unreachable(&throughput.unreachable);
         // The last sample of a silent broker is not its current traffic.
         let image = cx.image();
-        let mut live: Vec<i32> = image.live_brokers().map(|it| it.broker_id.get()).collect();
+        let mut live: Vec<i32> = image
+            .live_brokers()
+            .map(|broker| broker.broker_id.get())
+            .collect();
         live.retain(|id| sees_cluster && !throughput.unreachable.contains(id));
         throughput.value.retain(|id, _| live.contains(id));
         Ok(Reports { quorum, throughput })

@@ -45,9 +45,17 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     params.allow(&["q", "sort", "order", "page"])?;
     let found = sources::reader(&cx).describe_clients(None).await?;
     let (mut rows, matches) = (found.clients, params.matcher());
-    rows.retain(|it| {
-        let texts = [&it.client_id, &it.principal, &it.address, &it.software];
-        texts.into_iter().chain(&it.risks).any(|text| matches(text))
+    rows.retain(|client| {
+        let texts = [
+            &client.client_id,
+            &client.principal,
+            &client.address,
+            &client.software,
+        ];
+        texts
+            .into_iter()
+            .chain(&client.risks)
+            .any(|text| matches(text))
     });
     render(&List {
         cx: &cx,
@@ -88,7 +96,7 @@ pub(super) async fn show(
     let mut found = sources::reader(&cx)
         .describe_clients(Some(id.uuid()))
         .await?;
-    (found.clients).retain(|it| it.principal.as_str() == params.get("user"));
+    (found.clients).retain(|client| client.principal.as_str() == params.get("user"));
     let (mut client, matches) = (found.clients.pop().ok_or_else(missing)?, params.matcher());
     client.metrics.retain(|metric| {
         let mut topics = metric

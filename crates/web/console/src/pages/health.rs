@@ -15,7 +15,11 @@ const VOTER_SILENCE: Duration = Duration::from_secs(3);
 /// whether the user may see the quorum and every topic.
 pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static str, &'static str) {
     let problems = health.problems();
-    let worst = health.partitions.iter().map(|it| it.status).min();
+    let worst = health
+        .partitions
+        .iter()
+        .map(|partition| partition.status)
+        .min();
     let (tone, impact) = match worst {
         _ if problems.contains(&Problem::NoQuorum) => (
             "bad",
@@ -63,7 +67,9 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     let is_own = broker.broker_id.get() == cx.console.node_id;
     let full_disks = cx.full_disks.get_or_init(|| {
         let image = cx.image();
-        let faults = image.partitions().flat_map(|(_, it)| &it.disk_faults);
+        let faults = image
+            .partitions()
+            .flat_map(|(_, partition)| &partition.disk_faults);
         let full = faults.filter(|(_, fault)| **fault == DiskFault::Full);
         full.map(|(id, _)| *id).collect()
     });
@@ -104,7 +110,8 @@ mod tests {
     #[test]
     fn a_partial_view_is_never_green_and_still_warns() {
         let mut health = Health::default();
-        let tones = |health: &Health| [true, false].map(|it| summary(health, it).1);
+        let tones =
+            |health: &Health| [true, false].map(|is_complete| summary(health, is_complete).1);
         assert_eq!(tones(&health), ["ok", ""]);
         health.brokers.insert(BrokerId(2), NodeStatus::Down);
         assert_eq!(tones(&health), ["warn", "warn"]);

@@ -69,8 +69,13 @@ pub(super) async fn problems(cx: &Context) -> Option<Vec<String>> {
     if cx.image().mirrors.is_empty() || !cx.allows(Operation::Describe, Resource::CLUSTER) {
         return None;
     }
-    let first =
-        |it: &DescribedMirror| Some(format!("mirror {}: {}", it.name, it.problems.first()?));
+    let first = |mirror: &DescribedMirror| {
+        Some(format!(
+            "mirror {}: {}",
+            mirror.name,
+            mirror.problems.first()?
+        ))
+    };
     Some(match sources::reader(cx).describe_mirrors().await {
         Ok(mirrors) => mirrors.iter().filter_map(first).collect(),
         Err(error) => vec![format!("the mirrors are not checked: {error}")],

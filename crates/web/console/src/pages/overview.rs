@@ -91,7 +91,8 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
     let image = cx.image();
     cx.set_unreachable(&throughput.unreachable);
     let mut controllers = quorum.as_ref().map(health::controllers).unwrap_or_default();
-    controllers.retain(|id, it| *it != NodeStatus::NotVoter || !image.quorum.removed.contains(id));
+    controllers
+        .retain(|id, status| *status != NodeStatus::NotVoter || !image.quorum.removed.contains(id));
     // An active controller that has lost its majority still describes the quorum for a moment.
     let lacks_quorum = sees_cluster && !Health::has_majority(&controllers);
     if lacks_quorum {
@@ -108,9 +109,9 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         }
     });
     let bucket = cx.console.node.bucket().filter(|_| sees_cluster);
-    let unusable = bucket.iter().filter(|it| !it.problems.is_empty());
+    let unusable = bucket.iter().filter(|bucket| !bucket.problems.is_empty());
     let bucket_problems = unusable
-        .map(|it| (BrokerId(cx.console.node_id), it.problems.clone()))
+        .map(|bucket| (BrokerId(cx.console.node_id), bucket.problems.clone()))
         .collect();
     let mut page = Overview {
         cx: &cx,

@@ -125,7 +125,8 @@ impl Topic {
                 &self.partition,
                 offset,
                 records,
-                (WRITER_HEADER, writer.as_bytes()),
+                WRITER_HEADER,
+                writer.as_bytes(),
             )
             .await?)
     }

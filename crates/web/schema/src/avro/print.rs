@@ -65,7 +65,7 @@ impl Printer<'_> {
             Kind::Record(fields) => {
                 let fields = fields
                     .iter()
-                    .map(|field| self.field(field, namespace, depth));
+                    .map(|(name, field)| self.field(name, field, namespace, depth));
                 members.push(("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
             }
             Kind::Enum(symbols) => {
@@ -102,12 +102,13 @@ impl Printer<'_> {
 
     fn field(
         &mut self,
-        (name, field): (&String, &Field),
+        name: &str,
+        field: &Field,
         namespace: &str,
         depth: usize,
     ) -> Result<Json, SchemaError> {
         let schema = self.schema(field.type_id, namespace, depth)?;
-        let mut members = vec![("name", name.as_str().into()), ("type", schema)];
+        let mut members = vec![("name", name.into()), ("type", schema)];
         for key in ["doc", "default", "order"] {
             members.extend(pick(&field.attributes, key));
         }

@@ -43,7 +43,8 @@ impl Meter<'_> {
     /// Runs `validate` on a document of `bytes` bytes, until `proceed` returns false.
     pub(super) fn run<T>(
         proceed: &dyn Fn() -> bool,
-        (bytes, name_states): (usize, usize),
+        bytes: usize,
+        name_states: usize,
         validate: impl FnOnce(&Meter<'_>) -> PayloadResult<T>,
     ) -> PayloadResult<T> {
         let meter = Meter::new(proceed, bytes, name_states);

@@ -73,8 +73,13 @@ pub(super) fn lower(
         features.presence != LEGACY_REQUIRED,
         "fields cannot be required by default",
     )?;
-    let definitions = (&mut file.messages, &mut file.enums, &mut file.extensions);
-    lowering.definitions(&file.package, features, definitions)?;
+    lowering.definitions(
+        &file.package,
+        features,
+        &mut file.messages,
+        &mut file.enums,
+        &mut file.extensions,
+    )?;
     // In proto2 every field has presence. JSON then omits absent fields, and nothing else changes.
     file.syntax = if lowering.fits_proto3 {
         "proto3"
@@ -99,7 +104,9 @@ impl Lowering<'_> {
         &mut self,
         scope: &str,
         features: Features,
-        (messages, enums, extensions): (&mut Vec<Message>, &mut Vec<Enum>, &mut Vec<Field>),
+        messages: &mut [Message],
+        enums: &mut [Enum],
+        extensions: &mut Vec<Field>,
     ) -> Result {
         for message in messages {
             self.message(&qualify(scope, &message.name), features, message)?;
@@ -167,11 +174,9 @@ impl Lowering<'_> {
         self.definitions(
             name,
             features,
-            (
-                &mut message.messages,
-                &mut message.enums,
-                &mut message.extensions,
-            ),
+            &mut message.messages,
+            &mut message.enums,
+            &mut message.extensions,
         )
     }
 

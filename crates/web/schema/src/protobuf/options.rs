@@ -81,7 +81,7 @@ impl Encoder<'_> {
         )?;
         tokens.expect("=")?;
         let mut encoded = Vec::new();
-        self.values_of(&slot, tokens, (parents.len(), false), &mut encoded)?;
+        self.values_of(&slot, tokens, parents.len(), false, &mut encoded)?;
         for parent in parents.iter().rev() {
             put_message(parent, &std::mem::take(&mut encoded), &mut encoded);
         }
@@ -128,15 +128,16 @@ impl Encoder<'_> {
         &mut self,
         slot: &Slot,
         tokens: &mut Tokens<'_>,
-        level: (usize, bool),
+        depth: usize,
+        in_braces: bool,
         out: &mut Vec<u8>,
     ) -> Result {
         if !slot.repeated || !tokens.eat("[")? {
-            return self.value(slot, tokens, level, out);
+            return self.value(slot, tokens, depth, in_braces, out);
         }
         let mut more = tokens.token != "]";
         while more {
-            self.value(slot, tokens, level, out)?;
+            self.value(slot, tokens, depth, in_braces, out)?;
             more = tokens.eat(",")?;
         }
         tokens.expect("]")
@@ -147,7 +148,8 @@ impl Encoder<'_> {
         &mut self,
         slot: &Slot,
         tokens: &mut Tokens<'_>,
-        (depth, in_braces): (usize, bool),
+        depth: usize,
+        in_braces: bool,
         out: &mut Vec<u8>,
     ) -> Result {
         self.count(depth)?;
@@ -240,7 +242,7 @@ impl Encoder<'_> {
         if !tokens.eat(":")? && slot.kind.as_message().is_none() {
             return Err(tokens.expected("':'"));
         }
-        self.values_of(slot, tokens, (depth, true), out)
+        self.values_of(slot, tokens, depth, true, out)
     }
 
     /// The rest of `[type.googleapis.com/pkg.Name] { ... }`.

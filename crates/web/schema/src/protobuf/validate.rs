@@ -56,11 +56,11 @@ impl Level<'_> {
                 break;
             }
             let Some(field) = message.and_then(|message| message.field(number)) else {
-                self.value(Content::Opaque, (number, wire_type), input)?;
+                self.value(Content::Opaque, number, wire_type, input)?;
                 continue;
             };
             let result = if wire_type == field.wire_type {
-                self.value(field.content, (number, wire_type), input)
+                self.value(field.content, number, wire_type, input)
             } else {
                 self.packed(field, wire_type, input)
             };
@@ -87,7 +87,8 @@ impl Level<'_> {
     fn value(
         self,
         content: Content,
-        (number, wire_type): (usize, WireType),
+        number: usize,
+        wire_type: WireType,
         input: &mut Input<'_>,
     ) -> PayloadResult {
         let nested = Self {
@@ -121,7 +122,7 @@ impl Level<'_> {
         }
         let mut items = delimited(input)?;
         while !items.0.is_empty() {
-            self.value(Content::Opaque, (0, field.wire_type), &mut items)?;
+            self.value(Content::Opaque, 0, field.wire_type, &mut items)?;
         }
         Ok(())
     }
@@ -136,10 +137,12 @@ impl Level<'_> {
     ) -> Box<PayloadError> {
         if field.is_list && !field.packable {
             let mut index = 0;
-            while let Ok(tag) = tag(&mut preceding)
-                && self.value(Content::Opaque, tag, &mut preceding).is_ok()
+            while let Ok((number, wire_type)) = tag(&mut preceding)
+                && self
+                    .value(Content::Opaque, number, wire_type, &mut preceding)
+                    .is_ok()
             {
-                index += usize::from(tag.0 == field.number);
+                index += usize::from(number == field.number);
             }
             error = error.within(format!("[{index}]"));
         }

@@ -166,10 +166,13 @@ impl World {
         if from.delayed_count < bounds.late {
             let report = sender.report().filter(|_| reports);
             let frame = receiver.frame(sender.id, sender.log.len());
-            if let Some(next) = report.and_then(|it| self.delay(from, Late::ToBroker(leader, it))) {
+            if let Some(next) =
+                report.and_then(|report| self.delay(from, Late::ToBroker(leader, report)))
+            {
                 moves.push((Move::ReportLate { follower, leader }, next));
             }
-            if let Some(next) = frame.and_then(|it| self.delay(from, Late::ToBroker(follower, it)))
+            if let Some(next) =
+                frame.and_then(|frame| self.delay(from, Late::ToBroker(follower, frame)))
             {
                 moves.push((Move::ReplicateLate { follower, leader }, next));
             }

@@ -25,7 +25,11 @@ impl World {
         let logs = Vec::from_iter(image.all_remote_logs());
         (self.objects.logs).retain(|id, _| image.remote_log(*id).is_some());
         for (id, log) in logs {
-            if self.objects.logs.get(&id).is_none_or(|it| it.0 != log)
+            if self
+                .objects
+                .logs
+                .get(&id)
+                .is_none_or(|known| known.0 != log)
                 && let Err(error) = self.check_remote_log(id, log)
             {
                 self.violated("P-62", format!("{log:?} is committed, but {error}"));
@@ -82,22 +86,30 @@ impl World {
     ) -> Result<(Vec<Segment>, BTreeSet<String>), BucketError> {
         let bucket = &self.objects.direct;
         let mut segments = direct(bucket.get_segments(id, &direct(bucket.get_manifest(id, log))?))?;
-        segments.retain(|it| it.end > log.start);
-        let needed = segments.iter().map(|it| names::segment(id, it.data.id));
-        let needed = needed.chain(log.manifest.map(|it| names::manifest(id, it)));
+        segments.retain(|segment| segment.end > log.start);
+        let needed = segments
+            .iter()
+            .map(|segment| names::segment(id, segment.data.id));
+        let needed = needed.chain(log.manifest.map(|manifest| names::manifest(id, manifest)));
         let needed = needed.collect();
         Ok((segments, needed))
     }
 
     /// Checks the batches of a segment. Returns the offsets of their records, in a compacted log.
-    fn check_segment(&mut self, id: PartitionId, it: Segment) -> Result<Vec<i64>, BucketError> {
-        let (bucket, name) = (&self.objects.direct, names::segment(id, it.data.id));
-        let index = direct(bucket.get_index(&name, it.data))?;
+    fn check_segment(
+        &mut self,
+        id: PartitionId,
+        segment: Segment,
+    ) -> Result<Vec<i64>, BucketError> {
+        let (bucket, name) = (&self.objects.direct, names::segment(id, segment.data.id));
+        let index = direct(bucket.get_index(&name, segment.data))?;
         let bytes = direct(bucket.get_chunks(&name, &index.chunks))?.concat();
         let valid = batches(&bytes).map_while(Result::ok);
-        let valid = valid.take_while(|(header, _)| header.next_offset() <= it.end);
+        let valid = valid.take_while(|(header, _)| header.next_offset() <= segment.end);
         let bytes = &bytes[..valid.map(|(_, batch)| batch.len()).sum()];
-        Ok(self.check_uploaded("P-62", id, it.start.get(), bytes).1)
+        Ok(self
+            .check_uploaded("P-62", id, segment.start.get(), bytes)
+            .1)
     }
 
     /// Checks that `bytes` are the committed batches from offset `next` on, or what compaction has
@@ -112,7 +124,8 @@ impl World {
         let mut offsets = Vec::new();
         for (header, batch) in batches(bytes).map_while(Result::ok) {
             let (facts, committed) = (BatchFacts::of(&header), self.committed.batches(id));
-            let expected = committed.get(committed.partition_point(|it| it.next < facts.next));
+            let expected =
+                committed.get(committed.partition_point(|batch| batch.next < facts.next));
             let is_valid = match &mut self.compaction {
                 None => expected == Some(&facts) && facts.base <= next,
                 Some(_) if header.record_count == 0 => expected.is_some(),
@@ -155,7 +168,7 @@ impl World {
         };
         self.params.bucket.is_some_and(|params| {
             params.backup_ms > 0
-                || configs().is_some_and(|it| it.contains_key("remote.storage.enable"))
+                || configs().is_some_and(|configs| configs.contains_key("remote.storage.enable"))
         })
     }
 
@@ -170,13 +183,17 @@ impl World {
     /// Checks that the objects of all remote logs and listed restore points exist.
     pub(super) fn check_needed_objects(&mut self) {
         let contents = self.objects.store.contents.lock();
-        let logs = self.objects.logs.values().map(|it| ("P-62", None, &it.1));
+        let logs = self
+            .objects
+            .logs
+            .values()
+            .map(|known| ("P-62", None, &known.1));
         let points = self.objects.points.iter();
         let mut all = logs.chain(points.map(|(id, needed)| ("P-63", Some(*id), needed)));
         let missing = all.find_map(|(rule, point, needed)| {
             let name = needed
                 .iter()
-                .find(|it| !contents.objects.contains_key(*it))?;
+                .find(|name| !contents.objects.contains_key(*name))?;
             let user = point.map_or("its remote log".to_owned(), names::point);
             Some((rule, format!("{name} is missing, and {user} needs it")))
         });
@@ -203,7 +220,7 @@ impl World {
             let upload = || {
                 let mut logs = self.partitions.iter().filter_map(|id| broker.led_log(*id));
                 let end = |log: &ottla_broker::LedLog| log.remote.unwrap_or_default().log.end;
-                let log = logs.find(|it| end(it) < it.reader.closed_offset())?;
+                let log = logs.find(|log| end(log) < log.reader.closed_offset())?;
                 Some(format!("the upload of {} from {}", log.id, end(&log)))
             };
             let missing = problem.or_else(download).or_else(upload)?;
@@ -238,7 +255,8 @@ impl World {
         for id in [&self.partitions[..], &self.transactions.output].concat() {
             let (whole, compaction) = (self.both_tiers(id), self.compaction.as_ref()?);
             let highest = compaction.originals.highest.get(&id);
-            if let Some(whole) = whole.filter(|_| highest.is_some_and(|it| !it.lost_replacements))
+            if let Some(whole) =
+                whole.filter(|_| highest.is_some_and(|highest| !highest.lost_replacements))
                 && let Some((rule, offset, what)) = compaction.find_violation(id, &whole, self.now)
             {
                 self.violated(

@@ -24,7 +24,9 @@ impl World {
         if id.is_complete {
             self.trace.reach("a restore point was complete");
             self.objects.backed_up_at = self.now;
-            let ends = point.partitions().map(|(_, it)| (it.id, it.end.get()));
+            let ends = point
+                .partitions()
+                .map(|(_, partition)| (partition.id, partition.end.get()));
             let checked = self
                 .transactions
                 .ledger
@@ -41,7 +43,12 @@ impl World {
         }
         // A point that arrives after a newer one may have expired on its way. The collector has
         // then deleted its objects, and deletes the point in its next run.
-        if self.objects.points.range(id..).any(|it| it.0.is_complete) {
+        if self
+            .objects
+            .points
+            .range(id..)
+            .any(|(point, _)| point.is_complete)
+        {
             self.trace
                 .reach("a restore point arrived after a newer one");
             return Ok(());
@@ -53,7 +60,7 @@ impl World {
             needed.extend(self.segments_of(partition.id, &partition.remote)?.1);
             if partition.remote.end < partition.end {
                 let tails = &part.tails[partition.first_tail..];
-                needed.extend(tails.iter().map(|it| names::tail(it.id)));
+                needed.extend(tails.iter().map(|tail| names::tail(tail.id)));
             }
         }
         self.objects.points.insert(id, needed);

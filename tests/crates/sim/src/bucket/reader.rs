@@ -29,7 +29,7 @@ impl World {
     /// Returns whether a broker would read an offset from the bucket.
     pub(crate) fn is_remote(&self, node: usize, id: PartitionId, offset: i64) -> bool {
         let seen = self.seen.get(&(node, id));
-        self.params.bucket.is_some() && seen.is_some_and(|it| offset < it.log_start)
+        self.params.bucket.is_some() && seen.is_some_and(|seen| offset < seen.log_start)
     }
 }
 

@@ -29,7 +29,10 @@ impl World {
             if before.incarnation == incarnation || before.unreadable {
                 continue;
             }
-            let originals = self.compaction.as_mut().map(|it| it.originals_at(self.now));
+            let originals = self
+                .compaction
+                .as_mut()
+                .map(|compaction| compaction.originals_at(self.now));
             let after = refreshed(ReplicaState::default(), incarnation, &replica, originals);
             let (broker, id) = (at.id, replica.id);
             if after.unreadable && !replica.failed {

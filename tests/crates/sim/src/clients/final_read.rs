@@ -11,7 +11,7 @@ use crate::world::World;
 impl World {
     /// Reads every partition from its leader, and returns its start and its batches.
     pub(crate) fn final_read(&mut self) -> Vec<(PartitionId, i64, Vec<BatchFacts>)> {
-        for remote in self.nodes.iter().filter_map(|it| it.remote.as_ref()) {
+        for remote in self.nodes.iter().filter_map(|node| node.remote.as_ref()) {
             remote.client.is_instant.store(true, Ordering::Relaxed);
         }
         let mut logs = Vec::new();
@@ -31,7 +31,7 @@ impl World {
     /// Returns the log start offset that clients see, given that of a local log.
     pub(crate) fn first_offset(&self, id: PartitionId, local_start: i64) -> i64 {
         let remote = self.controllers.image().remote_log(id);
-        remote.map_or(local_start, |it| it.start.get())
+        remote.map_or(local_start, |log| log.start.get())
     }
 
     fn read_all(&mut self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {

@@ -82,7 +82,7 @@ impl World {
         if self.is_remote(node, id, from) {
             let (end, _) = self.check_uploaded("P-40", id, from, bytes);
             let committed = self.committed.batches(id);
-            let position = |offset| committed.partition_point(|it| it.next <= offset);
+            let position = |offset| committed.partition_point(|batch| batch.next <= offset);
             into.extend(&committed[position(from)..position(end).max(position(from))]);
             return Ok(());
         }
@@ -112,7 +112,10 @@ impl World {
     /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
     /// get there without further writes (L-6).
     pub(crate) fn unfinished_compaction(&mut self) -> Option<String> {
-        let compaction = self.compaction.as_ref().filter(|it| !it.clocks_jump)?;
+        let compaction = self
+            .compaction
+            .as_ref()
+            .filter(|compaction| !compaction.clocks_jump)?;
         compaction.params.config.max_lag_ms?;
         let local = self.seen.iter().find_map(|((node, id), seen)| {
             // Consumer groups keep writing to the offsets topic, so ignore its recent records.

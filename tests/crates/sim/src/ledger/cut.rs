@@ -18,11 +18,17 @@ impl Ledger {
                 // The job's state records in the cut, from this transaction's decision on.
                 let states = (self.decided_at.get(&span.transaction))
                     .map_or(&[][..], |at| &self.state_log[&transaction.job][*at..]);
-                let mut states = states.iter().take_while(|it| has(&it.id, it.offset));
+                let mut states = states
+                    .iter()
+                    .take_while(|state| has(&state.id, state.offset));
                 let is_decided = states.next().is_some();
-                let is_completed = states.any(|it| !it.is_prepared);
+                let is_completed = states.any(|state| !state.is_prepared);
                 let has_marker = marker.is_some_and(|offset| has(id, offset));
-                let records = span.batches.iter().filter(|it| has(id, it.base)).count();
+                let records = span
+                    .batches
+                    .iter()
+                    .filter(|batch| has(id, batch.base))
+                    .count();
                 let commits = is_decided && transaction.decision == Some(true);
                 is_unfinished |= records > 0 && !has_marker;
                 let problem = if commits && records < span.batches.len() {

@@ -152,7 +152,7 @@ impl Client {
         self.send(Work::Request(Request {
             operation,
             name: name.to_owned(),
-            effect: run.map(|it| drop(done.send(it))).boxed(),
+            effect: run.map(|result| drop(done.send(result))).boxed(),
             reply,
         }));
         match replied.await {

@@ -95,7 +95,7 @@ impl Compaction {
                 .records
                 .iter()
                 .rev()
-                .take_while(|it| it.offset >= seen.log_start)
+                .take_while(|record| record.offset >= seen.log_start)
             {
                 let offset = record.offset;
                 let is_stored = stored.next_if_eq(&&offset).is_some();

@@ -97,7 +97,10 @@ fn a_topic_that_is_deleted_during_its_creation_leaves_nothing() {
     rig.settle();
     assert!(futures::FutureExt::now_or_never(request).unwrap()[0].is_err());
     assert!(rig.shard.registry.all().is_empty());
-    assert_eq!(["", "-delete"].map(|it| rig.directories(it)), [JOB_MAX; 2]);
+    assert_eq!(
+        ["", "-delete"].map(|suffix| rig.directories(suffix)),
+        [JOB_MAX; 2]
+    );
 }
 
 #[test]
@@ -179,7 +182,8 @@ fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
         ..Faults::default()
     });
     let job = std::thread::spawn(disk.flush_pool.take().unwrap());
-    let is_temporary = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "tmp");
+    let is_temporary =
+        |path: &std::path::PathBuf| path.extension().is_some_and(|extension| extension == "tmp");
     while !rig.files.paths("/data".as_ref()).iter().any(is_temporary) {
         assert!(!job.is_finished());
         std::thread::yield_now();

@@ -11,6 +11,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// How long a member has to send the description before another heartbeat is asked.
 const REQUEST_INTERVAL_MS: u64 = 30_000;
 
+/// The graph of a streams application's processors. It is only displayed, and no assignment depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// The nodes by subtopology id.
@@ -19,6 +20,7 @@ pub struct Description {
     pub global_stores: Vec<[Node; 2]>,
 }
 
+/// A source, processor or sink in the description of a topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
     pub name: String,

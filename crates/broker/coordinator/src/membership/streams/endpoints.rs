@@ -18,6 +18,7 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+/// Partition indexes, grouped by topic name.
 pub type TopicPartitions = Vec<(String, Vec<i32>)>;
 
 /// The input partitions of every instance that has an endpoint.

@@ -122,7 +122,8 @@ impl World {
                 self.coordinator.write(2, |write| match choice % 2 {
                     0 => write.reset(
                         id(0),
-                        (Offset::ZERO, Default::default()),
+                        Offset::ZERO,
+                        Default::default(),
                         &TestTopics::default(),
                     ),
                     _ => drop(write.delete(|_| true)),

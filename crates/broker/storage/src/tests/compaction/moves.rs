@@ -23,7 +23,7 @@ fn switch(
     copy: &mut LogCopy,
 ) -> Result<Option<Log>, LogDirError> {
     let end = rig.log.log_end_offset();
-    target.take_over((&rig.dir, &mut rig.log), copy, end, NOW)
+    target.take_over(&rig.dir, &mut rig.log, copy, end, NOW)
 }
 
 /// Describes all that a move must keep.
@@ -144,7 +144,7 @@ fn s40_a_crash_at_any_step_leaves_one_complete_log() {
             let holders = || {
                 Vec::from_iter(
                     dirs.iter()
-                        .filter(|it| !it.list_partitions().unwrap().is_empty()),
+                        .filter(|log_dir| !log_dir.list_partitions().unwrap().is_empty()),
                 )
             };
             duplicates += holders().len() / 2;

@@ -12,8 +12,8 @@ fn directories(configured: &Configured) -> Vec<&Path> {
     let server = &configured.server;
     let logs = server.log_dirs.iter().filter(|_| server.roles.broker);
     let metadata = server.roles.controller.then_some(&*server.metadata_log_dir);
-    let mut directories: Vec<&Path> = logs.map(|it| &**it).collect();
-    directories.extend(metadata.filter(|it| !directories.contains(it)));
+    let mut directories: Vec<&Path> = logs.map(|directory| &**directory).collect();
+    directories.extend(metadata.filter(|directory| !directories.contains(directory)));
     directories
 }
 
@@ -35,8 +35,11 @@ pub(super) fn obstacle(
 
 fn check(node: &Container, directory: &Path, file: Option<&Path>, all: &[Container]) -> Result {
     let reject = |reason: &str| Err(ChaosError(reason.to_owned()));
-    let is_plain = !directory.components().any(|it| it == Component::ParentDir);
-    let holders = (node.mounts()).filter(|it| is_plain && directory.starts_with(&it.destination));
+    let is_plain = !directory
+        .components()
+        .any(|component| component == Component::ParentDir);
+    let holders =
+        (node.mounts()).filter(|mount| is_plain && directory.starts_with(&mount.destination));
     let Some(holder) = holders.max_by_key(|mount| mount.destination.components().count()) else {
         return reject("is not on a volume");
     };

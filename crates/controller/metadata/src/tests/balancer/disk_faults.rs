@@ -40,7 +40,7 @@ fn a_replica_on_a_full_or_failed_disk_is_rebuilt_elsewhere_after_the_repair_dela
         let record = site.world.record(id);
         assert_eq!(
             [record.replicas, record.isr],
-            [[1, 2, 4]; 2].map(|it| ids(&it))
+            [[1, 2, 4]; 2].map(|brokers| ids(&brokers))
         );
     }
 }

@@ -51,7 +51,7 @@ fn repair_does_not_wait_for_leveling() {
     assert_eq!(site.moving(), 2);
     let is_source = |id: &i32| {
         let mut records = site.records().into_iter();
-        records.any(|(_, it)| it.removing_replicas.contains(&BrokerId(*id)))
+        records.any(|(_, record)| record.removing_replicas.contains(&BrokerId(*id)))
     };
     let other = (1..=3).find(|id| !is_source(id)).unwrap();
     site.flag(other, Decommissioning, true);
@@ -177,7 +177,7 @@ fn a_reassignment_to_a_stopped_broker_is_shown_as_blocking_a_drain() {
     site.world.reassign(id, Some(&[2, 5])).unwrap();
     site.flag(1, Decommissioning, true);
     let mut rows = site.settle(MINUTE).partitions;
-    rows.retain(|it| it.id == id);
+    rows.retain(|row| row.id == id);
     assert_eq!(rows[0].state, MoveState::Blocked);
     assert!(rows[0].reason.contains("waits for broker 5"), "{rows:?}");
 }
@@ -196,7 +196,7 @@ fn p56_a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
     site.world.fence(1);
     assert_eq!(site.settle(MINUTE).totals.blocked, 1);
     site.settle(15 * MINUTE);
-    assert!((4..=6).all(|it| site.world.record(id).isr.contains(&BrokerId(it))));
+    assert!((4..=6).all(|broker_id| site.world.record(id).isr.contains(&BrokerId(broker_id))));
     assert_eq!(site.moving(), 0);
 }
 
@@ -210,7 +210,7 @@ fn half_drained(leaving: &[i32], brokers: i32) -> (Site, PartitionId, Vec<i32>) 
     }
     site.round();
     let added = site.world.record(id).adding_replicas.clone();
-    let added = Vec::from_iter(added.iter().map(|it| it.get()));
+    let added = Vec::from_iter(added.iter().map(|broker_id| broker_id.get()));
     site.world.set_isr(id, &[1, 2, 3, added[0]]).unwrap();
     (site, id, added)
 }
@@ -259,5 +259,8 @@ fn a_lower_factor_that_an_operator_cancels_is_not_applied_after_a_new_target() {
     site.world.reassign(id, None).unwrap();
     site.settle(MINUTE);
     let isr = site.world.record(id).isr.clone();
-    assert!((1..=3).all(|it| isr.contains(&BrokerId(it))), "{isr:?}");
+    assert!(
+        (1..=3).all(|broker_id| isr.contains(&BrokerId(broker_id))),
+        "{isr:?}"
+    );
 }

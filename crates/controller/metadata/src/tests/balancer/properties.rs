@@ -16,8 +16,8 @@ proptest! {
             match (kind, broker) {
                 (0, Some(_)) => site.world.fence(id),
                 (1, Some(_)) => site.world.start(id),
-                (2, Some(it)) => drop(site.flag(id, Decommissioning, !it.has(Decommissioning))),
-                (3, Some(it)) => drop(site.flag(id, Maintenance, !it.has(Maintenance))),
+                (2, Some(broker)) => drop(site.flag(id, Decommissioning, !broker.has(Decommissioning))),
+                (3, Some(broker)) => drop(site.flag(id, Maintenance, !broker.has(Maintenance))),
                 (4, _) => {
                     let wanted = u16::try_from(id).unwrap();
                     factor = if site.set_factor(wanted) == Outcome::Done { wanted } else { factor };

@@ -43,8 +43,9 @@ fn x20_a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
     site.round();
     let copied_to_4 = |number| {
         let mut records = site.records();
-        records
-            .retain(|(id, it)| id.topic_id == topic_id(number) && it.adding_replicas == ids(&[4]));
+        records.retain(|(id, record)| {
+            id.topic_id == topic_id(number) && record.adding_replicas == ids(&[4])
+        });
         records.len()
     };
     assert_eq!((copied_to_4(1), copied_to_4(2)), (5, 15));
@@ -160,7 +161,11 @@ fn p56_a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
     for (id, factor) in [(4, 3), (3, 2), (2, 1)] {
         assert_eq!(force(&mut site, id), Outcome::Done);
         site.settle(MINUTE);
-        assert!(site.records().iter().all(|(_, it)| it.isr.len() == factor));
+        assert!(
+            site.records()
+                .iter()
+                .all(|(_, record)| record.isr.len() == factor)
+        );
         assert_eq!(site.held(id), 0);
     }
     assert!(refusal(force(&mut site, 1)).contains("the cluster needs one"));

@@ -95,7 +95,8 @@ impl Produce {
             let Ok(source) = source else { break };
             let errors_max = RECORD_ERRORS_MAX.div_ceil(unpassed);
             let mut slice = SLICE_MIN;
-            while self.schema_checks().any(|it| it.rejection.is_none()) && Instant::now() < deadline
+            while self.schema_checks().any(|check| check.rejection.is_none())
+                && Instant::now() < deadline
             {
                 let slot = slots.acquire(&cx.peer.tenant, 1).await;
                 let (own, source) = (cx.clone(), Arc::clone(source));

@@ -45,7 +45,8 @@ impl Produce {
     fn create_entries(&mut self, cx: &RequestContext, Topics { image, found }: Topics) {
         let requested = std::mem::take(&mut self.request.topics);
         self.topics = Vec::with_capacity(requested.len());
-        self.entries = Vec::with_capacity(requested.iter().map(|it| it.partitions.len()).sum());
+        self.entries =
+            Vec::with_capacity(requested.iter().map(|topic| topic.partitions.len()).sum());
         for (topic, found) in requested.into_iter().zip(&found) {
             let found = found.as_ref().map_err(|code| *code);
             let found = found

@@ -67,7 +67,9 @@ async fn dead_letters(
         .is_some_and(is_true);
     let image = cx.image();
     let configs = image.topic_configs(&name);
-    let consent = configs.as_ref().and_then(|it| it.get(CONSENT_KEY));
+    let consent = configs
+        .as_ref()
+        .and_then(|configs| configs.get(CONSENT_KEY));
     let is_ready = consent.is_some_and(is_true);
     (!name.is_empty() && sources::sees_topic(cx, &name)).then_some((name, is_ready, copies))
 }

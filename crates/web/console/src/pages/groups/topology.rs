@@ -55,7 +55,7 @@ pub(in crate::pages) async fn show(
     super::describe(&cx, id).await?;
     let parts = sources::reader(&cx).describe_topology(id).await?;
     let nodes = parts.iter().flat_map(|(_, nodes)| nodes);
-    let items = parts.len() + nodes.map(|it| 1 + it.successors.len()).sum::<usize>();
+    let items = parts.len() + nodes.map(|node| 1 + node.successors.len()).sum::<usize>();
     let is_too_large = items > ITEMS_MAX;
     let parts = parts.into_iter().filter(|_| !is_too_large);
     let drawings = parts.map(|(title, nodes)| draw(title, &nodes)).collect();
@@ -68,9 +68,9 @@ pub(in crate::pages) async fn show(
 }
 
 fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
-    let positions = BTreeMap::from_iter(nodes.iter().map(|it| &it.name).zip(0..));
-    let successors = nodes.iter().map(|it| {
-        it.successors
+    let positions = BTreeMap::from_iter(nodes.iter().map(|node| &node.name).zip(0..));
+    let successors = nodes.iter().map(|node| {
+        node.successors
             .iter()
             .filter_map(|name| positions.get(name).copied())
     });
@@ -79,7 +79,7 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
     let boxes = Vec::from_iter(nodes.iter().zip(rows(&successors)).map(|(node, row)| {
         let count = columns.entry(row).or_default();
         *count += 1;
-        node_box(node, ((*count - 1) * CELL.0, row * CELL.1))
+        node_box(node, (*count - 1) * CELL.0, row * CELL.1)
     }));
     let edges = successors.iter().enumerate().flat_map(|(from, targets)| {
         let ((x, y), boxes) = (boxes[from].at, &boxes);
@@ -89,10 +89,14 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
             format!("M{x} {y}C{x} {middle} {to_x} {middle} {to_x} {to_y}m-4 -6l4 6l4 -6")
         })
     });
-    let corners = boxes.iter().map(|it| (it.at.0 + BOX.0, it.at.1 + BOX.1));
+    let corners = boxes
+        .iter()
+        .map(|node| (node.at.0 + BOX.0, node.at.1 + BOX.1));
     Drawing {
         title: shorten(&title),
-        size: corners.fold((0, 0), |size, it| (size.0.max(it.0), size.1.max(it.1))),
+        size: corners.fold((0, 0), |size, corner| {
+            (size.0.max(corner.0), size.1.max(corner.1))
+        }),
         edges: edges.collect(),
         boxes,
     }
@@ -113,7 +117,7 @@ fn rows(successors: &[Vec<usize>]) -> Vec<usize> {
     rows
 }
 
-fn node_box(node: &TopologyNode, at: (usize, usize)) -> NodeBox {
+fn node_box(node: &TopologyNode, left: usize, top: usize) -> NodeBox {
     let (kind, label) = match node.node_type {
         1 => ("source", "from"),
         3 => ("sink", "to"),
@@ -123,11 +127,11 @@ fn node_box(node: &TopologyNode, at: (usize, usize)) -> NodeBox {
         .source_topics
         .iter()
         .chain(&node.sink_topic)
-        .map(|it| &it.0);
-    let names = Vec::from_iter(topics.chain(&node.stores).map(|it| it.as_str()));
+        .map(|topic| &topic.0);
+    let names = Vec::from_iter(topics.chain(&node.stores).map(|name| name.as_str()));
     let details = (!names.is_empty()).then(|| format!("{label} {}", names.join(", ")));
     NodeBox {
-        at,
+        at: (left, top),
         kind,
         name: shorten(&node.name),
         details: shorten(&details.unwrap_or_default()),
