@@ -17,6 +17,10 @@ pub enum DiskError {
     /// retried.
     #[error("temporarily unable to open files")]
     TooManyFiles,
+    /// Another operation on the same partition directory has to finish first. Nothing changed, and
+    /// the operation can be retried.
+    #[error("another operation on the partition directory has not finished")]
+    Busy,
     /// An earlier error made the whole directory unusable in this process (S-6).
     #[error("the log directory failed earlier")]
     DirectoryFailed,
@@ -34,7 +38,7 @@ impl DiskError {
     /// Returns whether the error is temporary, so that a later retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
-            DiskError::NoSpace | DiskError::TooManyFiles => true,
+            DiskError::NoSpace | DiskError::TooManyFiles | DiskError::Busy => true,
             DiskError::DirectoryFailed | DiskError::Io { .. } => false,
         }
     }
@@ -62,6 +66,9 @@ pub enum AppendError {
     /// The process is out of file descriptors. The log is intact.
     #[error("temporarily unable to open files")]
     TooManyFiles,
+    /// See [`DiskError::Busy`].
+    #[error("another operation on the partition directory has not finished")]
+    Busy,
     /// The log directory is offline, because of this or an earlier I/O error (S-6).
     #[error("the log directory is offline")]
     Io(#[source] DiskError),
@@ -100,6 +107,7 @@ impl From<DiskError> for AppendError {
         match error {
             DiskError::NoSpace => AppendError::NoSpace,
             DiskError::TooManyFiles => AppendError::TooManyFiles,
+            DiskError::Busy => AppendError::Busy,
             error @ (DiskError::DirectoryFailed | DiskError::Io { .. }) => AppendError::Io(error),
         }
     }
@@ -188,6 +196,29 @@ pub enum CleanError {
     SegmentTooLarge,
 }
 
+/// Why the content of `meta.properties` is not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum MetaError {
+    #[error("not valid UTF-8")]
+    Encoding,
+    #[error("{0}")]
+    Syntax(java_properties::PropertiesError),
+    #[error("written by Apache Kafka with ZooKeeper: use an empty directory")]
+    ZooKeeper,
+    #[error("version {0:?} instead of 1")]
+    Version(String),
+    #[error("node.id is missing")]
+    NoNodeId,
+    #[error("node.id {0:?} is not a number")]
+    NodeId(String),
+    /// The value of `key` is not a UUID in the notation that the key uses.
+    #[error("{key}: {error}")]
+    Id {
+        key: &'static str,
+        error: Box<dyn std::error::Error + Send + Sync>,
+    },
+}
+
 /// Why an operation on a log directory as a whole failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {
@@ -204,7 +235,7 @@ pub enum LogDirError {
     Meta {
         /// The path of `meta.properties`.
         path: PathBuf,
-        reason: String,
+        reason: MetaError,
     },
     /// The directory belongs to another node (S-10).
     #[error("the log directory belongs to node {found}, this is node {expected}")]

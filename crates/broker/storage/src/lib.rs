@@ -63,7 +63,7 @@ pub use cleaner_marks::CleanerMarks;
 pub use config::{CompactionConfig, JournalConfig, LogConfig};
 pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{
-    AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, ReadError,
+    AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, MetaError, ReadError,
 };
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;

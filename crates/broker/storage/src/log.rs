@@ -387,9 +387,9 @@ impl Log {
 
     fn ensure_writable(&mut self) -> Result<(), DiskError> {
         if self.detached {
-            // Return a retriable error for this log only. `NoSpace` would pause the whole
-            // directory.
-            return Err(DiskError::TooManyFiles);
+            // The interrupted truncation must be repeated first. Its cause may be a full disk, but
+            // `NoSpace` would pause the whole directory.
+            return Err(DiskError::Busy);
         }
         self.state.ensure_online()?;
         self.retry_producer_rebuild()

@@ -7,6 +7,8 @@ use ottla_types::{BrokerEpoch, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::error::MetaError;
+
 pub(crate) const META: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const LOCK: &str = ".lock";
@@ -61,37 +63,40 @@ impl MetaProperties {
 
     /// Parses `meta.properties`. Uses `new_id` if `directory.id` is missing, as with older Kafka
     /// versions.
-    pub(crate) fn decode(bytes: &[u8], new_id: Uuid) -> Result<MetaProperties, String> {
-        let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_owned())?;
-        let properties =
-            java_properties::read(text.as_bytes()).map_err(|error| error.to_string())?;
+    pub(crate) fn decode(bytes: &[u8], new_id: Uuid) -> Result<MetaProperties, MetaError> {
+        let text = std::str::from_utf8(bytes).map_err(|_| MetaError::Encoding)?;
+        let properties = java_properties::read(text.as_bytes()).map_err(MetaError::Syntax)?;
         let values: BTreeMap<&str, &str> = properties
             .iter()
             .map(|(key, value)| (key.as_str(), value.trim()))
             .collect();
         let version = values.get("version").copied().unwrap_or_default();
         if version == "0" {
-            return Err(
-                "written by Apache Kafka with ZooKeeper: use an empty directory".to_owned(),
-            );
+            return Err(MetaError::ZooKeeper);
         }
         if version != "1" {
-            return Err(format!("version {version:?} instead of 1"));
+            return Err(MetaError::Version(version.to_owned()));
         }
-        let node_id = values.get("node.id").ok_or("node.id is missing")?;
+        let node_id = values.get("node.id").ok_or(MetaError::NoNodeId)?;
         let node_id = node_id
             .parse()
-            .map_err(|_| format!("node.id {node_id:?} is not a number"))?;
+            .map_err(|_| MetaError::NodeId((*node_id).to_owned()))?;
         let directory_id = match values.get("directory.id") {
             None => new_id,
             Some(text) => text
                 .parse::<TopicId>()
-                .map_err(|error| format!("directory.id: {error}"))?
+                .map_err(|error| MetaError::Id {
+                    key: "directory.id",
+                    error: error.into(),
+                })?
                 .uuid(),
         };
         let formation_id = match values.get(FORMATION) {
             None => Uuid::nil(),
-            Some(text) => Uuid::parse_str(text).map_err(|error| format!("{FORMATION}: {error}"))?,
+            Some(text) => Uuid::parse_str(text).map_err(|error| MetaError::Id {
+                key: FORMATION,
+                error: error.into(),
+            })?,
         };
         let cluster_id = values.get("cluster.id").map(|id| (*id).to_owned());
         Ok(MetaProperties {
@@ -173,8 +178,8 @@ mod tests {
             directory_id: Uuid::from_u128(77),
         };
         assert_eq!(
-            MetaProperties::decode(&meta.encode(), Uuid::nil()),
-            Ok(meta)
+            MetaProperties::decode(&meta.encode(), Uuid::nil()).unwrap(),
+            meta
         );
         let epoch = BrokerEpoch::new(12);
         assert_eq!(

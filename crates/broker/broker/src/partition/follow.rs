@@ -237,7 +237,7 @@ impl Partition {
                 self.disk.space.mark_full();
                 self.on_no_space(env, now);
             }
-            AppendError::TooManyFiles => {
+            AppendError::TooManyFiles | AppendError::Busy => {
                 warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "follower append failed");
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             }

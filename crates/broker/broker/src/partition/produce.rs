@@ -491,7 +491,7 @@ fn continues(last: &BatchHeader, next: &BatchHeader) -> bool {
 fn produce_error(error: &AppendError) -> ProduceError {
     match error {
         AppendError::NoSpace => ProduceError::NoSpace,
-        AppendError::TooManyFiles => ProduceError::Throttled,
+        AppendError::TooManyFiles | AppendError::Busy => ProduceError::Throttled,
         AppendError::Io(_) => ProduceError::Storage,
         AppendError::BatchTooLarge { .. } => ProduceError::BatchTooLargeForSegment,
         AppendError::Corrupt(_)

@@ -60,13 +60,13 @@ impl Partition {
                     Ok(false)
                 ) =>
             {
-                DiskError::TooManyFiles
+                DiskError::Busy
             }
             Err(error) => self.open_error(&error.to_string()),
         };
         match &error {
             DiskError::NoSpace => self.disk.space.mark_full(),
-            DiskError::TooManyFiles => {}
+            DiskError::TooManyFiles | DiskError::Busy => {}
             DiskError::DirectoryFailed | DiskError::Io { .. } => self.fail(env, &error),
         }
         Err(error.into())

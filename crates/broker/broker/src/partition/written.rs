@@ -23,6 +23,7 @@ impl Partition {
             AppendError::NoSpace => self.disk.space.mark_full(),
             AppendError::Corrupt(_)
             | AppendError::TooManyFiles
+            | AppendError::Busy
             | AppendError::BatchTooLarge { .. }
             | AppendError::OutOfOrder { .. }
             | AppendError::EpochRegressed { .. }

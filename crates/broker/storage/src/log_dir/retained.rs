@@ -112,8 +112,7 @@ impl LogDir {
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
         let restored = self.unless_busy(id, || self.restore_claimed(topic, id, current));
-        // The transient error makes the caller try again.
-        restored.unwrap_or(Err(DiskError::TooManyFiles.into()))
+        restored.unwrap_or(Err(DiskError::Busy.into()))
     }
 
     /// Runs `change`, or returns `None` if another thread is changing this retained log.

@@ -301,7 +301,7 @@ fn failed_full_truncation_rejects_appends_until_retried() {
     rig.files.set_faults(Faults::default());
     let rejected = rig.log.append_as_leader(batch("b", 1), epoch(0), NOW);
     // The error must not be `NoSpace`, which would pause all logs in the directory.
-    assert!(matches!(rejected, Err(AppendError::TooManyFiles)));
+    assert!(matches!(rejected, Err(AppendError::Busy)));
     assert!(rig.log.begin_flush().is_none());
     rig.log.truncate_fully_and_start_at(offset(100)).unwrap();
     let appended = rig
