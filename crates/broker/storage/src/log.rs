@@ -8,22 +8,20 @@
 //! * Opening or truncating a log starts a new log generation. Flush completions from another
 //!   generation are ignored.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
-use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, TimeBounds, WallClockMs};
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, TimeBounds};
 
 use crate::active::ActiveSegment;
 use crate::config::LogConfig;
-use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
+use crate::derived::{DerivedFiles, PendingEpochs};
 use crate::dir_state::{DirState, LiveOffsets};
 use crate::epoch_cache::EpochCache;
 use crate::error::{DiskError, LogError};
-use crate::producer_snapshot;
 use crate::producers::{ActiveProducer, Producers, SequenceVerdict};
 use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::Segment;
@@ -32,11 +30,13 @@ mod active_file;
 mod append;
 mod compact;
 mod damage;
+mod dir_sync;
 mod flush;
 mod handover;
 mod journaling;
 mod open;
 mod page_cache;
+mod producer_state;
 mod rebuild;
 mod recover;
 mod retention;
@@ -52,12 +52,6 @@ pub use open::Recovery;
 pub(crate) use open::{Marks, OpenLog};
 pub use page_cache::OldPages;
 pub use retention::DeletedSegment;
-
-/// Maximum number of producer snapshots waiting to be written. The oldest is dropped first.
-const PENDING_SNAPSHOTS_MAX: usize = 4;
-
-/// Minimum ratio of appended bytes to producer snapshot size, which bounds write amplification.
-const SNAPSHOT_RATIO: u64 = 16;
 
 /// A partition log. Only its owner modifies it; other threads read through [`Log::reader`].
 #[derive(Debug)]
@@ -80,49 +74,21 @@ pub struct Log {
     epochs: EpochCache,
     /// Incremented on every change to `epochs`.
     epochs_version: u64,
-    producers: Producers,
+    producers: producer_state::ProducerState,
     shared: Arc<Shared>,
     mark: Arc<LiveOffsets>,
     derived: Arc<DerivedFiles>,
     /// Sealed segments that are not known to be durable.
     unsynced: Vec<Arc<Segment>>,
-    /// Counts file creations and removals. The directory needs an fsync while `dir_synced` is
-    /// lower.
-    dir_changes: u64,
-    dir_synced: u64,
+    dir_sync: dir_sync::DirSync,
     journaling: journaling::Journaling,
     taken_pages: page_cache::Taken,
-    pending_snapshots: Vec<PendingSnapshot>,
-    /// Bytes appended since the latest producer snapshot, which recovery would have to replay.
-    unsnapshotted_bytes: u64,
-    /// Offsets of the producer snapshots that are on disk or waiting to be written.
-    snapshots: BTreeSet<Offset>,
-    /// The offset of the newest producer snapshot on disk, up to which segments may be deleted.
-    durable_snapshot: Offset,
-    /// The log start offset at which a producer snapshot could not be written. Segments below it are
-    /// deleted once `unsaved` has their producers (P-23).
-    failed_snapshot: Offset,
-    unsaved: unsaved::UnsavedProducers,
-    /// Producers that appends have evicted since the last [`Log::evict_producers`].
-    evictions: usize,
     /// Set while the `recovery-floor` file exists. The file can be removed once a checkpoint with a
     /// higher serial number than this is durable.
     floor: Option<u64>,
     /// Set if the segment files were removed but no new active segment could be created.
     detached: bool,
-    /// Set while `producers` does not match the log, because a truncation could not rebuild it.
-    producers_stale: bool,
-    /// The base offset of the first segment when the log was opened or last truncated, if no snapshot
-    /// covered the offsets below it.
-    lacks_producers_below: Option<Offset>,
-    /// The last leader epoch of the records that were imported, if any were.
-    imported_epoch: Option<LeaderEpoch>,
-    /// Time when the cleaner first saw each dirty segment, by base offset. Tracked only if
-    /// `max.compaction.lag.ms` is set.
-    dirty_since: BTreeMap<Offset, WallClockMs>,
-    /// Time when the cleaner first saw each dirty segment sealed, by end offset. It is an upper
-    /// bound on the append time of the segment's records.
-    closed_since: BTreeMap<Offset, WallClockMs>,
+    first_seen: compact::FirstSeen,
 }
 
 impl Log {
@@ -196,7 +162,7 @@ impl Log {
         if self.epochs.assign(epoch, start_offset) {
             self.epochs_version += 1;
             if active(Mutant::ProducersForgotten) {
-                self.producers = Producers::default();
+                self.producers.current = Producers::default();
             }
         }
     }
@@ -205,43 +171,31 @@ impl Log {
     /// [`Log::ensure_producer_state`] first.
     #[must_use]
     pub fn check_sequence(&self, header: &BatchHeader) -> SequenceVerdict {
-        let imported_end = self.imported_end();
-        let verdict = self.producers.check(header, imported_end);
-        // Once the last imported batch is deleted, nothing shows which of the deleted batches were
-        // imported. Refuse a batch whose verdict depends on that (P-8).
-        let is_end_unknown = imported_end > 0
-            && self
-                .imported_epoch
-                .is_some_and(|epoch| self.epochs.floor(epoch).is_none());
-        if is_end_unknown
-            && verdict != self.producers.check(header, 0)
-            && !active(Mutant::DeletedBatchesCountAsImported)
-        {
-            return SequenceVerdict::Forgotten;
-        }
-        verdict
+        self.producers
+            .check_sequence(header, &self.epochs, self.log_end_offset())
     }
 
     /// Returns whether the log has state for this producer.
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.producers
+            .current
             .own(producer_id, self.imported_end())
             .is_some()
     }
 
     /// Returns the state of the partition's idempotent producers, sorted by id.
     pub fn producers(&self) -> Vec<ActiveProducer> {
-        self.producers.describe()
+        self.producers.current.describe()
     }
 
     /// Returns the number of producers, each of which takes up to [`crate::PRODUCER_BYTES`].
     pub fn producer_count(&self) -> usize {
-        self.producers.len()
+        self.producers.current.len()
     }
 
     /// Returns whether [`Log::expire_producers`] has anything to look at.
     pub fn has_producers(&self) -> bool {
-        !self.producers.is_empty()
+        !self.producers.current.is_empty()
     }
 
     /// Expires producers that have been idle for `producer_id_expiration_ms`. Call it periodically:
@@ -249,7 +203,7 @@ impl Log {
     /// took a snapshot, which the next [`FlushJob`] writes.
     pub fn expire_producers(&mut self, now: MonotonicMs, time: TimeBounds) -> bool {
         let expiration_ms = self.config.producer_id_expiration_ms;
-        let is_snapshot_due = self.producers.expire(now, time, expiration_ms);
+        let is_snapshot_due = self.producers.current.expire(now, time, expiration_ms);
         if is_snapshot_due {
             self.queue_snapshot();
         }
@@ -260,11 +214,11 @@ impl Log {
     /// then takes a snapshot, so that recovery does not load them again. Returns their number, plus
     /// the number that appends have evicted since the last call.
     pub fn evict_producers(&mut self, max: usize) -> usize {
-        let evicted = self.producers.bound(max);
+        let evicted = self.producers.current.bound(max);
         if evicted > 0 {
             self.queue_snapshot();
         }
-        evicted + std::mem::take(&mut self.evictions)
+        evicted + self.producers.take_evictions()
     }
 
     /// Includes the active segment.
@@ -290,8 +244,10 @@ impl Log {
     /// Takes a producer state snapshot for the next [`FlushJob`] to write, so that recovery replays
     /// only later batches.
     pub fn write_producer_snapshot(&mut self) {
-        self.unsnapshotted_bytes = 0;
-        if !self.snapshots.contains(&self.log_end_offset()) {
+        if self
+            .producers
+            .begin_snapshot_interval(self.log_end_offset())
+        {
             self.queue_snapshot();
         }
     }
@@ -299,29 +255,8 @@ impl Log {
     /// Takes a producer snapshot even if there is one at the log end offset. Writing a snapshot also
     /// brings the `.txnindex` files up to date.
     fn queue_snapshot(&mut self) {
-        let offset = self.log_end_offset();
-        if self.producers_stale
-            || self.needs_producers()
-            || self
-                .pending_snapshots
-                .last()
-                .is_some_and(|last| last.offset == offset)
-        {
-            return;
-        }
-        if self.pending_snapshots.len() >= PENDING_SNAPSHOTS_MAX {
-            self.drop_pending_snapshots(1);
-        }
-        self.pending_snapshots.push(self.snapshot());
-        self.snapshots.insert(offset);
-    }
-
-    /// Drops the `count` oldest snapshots that wait to be written.
-    fn drop_pending_snapshots(&mut self, count: usize) {
-        for dropped in self.pending_snapshots.drain(..count) {
-            if !dropped.is_rewrite {
-                self.snapshots.remove(&dropped.offset);
-            }
+        if !self.needs_producers() {
+            self.producers.queue_snapshot(self.log_end_offset());
         }
     }
 
@@ -355,7 +290,7 @@ impl Log {
         let synced = self.sync_files();
         // Even a failure may have left a snapshot, which a truncation must remove.
         if !self.needs_producers() {
-            self.snapshots.insert(self.log_end_offset());
+            self.producers.add_snapshot(self.log_end_offset());
         }
         synced?;
         Ok(self.state.sync_dir(&self.dir)?)
@@ -381,7 +316,7 @@ impl Log {
         if self.needs_producers() && !active(Mutant::MissingProducersSnapshotted) {
             return Ok(());
         }
-        let snapshot = self.snapshot();
+        let snapshot = self.producers.snapshot(self.log_end_offset());
         Ok((self.derived).write_snapshot(&self.shared, self.generation, &snapshot)?)
     }
 
@@ -402,19 +337,10 @@ impl Log {
         }
     }
 
-    fn snapshot(&self) -> PendingSnapshot {
-        PendingSnapshot {
-            offset: self.log_end_offset(),
-            producers: self.producers.clone(),
-            is_rewrite: self.snapshots.contains(&self.log_end_offset()),
-        }
-    }
-
     /// Returns whether enough bytes were appended to justify another producer snapshot.
     fn snapshot_is_due(&self) -> bool {
-        let size_bytes = producer_snapshot::size_bytes(&self.producers);
-        let min_appended_bytes = size_bytes.saturating_mul(SNAPSHOT_RATIO);
-        self.unsnapshotted_bytes >= self.config.producer_snapshot_bytes.max(min_appended_bytes)
+        self.producers
+            .is_snapshot_due(self.config.producer_snapshot_bytes)
     }
 
     fn publish_segments(&self) {

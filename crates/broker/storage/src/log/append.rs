@@ -198,12 +198,12 @@ impl Log {
     ) -> Result<(), AppendError> {
         self.prepare_truncation(base_offset).map_err(append_error)?;
         let below = ActiveSegment::create(&self.state, &self.dir, base_offset, now)?;
-        self.dir_changes += 1;
+        self.dir_sync.on_changed();
         let empty = std::mem::replace(&mut self.active, below);
         // Start a new log generation, so that earlier flushes do not count for these batches.
         self.enter_new_generation();
         let (start, flushed) = (self.log_start_offset, self.flushed_offset);
-        let producers = self.producers.clone();
+        let producers = self.producers.current.clone();
         self.flushed_offset = base_offset;
         let appended = self.append_prepared(prepared, now);
         self.log_start_offset = start;
@@ -213,7 +213,7 @@ impl Log {
             empty.base_offset()
         } else {
             self.flushed_offset = flushed;
-            self.producers = producers;
+            self.producers.current = producers;
             self.active = empty;
             self.detached = false;
             base_offset
@@ -258,7 +258,7 @@ impl Log {
                 self.holds_early_rolls,
             ) {
                 if from < at && before.is_none() {
-                    before = Some(self.producers.clone());
+                    before = Some(self.producers.current.clone());
                 }
                 let written = self
                     .write_run(&prepared[from..at], &bytes[from..at])
@@ -296,13 +296,10 @@ impl Log {
                 // A gap left by compaction belongs to the epoch of the batch after it.
                 self.assign_epoch(epoch, self.log_end_offset());
             }
-            if let Some(aborted) = self.producers.apply(header, *marker) {
+            let ids_max = self.config.producer_ids_max;
+            if let Some(aborted) = self.producers.on_appended(header, *marker, ids_max) {
                 self.shared.aborted.push(aborted);
             }
-            // Evict producers after each batch, as recovery does, so that both reach the same state
-            //
-            self.evictions += self.producers.bound(self.config.producer_ids_max);
-            self.unsnapshotted_bytes += header.size_bytes() as u64;
             self.active
                 .index_batch(header, self.config.index_interval_bytes);
         }
@@ -319,7 +316,7 @@ impl Log {
         if let Some(before) = before
             && self.log_end_offset() <= start
         {
-            self.producers = before;
+            self.producers.current = before;
             // The truncation dropped the pending producer snapshots, so take a new one.
             self.write_producer_snapshot();
         }
@@ -336,7 +333,7 @@ impl Log {
         }
         let log_end_offset = self.log_end_offset();
         let next = ActiveSegment::create(&self.state, &self.dir, log_end_offset, now)?;
-        self.dir_changes += 1;
+        self.dir_sync.on_changed();
         let sealed = self.active.seal();
         self.active = next;
         self.record_active_segment();

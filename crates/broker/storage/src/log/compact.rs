@@ -1,6 +1,7 @@
 //! The log owner's part of compaction: planning a pass, swapping segments, and updating the
 //! compaction marks when replicating from a compacted leader (ADR 13).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_types::{Offset, TimeBounds, WallClockMs};
@@ -45,7 +46,8 @@ impl Log {
         }
         self.ensure_writable()?;
         if config.max_lag_ms.is_some() {
-            self.note_dirty_segments(marks.clean, now);
+            self.first_seen
+                .update(&self.sealed, &self.active.segment, marks.clean, now);
         }
         if self.active.base_offset() < marks.touched
             || self.overdue_ms(&self.active.segment, now)? > 0
@@ -77,7 +79,7 @@ impl Log {
         for (at, segment) in stable.iter().enumerate() {
             // Cap timestamps at the segment's seal time, so that future ones cannot delay
             // compaction.
-            let closed = self.closed_since.get(&segment.end().offset).unwrap_or(&now);
+            let closed = self.first_seen.sealed_at(segment).unwrap_or(now);
             if segment.end().offset <= start {
                 clean_bytes += segment.size_bytes();
             } else if config.min_lag_ms > 0
@@ -125,7 +127,8 @@ impl Log {
     pub fn ms_until_overdue(&mut self, now: WallClockMs) -> Option<u64> {
         let lag_ms = self.config.compaction?.max_lag_ms?;
         let clean = self.cleaner_marks().clean;
-        self.note_dirty_segments(clean, now);
+        self.first_seen
+            .update(&self.sealed, &self.active.segment, clean, now);
         // One lag from now, a segment is overdue by its present age.
         let later = WallClockMs(now.0.saturating_add_unsigned(lag_ms));
         let segments = self.sealed.iter().chain([&self.active.segment]);
@@ -149,7 +152,7 @@ impl Log {
             plan,
             limits,
             self.epochs.clone(),
-            self.producers.clone(),
+            self.producers.current.clone(),
         )
     }
 
@@ -254,22 +257,6 @@ impl Log {
         self.derived.while_current(None, update).unwrap_or(Ok(()))
     }
 
-    /// Records when the broker first saw each dirty segment, so that a record timestamp in the
-    /// future cannot postpone the `max.compaction.lag.ms` deadline.
-    fn note_dirty_segments(&mut self, clean: Offset, now: WallClockMs) {
-        let segments = self.sealed.iter().chain([&self.active.segment]);
-        self.dirty_since = segments
-            .filter(|segment| segment.size_bytes() > 0 && segment.end().offset > clean)
-            .map(|segment| segment.base_offset)
-            .map(|base| (base, *self.dirty_since.get(&base).unwrap_or(&now)))
-            .collect();
-        let ends = self.sealed.iter().map(|segment| segment.end().offset);
-        self.closed_since = ends
-            .filter(|end| *end > clean)
-            .map(|end| (end, *self.closed_since.get(&end).unwrap_or(&now)))
-            .collect();
-    }
-
     /// Returns how far the age of a segment's first batch exceeds `max.compaction.lag.ms`
     /// (KIP-354).
     fn overdue_ms(&self, segment: &Segment, now: WallClockMs) -> Result<u64, LogError> {
@@ -278,10 +265,52 @@ impl Log {
         };
         let offset = segment.base_offset.max(self.log_start_offset);
         let first = self.check_scan(segment.find(offset), segment, offset)?;
-        let seen = self.dirty_since.get(&segment.base_offset).unwrap_or(&now);
+        let seen = self.first_seen.dirty_at(segment).unwrap_or(now);
         Ok(first.map_or(0, |first| {
             age_ms(now, first.header.max_timestamp.min(seen.0)).saturating_sub(max_lag_ms)
         }))
+    }
+}
+
+/// When the cleaner first saw each dirty segment, so that a record timestamp in the future cannot
+/// postpone compaction. Tracked only if `max.compaction.lag.ms` is set.
+#[derive(Debug, Default)]
+pub(super) struct FirstSeen {
+    /// By base offset.
+    dirty: BTreeMap<Offset, WallClockMs>,
+    /// By end offset.
+    sealed: BTreeMap<Offset, WallClockMs>,
+}
+
+impl FirstSeen {
+    /// Adds the segments that are new at `now`, and drops those that are gone or end below `clean`.
+    fn update(
+        &mut self,
+        sealed: &[Arc<Segment>],
+        active: &Arc<Segment>,
+        clean: Offset,
+        now: WallClockMs,
+    ) {
+        let is_dirty = |segment: &&Arc<Segment>| segment.end().offset > clean;
+        let segments = sealed.iter().chain([active]).filter(is_dirty);
+        self.dirty = segments
+            .filter(|segment| segment.size_bytes() > 0)
+            .map(|segment| (segment.base_offset, self.dirty_at(segment).unwrap_or(now)))
+            .collect();
+        let segments = sealed.iter().filter(is_dirty);
+        self.sealed = segments
+            .map(|segment| (segment.end().offset, self.sealed_at(segment).unwrap_or(now)))
+            .collect();
+    }
+
+    /// Returns when the segment was first seen with records.
+    fn dirty_at(&self, segment: &Segment) -> Option<WallClockMs> {
+        self.dirty.get(&segment.base_offset).copied()
+    }
+
+    /// Returns when the segment was first seen sealed, which is after its last append.
+    fn sealed_at(&self, segment: &Segment) -> Option<WallClockMs> {
+        self.sealed.get(&segment.end().offset).copied()
     }
 }
 

@@ -73,7 +73,7 @@ impl Log {
         self.sealed.truncate(valid);
         self.enter_new_generation();
         self.detached = false;
-        self.producers_stale = true;
+        self.producers.set_stale(true);
         self.publish_segments();
         self.truncate_derived_state(end)?;
         self.rebuild_producers()

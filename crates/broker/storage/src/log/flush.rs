@@ -187,8 +187,8 @@ impl Log {
     pub(super) fn has_file_work(&self) -> bool {
         !self.unsynced.is_empty()
             || !self.journaling.retired.is_empty()
-            || self.dir_synced < self.dir_changes
-            || !self.pending_snapshots.is_empty()
+            || self.dir_sync.is_due()
+            || self.producers.has_pending_snapshots()
             || self.floor_is_obsolete()
     }
 
@@ -220,7 +220,7 @@ impl Log {
         if self.snapshot_is_due() {
             self.write_producer_snapshot();
         }
-        let snapshots = std::mem::take(&mut self.pending_snapshots);
+        let snapshots = self.producers.take_pending_snapshots();
         let snapshot_state =
             (!snapshots.is_empty()).then(|| (self.pending_epochs(), Arc::clone(&self.shared)));
         let (up_to, end) = (self.log_end_offset(), self.active.end());
@@ -236,8 +236,8 @@ impl Log {
             link: self.journaling.link.clone(),
             entry,
             active,
-            dir_changes: self.dir_changes,
-            sync_dir: self.dir_synced < self.dir_changes,
+            dir_changes: self.dir_sync.changes(),
+            sync_dir: self.dir_sync.is_due(),
             derived: Arc::clone(&self.derived),
             snapshot_state,
             snapshots,
@@ -254,7 +254,9 @@ impl Log {
         }
         match done.snapshot {
             Some((offset, true)) => self.on_snapshot_durable(offset)?,
-            Some((offset, false)) => self.failed_snapshot = offset.min(self.log_start_offset),
+            Some((offset, false)) => self
+                .producers
+                .on_snapshot_failed(offset.min(self.log_start_offset)),
             None => {}
         }
         done.result?;
@@ -274,7 +276,7 @@ impl Log {
                 .any(|synced| Arc::ptr_eq(synced, segment))
         });
         self.journaling.forget_links(&done.retired_links);
-        self.dir_synced = self.dir_synced.max(done.dir_changes);
+        self.dir_sync.on_synced(done.dir_changes);
         self.flushed_offset = self.flushed_offset.max(done.up_to);
         self.mark.set(self.flushed_offset);
         self.remove_obsolete_floor()?;
@@ -286,9 +288,9 @@ impl Log {
     }
 
     pub(super) fn on_snapshot_durable(&mut self, offset: Offset) -> Result<(), DiskError> {
-        self.durable_snapshot = self.durable_snapshot.max(offset);
+        self.producers.on_snapshot_durable(offset);
         if offset >= self.first_base_offset() {
-            self.unsaved.clear(&self.state, &self.dir)?;
+            self.producers.clear_unsaved(&self.state, &self.dir)?;
         }
         Ok(())
     }
@@ -299,26 +301,18 @@ impl Log {
             self.state
                 .remove_file(&self.dir.join(names::RECOVERY_FLOOR))?;
             self.floor = None;
-            self.dir_changes += 1;
+            self.dir_sync.on_changed();
         }
         Ok(())
     }
 
-    fn remove_obsolete_snapshots(&mut self) -> Result<(), LogError> {
-        // Keep the two newest snapshots, the durable one and those at segment base offsets.
-        while self.snapshots.len() > 2 {
-            let surplus = self.snapshots.iter().rev().skip(2).copied().find(|offset| {
-                *offset != self.active.base_offset()
-                    && *offset != self.durable_snapshot
-                    && self
-                        .sealed
-                        .binary_search_by_key(offset, |s| s.base_offset)
-                        .is_err()
-            });
-            let Some(offset) = surplus else { break };
-            self.snapshots.remove(&offset);
-            self.derived.remove_snapshot(offset)?;
-        }
-        Ok(())
+    fn remove_obsolete_snapshots(&mut self) -> Result<(), DiskError> {
+        let (sealed, active_base_offset) = (&self.sealed, self.active.base_offset());
+        let is_base_offset = |offset| {
+            let found = sealed.binary_search_by_key(&offset, |segment| segment.base_offset);
+            found.is_ok() || offset == active_base_offset
+        };
+        self.producers
+            .remove_obsolete_snapshots(is_base_offset, &self.derived)
     }
 }

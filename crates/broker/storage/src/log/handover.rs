@@ -10,17 +10,17 @@ const PRODUCERS_MAX: usize = 100_000;
 impl Log {
     /// Returns whether the log is empty and should get its leader's [`Log::producers_below_start`].
     pub fn needs_producers(&self) -> bool {
-        !self.detached && self.lacks_producers_below == Some(self.log_end_offset())
+        !self.detached && self.producers.is_missing_below(self.log_end_offset())
     }
 
     /// Returns whether a producer that looks new may have written batches of which this log has no trace.
     pub fn may_have_lost_producer(&self, producer_id: i64) -> bool {
-        self.producers.forgotten.has_unknown_ids() && !self.knows_producer(producer_id)
+        self.producers.current.forgotten.has_unknown_ids() && !self.knows_producer(producer_id)
     }
 
     /// Encodes what a replica cannot learn about the producers from the batches of this log.
     pub fn producers_below_start(&self) -> Vec<u8> {
-        let mut producers = self.producers.below(self.log_start_offset);
+        let mut producers = self.producers.current.below(self.log_start_offset);
         producers.bound(PRODUCERS_MAX);
         producer_snapshot::encode(&producers, &Manifest::default())
     }
@@ -41,15 +41,15 @@ impl Log {
                 is_rewrite: false,
             };
             // Even a failure may leave a file, which a truncation must remove.
-            self.snapshots.insert(offset);
+            self.producers.add_snapshot(offset);
             self.derived
                 .write_snapshot(&self.shared, self.generation, &snapshot)?;
             self.state.sync_dir(&self.dir)?;
-            self.producers = snapshot.producers;
+            self.producers.current = snapshot.producers;
             self.on_snapshot_durable(offset)?;
         }
         // Asking again would not help if the leader has nothing that this release can read.
-        self.lacks_producers_below = None;
+        self.producers.clear_missing();
         Ok(())
     }
 }

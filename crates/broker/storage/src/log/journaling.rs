@@ -109,7 +109,7 @@ impl Log {
             && let Ok(link) = journaling.journal.link(&self.dir, &self.active.segment)
         {
             journaling.link = Some(Arc::new(link));
-            self.dir_changes += 1;
+            self.dir_sync.on_changed();
         }
         None
     }

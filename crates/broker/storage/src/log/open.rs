@@ -9,7 +9,7 @@
 //!   above it are damage (S-24).
 //! * Recovered data is synced before it becomes readable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -20,8 +20,11 @@ use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use super::Log;
 use super::active_file::ActiveFile;
+use super::compact::FirstSeen;
 use super::damage::write_damage_marker;
+use super::dir_sync::DirSync;
 use super::journaling::Journaling;
+use super::producer_state::ProducerState;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
 use super::unsaved::UnsavedProducers;
@@ -36,7 +39,6 @@ use crate::error::LogError;
 use crate::files::{Entry, is_unreadable, read_small_file};
 use crate::journal::{Journal, Link};
 use crate::names;
-use crate::producers::Producers;
 use crate::reader::{Shared, Snapshot};
 
 /// Maximum size of `leader-epoch-checkpoint`. A larger file is treated as corrupt.
@@ -342,29 +344,17 @@ impl OpenLog {
             generation,
             epochs: EpochCache::default(),
             epochs_version: 1,
-            producers: Producers::default(),
+            producers: ProducerState::new(listing.snapshots, listing.unsaved),
             shared: Arc::new(shared),
             mark: flushed,
             derived: Arc::new(derived),
             unsynced: Vec::new(),
-            dir_changes: 0,
-            dir_synced: 0,
+            dir_sync: DirSync::default(),
             journaling: Journaling::new(self.journal),
             taken_pages: None,
-            pending_snapshots: Vec::new(),
-            unsnapshotted_bytes: 0,
-            snapshots: listing.snapshots,
-            durable_snapshot: Offset::ZERO,
-            failed_snapshot: Offset::ZERO,
-            unsaved: listing.unsaved,
-            evictions: 0,
             floor: None,
             detached: false,
-            producers_stale: false,
-            lacks_producers_below: None,
-            imported_epoch: None,
-            dirty_since: BTreeMap::new(),
-            closed_since: BTreeMap::new(),
+            first_seen: FirstSeen::default(),
         };
         // The next checkpoint that this process starts supersedes an existing `recovery-floor`
         // file.
@@ -374,10 +364,10 @@ impl OpenLog {
         log.record_active_segment();
         log.report_damage_at_open(recovered.bad_header);
         log.restore_derived(self.clean)?;
-        recovery.replayed_bytes = log.unsnapshotted_bytes;
+        recovery.replayed_bytes = log.producers.unsnapshotted_bytes();
         let changed = recovered.changed || log.recorded_start != listing.log_start;
         if self.was_unwritten {
-            log.dir_changes += 1;
+            log.dir_sync.on_changed();
             // Without the file, the log start offset is zero too.
             log.mark.set_start_file_unsynced(false);
         } else if !self.clean || had_later_snapshots || changed {

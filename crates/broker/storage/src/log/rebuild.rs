@@ -38,23 +38,13 @@ struct ReplayStart {
 impl Log {
     /// Returns the leader epochs and producer state from a full scan that ignores snapshots.
     pub(crate) fn rebuild_derived_state(&mut self) -> (EpochCache, Vec<crate::ActiveProducer>) {
-        let kept = (
-            std::mem::take(&mut self.snapshots),
-            self.epochs.clone(),
-            self.producers.clone(),
-            self.epochs_version,
-        );
-        let unsnapshotted_bytes = self.unsnapshotted_bytes;
+        let producers = std::mem::take(&mut self.producers);
+        let (epochs, epochs_version) = (self.epochs.clone(), self.epochs_version);
         self.rebuild_producers().expect("the log can be read");
         self.rebuild_epochs().expect("the log can be read");
         let rebuilt = (self.epochs.clone(), self.producers());
-        (
-            self.snapshots,
-            self.epochs,
-            self.producers,
-            self.epochs_version,
-        ) = kept;
-        self.unsnapshotted_bytes = unsnapshotted_bytes;
+        self.producers = producers;
+        (self.epochs, self.epochs_version) = (epochs, epochs_version);
         rebuilt
     }
 }
@@ -88,11 +78,11 @@ impl Log {
 
     /// Rebuilds the producer state from the newest valid snapshot and the batches after it.
     pub(super) fn rebuild_producers(&mut self) -> Result<(), LogError> {
-        self.producers_stale = false;
+        self.producers.set_stale(false);
         let result = self
             .newest_snapshot()
             .and_then(|start| self.replay_from(start, true));
-        self.producers_stale = result.is_err();
+        self.producers.set_stale(result.is_err());
         result
     }
 
@@ -103,7 +93,7 @@ impl Log {
     /// The log still cannot be read. It has no stable records until it can.
     pub fn ensure_producer_state(&mut self) -> Result<(), DiskError> {
         self.retry_producer_rebuild()?;
-        if self.producers_stale {
+        if self.producers.is_stale() {
             let corrupt = std::io::Error::other("the log is corrupt");
             return check_partition_read("rebuild the producer state of", &self.dir, Err(corrupt));
         }
@@ -112,7 +102,7 @@ impl Log {
 
     /// Retries a failed rebuild. A damaged log stays stale, and can follow until it is repaired.
     pub(super) fn retry_producer_rebuild(&mut self) -> Result<(), DiskError> {
-        if !self.producers_stale || self.damage().is_some() {
+        if !self.producers.is_stale() || self.damage().is_some() {
             return Ok(());
         }
         match self.rebuild_producers() {
@@ -125,12 +115,8 @@ impl Log {
 
     fn newest_snapshot(&self) -> Result<ReplayStart, LogError> {
         let mut kafka_snapshot = None;
-        for offset in self
-            .snapshots
-            .range(..=self.log_end_offset())
-            .rev()
-            .copied()
-        {
+        let offsets = self.producers.snapshots_in(..=self.log_end_offset());
+        for offset in offsets.into_iter().rev() {
             let read = |suffix| self.read_snapshot(offset, suffix);
             if let Some((producers, manifest)) =
                 read(names::PRODUCERS)?.and_then(|b| producer_snapshot::decode(&b))
@@ -167,17 +153,17 @@ impl Log {
     /// Removes the producer snapshots beyond the log end offset. Returns whether there were any.
     pub(super) fn remove_later_snapshots(&mut self) -> Result<bool, DiskError> {
         let end = self.log_end_offset();
-        let has_later = self.snapshots.last() > Some(&end);
+        let has_later = self.producers.newest_snapshot() > Some(end);
         if has_later {
             match self.keep_deleted_producers(end) {
                 Err(error) if !error.is_transient() => return Err(error),
                 // The snapshots must go even on a full disk, because they list truncated batches.
-                Ok(()) | Err(_) => self.remove_snapshots_from(end.next())?,
+                Ok(()) | Err(_) => self
+                    .producers
+                    .remove_snapshots_from(end.next(), &self.derived)?,
             }
         }
-        let newest = self.snapshots.last().copied().unwrap_or(Offset::ZERO);
-        self.lacks_producers_below =
-            Some(self.first_base_offset()).filter(|base_offset| *base_offset > newest);
+        self.producers.check_missing(self.first_base_offset());
         Ok(has_later)
     }
 
@@ -188,7 +174,7 @@ impl Log {
         if first == Offset::ZERO || end < first {
             return Ok(());
         }
-        for offset in self.snapshots.range(first..).copied().collect::<Vec<_>>() {
+        for offset in self.producers.snapshots_in(first..) {
             let bytes = self.read_snapshot(offset, names::PRODUCERS)?;
             let Some((producers, _)) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes))
             else {
@@ -199,17 +185,9 @@ impl Log {
                 let path = self.dir.join(names::segment_file(first, names::PRODUCERS));
                 let bytes = producer_snapshot::encode(&deleted, &Manifest::default());
                 self.state.replace_file(&path, &bytes)?;
-                self.snapshots.insert(first);
+                self.producers.add_snapshot(first);
             }
             break;
-        }
-        Ok(())
-    }
-
-    pub(super) fn remove_snapshots_from(&mut self, from: Offset) -> Result<(), DiskError> {
-        while let Some(offset) = self.snapshots.range(from..).next_back().copied() {
-            self.snapshots.remove(&offset);
-            self.derived.remove_snapshot(offset)?;
         }
         Ok(())
     }
@@ -219,15 +197,13 @@ impl Log {
         // snapshot. The replay would then join that transaction to the producer's next one.
         let may_miss_markers = start.producers.unstable.first_open().is_some()
             && start.offset < self.first_base_offset().max(self.cleaner_marks().touched);
-        self.producers = start.producers;
+        self.producers.load(start.offset, start.producers);
         if start.offset < self.first_base_offset() {
             if !self.needs_producers() {
                 tracing::warn!(dir = %self.dir.display(), "no snapshot has the producers of the deleted segments");
             }
-            self.producers = self.unsaved.state_after_loss(&self.producers);
+            self.producers.on_batches_lost();
         }
-        self.durable_snapshot = start.offset;
-        self.unsnapshotted_bytes = 0;
         let mut aborted = Vec::new();
         self.for_each_batch(start.offset, |log, segment, found, start| {
             if let Some(epoch) = found.header.leader_epoch()
@@ -238,19 +214,19 @@ impl Log {
                 log.assign_epoch(epoch, start);
             }
             aborted.extend(log.replay(segment, found)?);
-            log.unsnapshotted_bytes += found.header.size_bytes() as u64;
+            log.producers.count_unsnapshotted(&found.header);
             Ok(())
         })?;
         // Fall back to Kafka's `.snapshot` (one batch per producer) for producers that the replay
         // did not see. The log has no open transaction of such a producer.
         for (id, producer) in start.kafka_snapshot.iter().flat_map(Producers::iter) {
-            if !self.producers.contains(id) {
+            if !self.producers.current.contains(id) {
                 let mut producer = producer.clone();
                 producer.transaction_start = -1;
-                self.producers.insert(id, producer);
+                self.producers.current.insert(id, producer);
             }
         }
-        self.producers.bound(self.config.producer_ids_max);
+        self.producers.current.bound(self.config.producer_ids_max);
         if may_miss_markers || !is_index_valid {
             return self.rescan_transactions();
         }
@@ -263,14 +239,14 @@ impl Log {
     /// Rebuilds the open and the aborted transactions from all batch headers and markers.
     fn rescan_transactions(&mut self) -> Result<(), LogError> {
         tracing::info!(dir = %self.dir.display(), "rebuilding the transaction index");
-        let (producers, mut aborted) = (std::mem::take(&mut self.producers), Vec::new());
+        let (producers, mut aborted) = (std::mem::take(&mut self.producers.current), Vec::new());
         let result = self.for_each_batch(self.first_base_offset(), |log, segment, found, _| {
             aborted.extend(log.replay(segment, found)?);
             Ok(())
         });
-        let scanned = std::mem::replace(&mut self.producers, producers);
+        let scanned = std::mem::replace(&mut self.producers.current, producers);
         result?;
-        self.producers.adopt_transactions(scanned);
+        self.producers.current.adopt_transactions(scanned);
         self.shared
             .aborted
             .replace(Offset::ZERO..self.log_end_offset(), aborted);
@@ -293,9 +269,9 @@ impl Log {
         {
             header.attributes = header.attributes.without_transactional();
         }
-        let aborted = self.producers.apply(&header, marker);
+        let aborted = self.producers.current.apply(&header, marker);
         // Enforce the limit during replay too: a log can contain any number of producer ids.
-        self.producers.bound(self.config.producer_ids_max);
+        self.producers.current.bound(self.config.producer_ids_max);
         Ok(aborted.filter(|_| !active(Mutant::AbortedIndexNotRebuilt)))
     }
 

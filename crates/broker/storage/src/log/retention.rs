@@ -264,27 +264,22 @@ impl Log {
         if !self.has_producers() {
             return Ok(start);
         }
-        let saved = start.min(self.durable_snapshot);
+        let saved = start.min(self.producers.saved_below());
         let mut ends = self.sealed.iter().map(|segment| segment.end().offset);
         let Some(held) = ends.find(|end| *end > saved).filter(|end| *end <= start) else {
             return Ok(saved);
         };
-        if self.pending_snapshots.is_empty() {
+        if !self.producers.has_pending_snapshots() {
             self.queue_snapshot();
         }
-        // Stale state is never written as a snapshot.
-        let overdue = if self.producers_stale {
-            start
-        } else {
-            start.min(self.failed_snapshot)
-        };
+        let overdue = start.min(self.producers.overdue_below());
         if held > overdue {
             return Ok(saved);
         }
         if !active(Mutant::UnsavedProducersNotRecorded) {
             let spare = names::segment_file(self.first_base_offset(), names::TIME_INDEX);
-            self.unsaved
-                .record(&self.state, &self.dir, &self.producers, Some(&spare))?;
+            self.producers
+                .record_unsaved(&self.state, &self.dir, Some(&spare))?;
         }
         Ok(overdue)
     }
@@ -315,16 +310,11 @@ impl Log {
                 derived: Arc::downgrade(&self.derived),
             });
         }
-        self.dir_changes += 1;
+        self.dir_sync.on_changed();
         let first = self.first_base_offset();
         self.shared.aborted.remove(Offset::ZERO..first);
-        for offset in self.snapshots.range(..first).copied().collect::<Vec<_>>() {
-            // Keep the newest snapshot, which may be the only record of idle producers.
-            if self.snapshots.len() > 1 {
-                self.snapshots.remove(&offset);
-                self.derived.remove_snapshot(offset)?;
-            }
-        }
+        self.producers
+            .remove_snapshots_below(first, &self.derived)?;
         Ok(deleted)
     }
 

@@ -19,7 +19,7 @@ use crate::active::{ActiveSegment, FoundSegment};
 use crate::error::{DiskError, LogError};
 use crate::index::StoredEntries;
 use crate::names;
-
+use crate::producers::Producers;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
@@ -47,7 +47,9 @@ impl Log {
         let removes_aborts = offset < self.shared.aborted.end();
         let end = self.log_end_offset();
         let truncated = self.truncate_segments(offset);
-        self.producers_stale |= truncated.is_err() && self.log_end_offset() < end;
+        if truncated.is_err() && self.log_end_offset() < end {
+            self.producers.set_stale(true);
+        }
         if truncated? {
             self.rebuild_producers()?;
             if removes_aborts {
@@ -145,8 +147,8 @@ impl Log {
         self.state.ensure_online()?;
         // An electable replica may become the leader before it has its leader's producer state (P-8).
         if offset > Offset::ZERO && offset <= self.log_end_offset() {
-            self.unsaved
-                .record(&self.state, &self.dir, &self.producers, None)?;
+            self.producers
+                .record_unsaved(&self.state, &self.dir, None)?;
         }
         self.restart_at(offset)
     }
@@ -159,7 +161,8 @@ impl Log {
         self.detached = true;
         self.enter_new_generation();
         // After a crash, a remaining snapshot would be taken for the state of the restarted log.
-        self.remove_snapshots_from(Offset::ZERO)?;
+        self.producers
+            .remove_snapshots_from(Offset::ZERO, &self.derived)?;
         self.remove_segment(self.active.base_offset())?;
         for segment in std::mem::take(&mut self.sealed).iter().rev() {
             self.remove_segment(segment.base_offset)?;
@@ -175,11 +178,12 @@ impl Log {
         self.mark.set_log_start(offset);
         self.publish_segments();
         self.publish_log_start_offset();
-        let outdated = std::mem::take(&mut self.producers);
         if offset > Offset::ZERO && !active(Mutant::MissingProducersSnapshotted) {
-            self.producers = self.unsaved.state_after_loss(&outdated);
+            self.producers.on_batches_lost();
+        } else {
+            self.producers.current = Producers::default();
         }
-        self.producers_stale = false;
+        self.producers.set_stale(false);
         self.truncate_derived_state(Offset::ZERO)
     }
 
@@ -217,7 +221,7 @@ impl Log {
         self.derived.enter_generation(self.generation);
         self.shared.aborted.bump_version();
         self.journaling.retire_link();
-        self.drop_pending_snapshots(self.pending_snapshots.len());
+        self.producers.drop_pending_snapshots();
     }
 
     pub(super) fn remove_segment(&self, base_offset: Offset) -> Result<(), DiskError> {
@@ -245,7 +249,7 @@ impl Log {
         self.unsynced
             .retain(|kept| self.sealed.iter().any(|s| Arc::ptr_eq(s, kept)));
         self.remove_later_snapshots()?;
-        self.durable_snapshot = self.durable_snapshot.min(end);
+        self.producers.limit_durable_snapshot(end);
         self.epochs.truncate_from_end(end);
         self.epochs_version += 1;
         match self.derived.write_epochs(&self.pending_epochs()) {
@@ -254,9 +258,9 @@ impl Log {
             Err(error) if !error.is_transient() => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
-        self.dir_changes += 1;
+        self.dir_sync.on_changed();
         match self.state.sync_dir(&self.dir) {
-            Ok(()) => self.dir_synced = self.dir_changes,
+            Ok(()) => self.dir_sync.on_synced(self.dir_sync.changes()),
             // The next flush syncs the directory. Do not fail here: the caller must still rebuild
             // the producer state, or retries of truncated batches would count as duplicates (P-8).
             Err(error) if error.is_transient() => {}

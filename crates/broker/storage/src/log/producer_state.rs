@@ -1,0 +1,359 @@
+//! The producer state of a log, and the snapshots that save it (P-8).
+//!
+//! # Invariants
+//! * Stale state is never queued as a snapshot.
+//! * `snapshots` has the offset of every snapshot that may be on disk, so that a truncation removes
+//!   all that list truncated batches.
+//! * A segment is deleted only once a durable snapshot, or else `unsaved`, has its producers (P-23).
+
+use std::collections::BTreeSet;
+use std::ops::RangeBounds;
+use std::path::Path;
+
+use ottla_mutants::{Mutant, active};
+use ottla_records::{BatchHeader, EndTransaction};
+use ottla_types::{LeaderEpoch, Offset};
+
+use super::unsaved::UnsavedProducers;
+use crate::aborted::AbortedTransaction;
+use crate::derived::{DerivedFiles, PendingSnapshot};
+use crate::dir_state::DirState;
+use crate::epoch_cache::EpochCache;
+use crate::error::DiskError;
+use crate::producer_snapshot;
+use crate::producers::{Producers, SequenceVerdict};
+
+/// Maximum number of producer snapshots waiting to be written. The oldest is dropped first.
+const PENDING_SNAPSHOTS_MAX: usize = 4;
+
+/// Minimum ratio of appended bytes to producer snapshot size, which bounds write amplification.
+const SNAPSHOT_RATIO: u64 = 16;
+
+/// What a log knows about its idempotent producers, in memory and on disk.
+#[derive(Debug, Default)]
+pub(super) struct ProducerState {
+    /// The producers as of the log end offset, unless the state is stale.
+    pub(super) current: Producers,
+    /// Set while `current` does not match the log, because a truncation could not rebuild it.
+    is_stale: bool,
+    /// The base offset of the first segment when the log was opened or last truncated, if no snapshot
+    /// covered the offsets below it. A rebuild does not change that, so stale state may have it too.
+    missing_below: Option<Offset>,
+    /// The last leader epoch of the records that were imported, if any were.
+    imported_epoch: Option<LeaderEpoch>,
+    /// Producers that appends have evicted since the last [`ProducerState::take_evictions`].
+    evictions: usize,
+    /// Bytes appended since the latest snapshot, which recovery would have to replay.
+    unsnapshotted_bytes: u64,
+    pending_snapshots: Vec<PendingSnapshot>,
+    /// Offsets of the snapshots that are on disk or waiting to be written.
+    snapshots: BTreeSet<Offset>,
+    /// The offset of the newest snapshot on disk, up to which segments may be deleted.
+    durable_snapshot: Offset,
+    /// The log start offset at which a snapshot could not be written. Segments below it are deleted
+    /// once `unsaved` has their producers (P-23).
+    failed_snapshot: Offset,
+    unsaved: UnsavedProducers,
+}
+
+impl ProducerState {
+    /// Returns the state of a log with these files, before any snapshot is loaded.
+    pub(super) fn new(snapshots: BTreeSet<Offset>, unsaved: UnsavedProducers) -> ProducerState {
+        ProducerState {
+            snapshots,
+            unsaved,
+            ..ProducerState::default()
+        }
+    }
+
+    /// Applies an appended batch, and returns the transaction that it aborts, if any.
+    #[inline]
+    pub(super) fn on_appended(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndTransaction>,
+        producer_ids_max: usize,
+    ) -> Option<AbortedTransaction> {
+        let aborted = self.current.apply(header, marker);
+        // Evict producers after each batch, as recovery does, so that both reach the same state
+        //
+        self.evictions += self.current.bound(producer_ids_max);
+        self.count_unsnapshotted(header);
+        aborted
+    }
+
+    /// Returns the number of producers that appends have evicted since the last call.
+    pub(super) fn take_evictions(&mut self) -> usize {
+        std::mem::take(&mut self.evictions)
+    }
+
+    /// Checks the next batch of a log with these epochs, which ends at `end` (KIP-98).
+    #[inline]
+    pub(super) fn check_sequence(
+        &self,
+        header: &BatchHeader,
+        epochs: &EpochCache,
+        end: Offset,
+    ) -> SequenceVerdict {
+        let imported_end = self.imported_end(epochs, end);
+        let verdict = self.current.check(header, imported_end);
+        // Once the last imported batch is deleted, nothing shows which of the deleted batches were
+        // imported. Refuse a batch whose verdict depends on that (P-8).
+        let is_end_unknown = imported_end > 0
+            && self
+                .imported_epoch
+                .is_some_and(|epoch| epochs.floor(epoch).is_none());
+        if is_end_unknown
+            && verdict != self.current.check(header, 0)
+            && !active(Mutant::DeletedBatchesCountAsImported)
+        {
+            return SequenceVerdict::Forgotten;
+        }
+        verdict
+    }
+
+    pub(super) fn set_imported_epoch(&mut self, epoch: Option<LeaderEpoch>) {
+        self.imported_epoch = epoch;
+    }
+
+    /// Returns the offset after the last imported batch; zero for a log that was not imported.
+    #[inline]
+    pub(super) fn imported_end(&self, epochs: &EpochCache, end: Offset) -> i64 {
+        self.imported_epoch.map_or(0, |epoch| {
+            let imported = epochs.end_offset(epoch, end);
+            imported.map_or(end, |(_, end)| end).get()
+        })
+    }
+
+    #[inline]
+    pub(super) fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    pub(super) fn set_stale(&mut self, is_stale: bool) {
+        self.is_stale = is_stale;
+    }
+
+    /// Returns whether the log's first segment starts at `offset`, and nothing shows the producers
+    /// of the records below it.
+    pub(super) fn is_missing_below(&self, offset: Offset) -> bool {
+        self.missing_below == Some(offset)
+    }
+
+    /// Determines whether a snapshot covers the offsets below the log's first segment.
+    pub(super) fn check_missing(&mut self, first_base_offset: Offset) {
+        let newest = self.newest_snapshot().unwrap_or(Offset::ZERO);
+        self.missing_below = (first_base_offset > newest).then_some(first_base_offset);
+    }
+
+    /// Records that the leader has sent what it knows about the offsets below the first segment.
+    pub(super) fn clear_missing(&mut self) {
+        self.missing_below = None;
+    }
+
+    /// Starts a replay from the durable snapshot at `offset`.
+    pub(super) fn load(&mut self, offset: Offset, producers: Producers) {
+        self.current = producers;
+        self.durable_snapshot = offset;
+        self.unsnapshotted_bytes = 0;
+    }
+
+    /// Keeps only the ids of the producers, because batches are gone that no snapshot covers.
+    pub(super) fn on_batches_lost(&mut self) {
+        self.current = self.unsaved.state_after_loss(&self.current);
+    }
+
+    /// Records the ids of the producers on disk, before batches go that no snapshot covers. See
+    /// [`UnsavedProducers::record`].
+    pub(super) fn record_unsaved(
+        &mut self,
+        state: &DirState,
+        dir: &Path,
+        spare: Option<&str>,
+    ) -> Result<(), DiskError> {
+        self.unsaved.record(state, dir, &self.current, spare)
+    }
+
+    /// Removes that record, once a durable snapshot covers the batches that are gone.
+    pub(super) fn clear_unsaved(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
+        self.unsaved.clear(state, dir)
+    }
+
+    /// Counts a batch that the next recovery would have to replay.
+    #[inline]
+    pub(super) fn count_unsnapshotted(&mut self, header: &BatchHeader) {
+        self.unsnapshotted_bytes += header.size_bytes() as u64;
+    }
+
+    pub(super) fn unsnapshotted_bytes(&self) -> u64 {
+        self.unsnapshotted_bytes
+    }
+
+    /// Returns whether enough bytes, and at least `bytes_min`, were appended to justify a snapshot.
+    pub(super) fn is_snapshot_due(&self, bytes_min: u64) -> bool {
+        let size_bytes = producer_snapshot::size_bytes(&self.current);
+        self.unsnapshotted_bytes >= bytes_min.max(size_bytes.saturating_mul(SNAPSHOT_RATIO))
+    }
+
+    /// Starts counting bytes towards the next snapshot. Returns whether there is none at `end` yet.
+    pub(super) fn begin_snapshot_interval(&mut self, end: Offset) -> bool {
+        self.unsnapshotted_bytes = 0;
+        !self.snapshots.contains(&end)
+    }
+
+    /// Copies the state of a log that ends at `end`.
+    pub(super) fn snapshot(&self, end: Offset) -> PendingSnapshot {
+        PendingSnapshot {
+            offset: end,
+            producers: self.current.clone(),
+            is_rewrite: self.snapshots.contains(&end),
+        }
+    }
+
+    /// Queues a snapshot for the next flush, unless the state is stale or one at `end` is waiting.
+    pub(super) fn queue_snapshot(&mut self, end: Offset) {
+        let last = self.pending_snapshots.last();
+        if self.is_stale || last.is_some_and(|last| last.offset == end) {
+            return;
+        }
+        if self.pending_snapshots.len() >= PENDING_SNAPSHOTS_MAX {
+            self.drop_oldest_pending(1);
+        }
+        self.pending_snapshots.push(self.snapshot(end));
+        self.snapshots.insert(end);
+    }
+
+    #[inline]
+    pub(super) fn has_pending_snapshots(&self) -> bool {
+        !self.pending_snapshots.is_empty()
+    }
+
+    /// Hands the queued snapshots to a flush.
+    pub(super) fn take_pending_snapshots(&mut self) -> Vec<PendingSnapshot> {
+        std::mem::take(&mut self.pending_snapshots)
+    }
+
+    pub(super) fn drop_pending_snapshots(&mut self) {
+        self.drop_oldest_pending(self.pending_snapshots.len());
+    }
+
+    fn drop_oldest_pending(&mut self, count: usize) {
+        for dropped in self.pending_snapshots.drain(..count) {
+            if !dropped.is_rewrite {
+                self.snapshots.remove(&dropped.offset);
+            }
+        }
+    }
+
+    /// Records a snapshot that is written outside a flush. Even a failed write may leave a file.
+    pub(super) fn add_snapshot(&mut self, offset: Offset) {
+        self.snapshots.insert(offset);
+    }
+
+    pub(super) fn on_snapshot_durable(&mut self, offset: Offset) {
+        self.durable_snapshot = self.durable_snapshot.max(offset);
+    }
+
+    /// Records that no snapshot could be written for the segments below `offset`.
+    pub(super) fn on_snapshot_failed(&mut self, offset: Offset) {
+        self.failed_snapshot = offset;
+    }
+
+    /// Records that the log was truncated to `end`.
+    pub(super) fn limit_durable_snapshot(&mut self, end: Offset) {
+        self.durable_snapshot = self.durable_snapshot.min(end);
+    }
+
+    /// Returns the offset below which a durable snapshot has the producers.
+    pub(super) fn saved_below(&self) -> Offset {
+        self.durable_snapshot
+    }
+
+    /// Returns the offset below which a deletion must not wait for a snapshot any longer.
+    pub(super) fn overdue_below(&self) -> Offset {
+        if self.is_stale {
+            Offset::MAX
+        } else {
+            self.failed_snapshot
+        }
+    }
+
+    pub(super) fn newest_snapshot(&self) -> Option<Offset> {
+        self.snapshots.last().copied()
+    }
+
+    /// Returns the offsets of the snapshots in `range`, oldest first.
+    pub(super) fn snapshots_in(&self, range: impl RangeBounds<Offset>) -> Vec<Offset> {
+        self.snapshots.range(range).copied().collect()
+    }
+
+    /// Removes the snapshots at `from` and above, newest first.
+    pub(super) fn remove_snapshots_from(
+        &mut self,
+        from: Offset,
+        files: &DerivedFiles,
+    ) -> Result<(), DiskError> {
+        let mut offsets = self.snapshots_in(from..).into_iter().rev();
+        offsets.try_for_each(|offset| self.remove_snapshot(offset, files))
+    }
+
+    /// Removes the snapshots below `end`, except for the newest of all, which may be the only record
+    /// of idle producers.
+    pub(super) fn remove_snapshots_below(
+        &mut self,
+        end: Offset,
+        files: &DerivedFiles,
+    ) -> Result<(), DiskError> {
+        let kept = self.newest_snapshot().map_or(end, |newest| newest.min(end));
+        let mut offsets = self.snapshots_in(..kept).into_iter();
+        offsets.try_for_each(|offset| self.remove_snapshot(offset, files))
+    }
+
+    /// Removes all snapshots but the two newest, the durable one and those at segment base offsets.
+    pub(super) fn remove_obsolete_snapshots(
+        &mut self,
+        is_base_offset: impl Fn(Offset) -> bool,
+        files: &DerivedFiles,
+    ) -> Result<(), DiskError> {
+        for offset in self.snapshots_in(..).into_iter().rev().skip(2) {
+            if offset != self.durable_snapshot && !is_base_offset(offset) {
+                self.remove_snapshot(offset, files)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_snapshot(&mut self, offset: Offset, files: &DerivedFiles) -> Result<(), DiskError> {
+        self.snapshots.remove(&offset);
+        files.remove_snapshot(offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_snapshot_stays_listed_only_if_an_earlier_file_has_its_offset() {
+        let offsets = [1, 2, 3, 4, 5, 6].map(Offset::saturating);
+        let mut state = ProducerState::new([offsets[0]].into(), UnsavedProducers::default());
+        for end in offsets {
+            state.queue_snapshot(end);
+        }
+        assert_eq!(
+            state.snapshots_in(..),
+            [1, 3, 4, 5, 6].map(Offset::saturating)
+        );
+        state.drop_pending_snapshots();
+        assert_eq!(state.snapshots_in(..), [offsets[0]]);
+    }
+
+    #[test]
+    fn p23_stale_state_is_not_saved_and_delays_no_deletion() {
+        let mut state = ProducerState::default();
+        state.set_stale(true);
+        state.queue_snapshot(Offset::saturating(1));
+        assert!(!state.has_pending_snapshots());
+        assert_eq!(state.overdue_below(), Offset::MAX);
+    }
+}
