@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use ottla_metadata::{Command, Deletion, Image, IntactLogs};
-use ottla_storage::{Disposal, LogDir, LogDirError};
+use ottla_storage::{Disposal, LogDir, LogDirError, Parked};
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex, TopicId};
 
 use crate::{
@@ -181,8 +181,10 @@ fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), Lo
             .registry
             .get(id)
             .is_some_and(|handle| handle.disk() != disk);
-        if let Some(disposal) = disposal(&image, id, shared.config.broker_id, is_elsewhere) {
-            log_dir.dispose_retained(id, disposal)?;
+        match disposal(&image, id, shared.config.broker_id, is_elsewhere) {
+            None | Some(Disposal::Retain(_)) => {}
+            Some(Disposal::Delete) => log_dir.delete_parked(&[Parked::Retained(id)])?,
+            Some(Disposal::KeepAsStray) => log_dir.keep_retained_as_stray(id)?,
         }
     }
     let removed = log_dir.purge_deleted()?;

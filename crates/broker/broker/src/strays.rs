@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use ottla_storage::{LogDir, LogDirError, Stray};
+use ottla_storage::{LogDir, LogDirError, Parked, Stray};
 use uuid::Uuid;
 
 use crate::handle::BrokerHandle;
@@ -43,9 +43,12 @@ impl BrokerHandle {
         if let Some(stray) = importing {
             return Err(StrayError::Importing(stray));
         }
-        self.on_log_dirs(move |log_dir| log_dir.purge_strays(&ids))
-            .await
-            .map(drop)
+        let strays = Vec::from_iter(ids.into_iter().map(Parked::Stray));
+        let purge = move |log_dir: &LogDir| {
+            log_dir.delete_parked(&strays)?;
+            log_dir.purge_deleted()
+        };
+        self.on_log_dirs(purge).await.map(drop)
     }
 
     async fn on_log_dirs<T: Send + 'static>(

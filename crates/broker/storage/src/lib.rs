@@ -69,7 +69,7 @@ pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFil
 pub use journal::JournalStats;
 pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery};
 pub use log_dir::{
-    DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, PartitionMarks,
+    DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,
     RetainedLog, SetAsideError, Stray, Synced, check_formats,
 };
 pub use nonblocking::without_waiting;

@@ -29,13 +29,12 @@ mod level;
 mod moves;
 mod owner;
 mod page_logs;
+mod parked;
 mod partitions;
 mod registration;
 mod removals;
 mod reservations;
-mod retained;
 mod salvage;
-mod strays;
 mod tails;
 mod unwritten;
 
@@ -44,9 +43,8 @@ pub use copy::LogCopy;
 pub use journaling::Synced;
 pub use level::check_formats;
 pub use owner::DirOwner;
-pub use removals::Disposal;
-pub use retained::{FinalState, RetainedLog};
-pub use strays::Stray;
+pub use parked::{Parked, RetainedLog, Stray};
+pub use removals::{Disposal, FinalState};
 pub use tails::{LogTail, SetAsideError};
 
 use checkpoints::Checkpoints;
@@ -93,8 +91,7 @@ pub struct LogDir {
     checkpoints: Mutex<Checkpoints>,
     checkpoints_on_disk: Mutex<checkpoints::OnDisk>,
     reservations: NameReservations,
-    strays: strays::Strays,
-    retained: retained::RetainedLogs,
+    parking: parked::Parking,
     /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
     misplaced: OnceLock<BTreeMap<checkpoints::Key, String>>,
     lock: Box<dyn Lock>,
@@ -170,8 +167,7 @@ impl LogDir {
             checkpoints: Mutex::new(checkpoints),
             checkpoints_on_disk: Mutex::new(on_disk),
             reservations: NameReservations::default(),
-            strays: strays::Strays::default(),
-            retained: Mutex::default(),
+            parking: parked::Parking::default(),
             misplaced: OnceLock::new(),
             lock,
         };

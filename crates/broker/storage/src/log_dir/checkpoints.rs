@@ -190,7 +190,7 @@ impl LogDir {
     /// Call it at startup, for a partition without a directory.
     pub fn has_vanished(&self, id: PartitionId) -> bool {
         let was_written = self.checkpoints.lock().written_before.contains(&id);
-        was_written && !self.retained.lock().contains_key(&id)
+        was_written && !self.with_retained(|logs| logs.contains_key(&id))
     }
 
     /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery

@@ -39,7 +39,7 @@ impl LogDir {
     /// This log directory is offline, or the copy's directory cannot be replaced or synced. The next
     /// call starts again.
     pub fn create_copy(&self, copy: &mut LogCopy) -> Result<(), DiskError> {
-        let _changing = self.strays.changing.lock();
+        let _changing = self.parking.changing.lock();
         copy.create()
     }
 

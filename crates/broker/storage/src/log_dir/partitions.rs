@@ -375,12 +375,11 @@ impl LogDir {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
                 Disposal::Retain(state) => {
-                    self.rename_to_retained(topic, id, state)?;
+                    self.park_as_retained(topic, id, state)?;
                     self.free_name(topic, id.partition);
                 }
                 Disposal::KeepAsStray => {
-                    self.save_marks(self.marks_of(topic, id.partition), id.partition)?;
-                    self.rename_to_stray(topic, id.partition, "neither assigned nor deleted")?;
+                    self.park_as_stray(topic, id.partition)?;
                     self.free_name(topic, id.partition);
                     // Make the rename durable, because `ottla stray import` refers to the new name.
                     self.state.sync_dir(self.path())?;
@@ -451,7 +450,7 @@ impl LogDir {
         if matches!(known, Some(bytes) if meta::decode_partition_metadata(&bytes).is_some()) {
             return Ok(()); // The directory has since been recreated with a topic id.
         }
-        self.rename_to_stray(topic, partition, "no topic id")?;
+        self.park_without_marks(topic, partition, "no topic id")?;
         Ok(state.sync_dir(self.path())?)
     }
 
@@ -468,7 +467,7 @@ impl LogDir {
         let deleted = |entry: &&Entry| {
             entry.is_directory
                 && names::is_deleted_dir(&entry.name)
-                && !self.strays.unfinished.lock().contains(&entry.name)
+                && !self.parking.unfinished.lock().contains(&entry.name)
         };
         let mut purged = 0;
         for entry in entries.iter().filter(deleted) {

@@ -5,9 +5,9 @@
 
 use std::path::PathBuf;
 
-use ottla_types::{LeaderEpoch, PartitionIndex};
+use ottla_types::{LeaderEpoch, Offset, PartitionIndex};
 
-use super::{FinalState, LogDir};
+use super::LogDir;
 use crate::error::DiskError;
 use crate::names;
 
@@ -26,6 +26,14 @@ pub enum Disposal {
     Retain(Option<FinalState>),
     /// Rename and keep the directory, because nothing shows that a deletion was requested.
     KeepAsStray,
+}
+
+/// The state of an open log when its topic was deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FinalState {
+    pub high_watermark: Offset,
+    /// The time until compaction would have had to erase a record; `u64::MAX` without a deadline.
+    pub keep_ms_max: u64,
 }
 
 impl LogDir {

@@ -13,6 +13,7 @@ use ottla_records::{BATCH_OVERHEAD, BatchHeader};
 use ottla_types::{Offset, StrayKind};
 
 use super::LogDir;
+use super::parked::{Parked, ParkedDir};
 use super::tails::{LogTail, SetAsideError};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
@@ -127,9 +128,9 @@ impl LogDir {
     ) -> Result<(), DiskError> {
         let state = &self.state;
         let id = kind.id(state.files.new_id().as_u64_pair().1);
-        let directory = names::stray_dir(&tail.topic, tail.id.partition, &id.simple().to_string());
+        let directory = ParkedDir::new(&tail.topic, tail.id.partition, Parked::Stray(id)).name;
         let stray = self.path().join(directory);
-        let changing = self.strays.changing.lock();
+        let changing = self.parking.changing.lock();
         state.check_read("create", &stray, state.files.create_dir(&stray))?;
         if let Err(error) = self.write_tail_metadata(tail, &stray) {
             let _ = state.files.remove_dir_all(&stray);

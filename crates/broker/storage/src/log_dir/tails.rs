@@ -14,7 +14,7 @@ use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, StrayKind};
 
 use super::LogDir;
-use super::strays::{MARKS, Marks};
+use super::parked::{MARKS, Marks, Parked, ParkedDir};
 use crate::cleaner_marks::{CleanerCheckpoint, CleanerMarks};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, ReadError};
@@ -90,10 +90,7 @@ impl LogDir {
         write_segments: impl FnOnce(&Path) -> Result<(), SetAsideError>,
     ) -> Result<String, SetAsideError> {
         self.state.ensure_online()?;
-        let mut hasher = DefaultHasher::new();
-        (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
-        let unique = kind.id(hasher.finish()).simple().to_string();
-        let name = names::stray_dir(&tail.topic, tail.id.partition, &unique);
+        let name = self.stray_name(tail, kind);
         let (files, stray) = (&self.state.files, self.path().join(&name));
 
         if self.topic_id_in(&stray)?.is_none() {
@@ -107,7 +104,7 @@ impl LogDir {
                 tail.id.partition,
                 &files.new_id().simple().to_string(),
             );
-            self.strays.unfinished.lock().insert(temporary.clone());
+            self.parking.unfinished.lock().insert(temporary.clone());
             let unfinished = self.path().join(&temporary);
             let copy = || -> Result<(), SetAsideError> {
                 let state = &self.state;
@@ -120,12 +117,20 @@ impl LogDir {
             if copied.is_err() {
                 let _ = files.remove_dir_all(&unfinished);
             }
-            self.strays.unfinished.lock().remove(&temporary);
+            self.parking.unfinished.lock().remove(&temporary);
             copied?;
         }
         self.state.sync_dir(self.path())?;
         self.recount_strays()?;
         Ok(name)
+    }
+
+    /// Returns the name that the copy of `tail` has as a stray of this kind.
+    pub(super) fn stray_name(&self, tail: &LogTail, kind: StrayKind) -> String {
+        let mut hasher = DefaultHasher::new();
+        (self.directory_id(), tail.id, &tail.offsets, tail.last_epoch).hash(&mut hasher);
+        let reason = Parked::Stray(kind.id(hasher.finish()));
+        ParkedDir::new(&tail.topic, tail.id.partition, reason).name
     }
 
     fn write_tail(&self, tail: &LogTail, dir: &Path) -> Result<(), SetAsideError> {

@@ -10,7 +10,7 @@ use super::support::{
     NOW, TOPIC, TestLog, config, epoch, fill, id, idempotent, offset, read_all, root, segment_path,
 };
 use crate::testing::{Faults, MemFiles};
-use crate::{Disposal, FinalState, LogDir, LogTail, SequenceVerdict, Stray};
+use crate::{Disposal, FinalState, LogDir, LogTail, Parked, SequenceVerdict, Stray};
 
 fn open(files: &MemFiles) -> LogDir {
     LogDir::open(&root(), BrokerId(1), Arc::new(files.clone()))
@@ -38,6 +38,11 @@ fn with_stray() -> (MemFiles, LogDir, Stray, Vec<Bytes>) {
     (rig.files, rig.dir, stray, batches)
 }
 
+fn purge(dir: &LogDir, stray: Uuid) {
+    dir.delete_parked(&[Parked::Stray(stray)]).unwrap();
+    dir.purge_deleted().unwrap();
+}
+
 #[test]
 fn a_stray_stays_until_it_is_purged() {
     let (files, dir, stray, _) = with_stray();
@@ -47,9 +52,9 @@ fn a_stray_stays_until_it_is_purged() {
         stray.last_epoch,
     );
     assert_eq!(found, (offset(4), offset(60), epoch(3)));
-    dir.purge_strays(&[Uuid::nil()]).unwrap();
+    purge(&dir, Uuid::nil());
     assert_eq!(dir.recount_strays().unwrap(), 1);
-    dir.purge_strays(&[stray.id]).unwrap();
+    purge(&dir, stray.id);
     assert_eq!(dir.stray_count(), 0);
     assert!(
         !files
@@ -239,6 +244,20 @@ fn p34_after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
 }
 
 #[test]
+fn p39_a_retained_log_is_deleted_only_under_its_own_id() {
+    let (_files, dir, _) = with_retained();
+    let others = [
+        Parked::Stray(id().topic_id.uuid()),
+        Parked::Retained(new_id()),
+    ];
+    dir.delete_parked(&others).unwrap();
+    assert!(dir.is_retained_intact(id()));
+    dir.delete_parked(&[Parked::Retained(id())]).unwrap();
+    assert!(dir.with_retained(|logs| logs.is_empty()));
+    assert_eq!(dir.purge_deleted().unwrap(), 1);
+}
+
+#[test]
 fn p39_a_retained_log_that_lost_a_segment_is_not_restored() {
     let (files, dir, _) = with_retained();
     let is_segment = |path: &std::path::PathBuf| path.extension().is_some_and(|end| end == "log");
@@ -261,7 +280,7 @@ fn the_copy_of_a_stopped_move_can_be_imported_or_purged() {
     }
     let strays = target.list_strays().unwrap();
     assert_eq!(strays[0].log_end_offset, offset(60));
-    target.purge_strays(&[strays[0].id]).unwrap();
+    purge(&target, strays[0].id);
     target.import_stray(strays[1].id, TOPIC, new_id()).unwrap();
     let (log, _) = target.open_log(TOPIC, new_id(), config(), NOW).unwrap();
     assert_eq!(read_all(&log).unwrap(), rig.contents());

@@ -1,7 +1,7 @@
 //! Tests of large topics whose metadata changes while their directories are created or removed.
 
 use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, RetainedTopic};
-use ottla_storage::{Disposal, testing::Faults};
+use ottla_storage::{Parked, testing::Faults};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
 
 use super::*;
@@ -190,7 +190,7 @@ fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
     }
     rig.apply(&purge(1));
     for at in 0..MANY {
-        let disposed = disk.log_dir.dispose_retained(id(1, at), Disposal::Delete);
+        let disposed = disk.log_dir.delete_parked(&[Parked::Retained(id(1, at))]);
         disposed.unwrap();
     }
     rig.files.set_faults(Faults::default());

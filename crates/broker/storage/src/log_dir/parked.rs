@@ -1,0 +1,426 @@
+//! Parked directories: partition logs that stay on disk under another name, and are not served.
+//!
+//! | reason | name | returns by |
+//! |---|---|---|
+//! | [`Parked::Stray`] | `<topic>-<partition>.<id>-stray`, as in Kafka | an import |
+//! | [`Parked::Retained`] | `<topic>-<partition>.<topic id>-retained` | an undelete |
+//!
+//! This file finds, claims, deletes and brings back a directory, whatever its reason. The
+//! submodules add what only one reason needs.
+//!
+//! # Invariants
+//! * Only [`LogDir::delete_parked`] deletes a parked directory (S-20).
+//! * A parked directory is renamed only under a claim, so never by two threads at once.
+//! * After a crash the records are under the old name or the new one, and the step can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::Path;
+
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
+use parking_lot::{Mutex, MutexGuard};
+use uuid::Uuid;
+
+use super::LogDir;
+use super::removals::{FinalState, READDED};
+use super::reservations::Reservation;
+use crate::dir_state::check_partition_read;
+use crate::error::{DiskError, LogError};
+use crate::files::Entry;
+use crate::{meta, names};
+
+mod marks;
+mod retained;
+mod strays;
+
+pub(super) use marks::{MARKS, Marks};
+pub use strays::Stray;
+
+/// Why a directory is parked, with the id that identifies it in its log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parked {
+    /// The metadata does not account for its records, so it stays until an operator decides (S-20).
+    Stray(Uuid),
+    /// Its topic was deleted, and can still be undeleted (P-39).
+    Retained(PartitionId),
+}
+
+/// What the name of a parked directory tells.
+#[derive(Debug)]
+pub(super) struct ParkedDir {
+    pub(super) name: String,
+    reason: Parked,
+    /// The topic name, truncated if it was read from a directory name that had no room for it.
+    topic: String,
+    partition: PartitionIndex,
+}
+
+impl ParkedDir {
+    pub(super) fn new(topic: &str, partition: PartitionIndex, reason: Parked) -> ParkedDir {
+        let name = match reason {
+            Parked::Stray(id) => names::stray_dir(topic, partition, &id.simple().to_string()),
+            Parked::Retained(id) => names::retained_dir(topic, id),
+        };
+        ParkedDir {
+            name,
+            reason,
+            topic: topic.to_owned(),
+            partition,
+        }
+    }
+
+    /// Parses a directory name. The copy of a move is a stray unless it is `moving_in`. Its id is
+    /// derived from the partition and `directory_id`.
+    fn parse(
+        name: &str,
+        moving_in: &BTreeSet<PartitionId>,
+        directory_id: Uuid,
+    ) -> Option<ParkedDir> {
+        let (topic, partition, reason) = if let Some((topic, id)) = names::parse_retained_dir(name)
+        {
+            (topic, id.partition, Parked::Retained(id))
+        } else if let Some((topic, id)) = names::parse_future_dir(name)
+            && !moving_in.contains(&id)
+        {
+            let unique = id.topic_id.uuid().as_u128() ^ directory_id.as_u128();
+            let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
+            (topic, id.partition, Parked::Stray(Uuid::from_u128(unique)))
+        } else {
+            let (topic, partition, id) = names::parse_stray_dir(name)?;
+            (topic, partition, Parked::Stray(id))
+        };
+        Some(ParkedDir {
+            name: name.to_owned(),
+            reason,
+            topic: topic.to_owned(),
+            partition,
+        })
+    }
+
+    fn stray_id(&self) -> Option<Uuid> {
+        match self.reason {
+            Parked::Stray(id) => Some(id),
+            Parked::Retained(_) => None,
+        }
+    }
+}
+
+/// A log of a deleted topic that is still on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetainedLog {
+    /// The topic name, truncated if the directory name had no room for it.
+    topic: String,
+    /// The total size of the segments; 0 if unknown.
+    pub size_bytes: u64,
+    /// See [`FinalState::keep_ms_max`].
+    pub keep_ms_max: u64,
+}
+
+impl RetainedLog {
+    fn new(topic: &str, saved: Option<(FinalState, u64)>) -> RetainedLog {
+        RetainedLog {
+            topic: topic.to_owned(),
+            size_bytes: saved.map_or(0, |(_, size_bytes)| size_bytes),
+            keep_ms_max: saved.map_or(u64::MAX, |(state, _)| state.keep_ms_max),
+        }
+    }
+}
+
+/// What a log directory keeps in memory about its parked directories.
+#[derive(Debug, Default)]
+pub(super) struct Parking {
+    /// Never held during disk access, so that any thread can ask.
+    index: Mutex<Index>,
+    /// Held while strays are counted, created or claimed.
+    pub(super) changing: Mutex<()>,
+    /// The partitions whose copies are being filled.
+    moving_in: Mutex<BTreeSet<PartitionId>>,
+    /// The directories that are being filled to become strays. They are named like deleted ones.
+    pub(super) unfinished: Mutex<BTreeSet<String>>,
+}
+
+#[derive(Debug, Default)]
+struct Index {
+    /// The ids of the strays on disk, as of the last change or count.
+    strays: Vec<Uuid>,
+    retained: BTreeMap<PartitionId, RetainedLog>,
+    /// The retained logs that are under a [`Claim`].
+    claimed: BTreeSet<PartitionId>,
+}
+
+impl Index {
+    fn find_retained(&self, id: PartitionId) -> Option<ParkedDir> {
+        let log = self.retained.get(&id)?;
+        Some(ParkedDir::new(
+            &log.topic,
+            id.partition,
+            Parked::Retained(id),
+        ))
+    }
+
+    fn remove(&mut self, parked: Parked) {
+        match parked {
+            Parked::Stray(id) => self.strays.retain(|stray| *stray != id),
+            Parked::Retained(id) => drop(self.retained.remove(&id)),
+        }
+    }
+}
+
+/// The sole right to rename some parked directories, until it is dropped.
+///
+/// Strays are claimed all together, because an operator may move them and only a listing finds them.
+/// Retained logs are claimed one by one, because an undelete restores many in parallel.
+struct Claim<'a> {
+    parking: &'a Parking,
+    dirs: Vec<ParkedDir>,
+    /// Whether a retained log was left out because another thread has claimed it.
+    has_skipped_busy: bool,
+    _changing: Option<MutexGuard<'a, ()>>,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        for parked in &self.dirs {
+            if let Parked::Retained(id) = parked.reason {
+                self.parking.index.lock().claimed.remove(&id);
+            }
+        }
+    }
+}
+
+impl LogDir {
+    /// Renames these parked directories for [`LogDir::purge_deleted`], which frees their space.
+    /// Skips those that do not exist, and retained logs that another thread is changing.
+    ///
+    /// # Errors
+    /// The log directory is offline, or cannot be listed or modified. Some of the directories may
+    /// have been renamed, and the call can be repeated.
+    pub fn delete_parked(&self, ids: &[Parked]) -> Result<(), DiskError> {
+        let state = &self.state;
+        state.ensure_online()?;
+        let claim = self.claim_parked(ids)?;
+        for parked in &claim.dirs {
+            self.move_out(parked, |from| {
+                let unique = state.files.new_id().simple().to_string();
+                let to = names::deleted_dir(&parked.topic, parked.partition, &unique);
+                let renamed = state.files.rename(from, &self.path().join(to));
+                state.check_read("rename", from, renamed)
+            })?;
+            if parked.stray_id().is_some() {
+                tracing::warn!(directory = %parked.name, "purging stray partition on request");
+            }
+        }
+        Ok(())
+    }
+
+    /// Claims those of `ids` that exist. It accesses the disk, and may wait, only for strays.
+    fn claim_parked(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
+        let (mut dirs, mut changing, mut has_skipped_busy) = (Vec::new(), None, false);
+        if ids.iter().any(|id| matches!(id, Parked::Stray(_))) {
+            changing = Some(self.parking.changing.lock());
+            dirs = self.find_strays()?;
+            dirs.retain(|stray| ids.contains(&stray.reason));
+        }
+        let mut index = self.parking.index.lock();
+        for id in ids {
+            if let Parked::Retained(id) = *id
+                && let Some(parked) = index.find_retained(id)
+            {
+                if index.claimed.insert(id) {
+                    dirs.push(parked);
+                } else {
+                    has_skipped_busy = true;
+                }
+            }
+        }
+        Ok(Claim {
+            parking: &self.parking,
+            dirs,
+            has_skipped_busy,
+            _changing: changing,
+        })
+    }
+
+    /// Lists the strays from their names alone, and updates the index. The caller holds `changing`.
+    fn find_strays(&self) -> Result<Vec<ParkedDir>, DiskError> {
+        let entries = self.state.files.list(self.path());
+        let mut strays = self.parked_among(&check_partition_read("list", self.path(), entries)?);
+        strays.retain(|parked| parked.stray_id().is_some());
+        self.parking.index.lock().strays = strays.iter().filter_map(ParkedDir::stray_id).collect();
+        Ok(strays)
+    }
+
+    /// Returns the parked directories among the entries of the log directory.
+    fn parked_among(&self, entries: &[Entry]) -> Vec<ParkedDir> {
+        let (moving_in, directory_id) =
+            (self.parking.moving_in.lock().clone(), self.directory_id());
+        let directories = entries.iter().filter(|entry| entry.is_directory);
+        directories
+            .filter_map(|entry| ParkedDir::parse(&entry.name, &moving_in, directory_id))
+            .collect()
+    }
+
+    /// Calls `rename` with the path of a claimed directory, unless an operator has removed it, and
+    /// drops it from the index.
+    fn move_out(
+        &self,
+        parked: &ParkedDir,
+        rename: impl FnOnce(&Path) -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        let from = self.path().join(&parked.name);
+        let listed = self.state.files.list(&from);
+        if !listed.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            rename(&from)?;
+        }
+        self.parking.index.lock().remove(parked.reason);
+        Ok(())
+    }
+
+    /// Renames a directory to a new stray, and logs `cause`. The caller holds `changing`.
+    fn move_to_stray(
+        &self,
+        from: &Path,
+        topic: &str,
+        partition: PartitionIndex,
+        cause: &str,
+    ) -> Result<(), DiskError> {
+        let id = self.state.files.new_id();
+        let directory = ParkedDir::new(topic, partition, Parked::Stray(id)).name;
+        let renamed = self.state.files.rename(from, &self.path().join(&directory));
+        self.state.check_write("rename", from, renamed)?;
+        self.parking.index.lock().strays.push(id);
+        tracing::warn!(%topic, %partition, %directory, reason = cause, "partition marked stray, see `ottla stray list`");
+        Ok(())
+    }
+
+    /// Completes and syncs a directory's segments: the journal keeps entries only for partitions.
+    fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
+        let replayed = self.journal.replay(dir)?;
+        if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
+            crate::log::write_damage_marker(&self.state, dir, segment)?;
+        }
+        let links = replayed.links;
+        links.iter().try_for_each(|link| link.remove(&self.state))?;
+        if !links.is_empty() {
+            self.state.sync_dir(dir)?;
+        }
+        Ok(())
+    }
+
+    /// Runs `adopt` with the partition's directory name reserved, unless its log is already open.
+    fn with_free_name(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        adopt: impl FnOnce() -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        if !names::is_topic_name(topic) {
+            return Err(LogError::TopicName(topic.chars().take(256).collect()));
+        }
+        let key = (topic.to_owned(), id.partition);
+        let reservation = self.reservations.take(&key, id.topic_id);
+        let reservation = reservation.map_err(|holder| LogError::TopicIdMismatch {
+            expected: id.topic_id,
+            found: Some(holder),
+        })?;
+        if reservation == Reservation::AlreadyHeld {
+            return Ok(());
+        }
+        let imported = adopt();
+        self.reservations.free(&key);
+        imported
+    }
+
+    /// Makes a claimed directory the partition's. Returns false if it already has one.
+    fn unpark(&self, parked: &ParkedDir, topic: &str, id: PartitionId) -> Result<bool, LogError> {
+        let directory = &parked.name;
+        let (from, to) = (
+            self.path().join(directory),
+            self.partition_path(topic, id.partition),
+        );
+        match self.topic_id_in(&to)? {
+            None => {}
+            Some(found) if found == id.topic_id => return Ok(false),
+            found => {
+                return Err(LogError::TopicIdMismatch {
+                    expected: id.topic_id,
+                    found,
+                });
+            }
+        }
+        // An operator may have copied the directory here since the check at startup.
+        self.check_level_of(&from)?;
+        let marks = self.read_marks(&from)?;
+        let owner = meta::encode_partition_metadata(id.topic_id);
+        self.state
+            .replace_file(&from.join(names::PARTITION_METADATA), &owner)?;
+        self.state.remove_file(&from.join(READDED))?;
+        // The log may come from elsewhere, with only some of its segments or as another partition.
+        for entry in check_partition_read("list", &from, self.state.files.list(&from))? {
+            if names::parse_log_active_file(&entry.name).is_some() {
+                self.state.remove_file(&from.join(entry.name))?;
+            }
+        }
+        self.state.sync_dir(&from)?;
+
+        let key = (topic.to_owned(), id.partition);
+        let mut on_disk = self.checkpoints_on_disk.lock();
+        self.forget(&key);
+        let mut checkpoints = self.checkpoints.lock();
+        if let Some(marks) = marks {
+            checkpoints
+                .log_starts
+                .insert(key.clone(), marks.log_start_offset);
+            checkpoints
+                .recovery_points
+                .extend(marks.recovery_point.map(|point| (key.clone(), point)));
+            if let (Some((state, _)), Some(point)) = (marks.retained, marks.recovery_point) {
+                let durable = state.high_watermark.min(point);
+                checkpoints.high_watermarks.insert(key.clone(), durable);
+            }
+        }
+        // Force recovery of the imported log: the clean-shutdown marker does not cover strays.
+        checkpoints.opened.insert(key);
+        self.replace_checkpoints(&mut on_disk, checkpoints)?;
+        drop(on_disk);
+
+        // The rename fails if the target is a non-empty directory.
+        self.state
+            .check_read("rename", &from, self.state.files.rename(&from, &to))?;
+        self.state.sync_dir(self.path())?;
+        tracing::info!(%directory, %topic, partition = %id.partition, "adopted the directory as a partition");
+        self.state.remove_file(&to.join(MARKS))?;
+        self.parking.index.lock().remove(parked.reason);
+        Ok(true)
+    }
+
+    pub(super) fn topic_id_in(&self, dir: &Path) -> Result<Option<TopicId>, DiskError> {
+        let bytes = self.read_partition_file(&dir.join(names::PARTITION_METADATA))?;
+        Ok(bytes.as_deref().and_then(meta::decode_partition_metadata))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_tells_why_its_directory_is_parked() {
+        let id = PartitionId {
+            topic_id: TopicId::new(Uuid::from_u128(7)).unwrap(),
+            partition: PartitionIndex(3),
+        };
+        let parse = |name: &str, moving_in: &[PartitionId]| {
+            let moving_in = moving_in.iter().copied().collect();
+            ParkedDir::parse(name, &moving_in, Uuid::max()).map(|parked| parked.reason)
+        };
+        for reason in [Parked::Stray(Uuid::from_u128(9)), Parked::Retained(id)] {
+            let name = ParkedDir::new("t", id.partition, reason).name;
+            assert_eq!(parse(&name, &[id]), Some(reason));
+        }
+        let copy = names::future_dir("t", id);
+        assert!(matches!(parse(&copy, &[]), Some(Parked::Stray(_))));
+        assert_eq!(parse(&copy, &[id]), None);
+        assert_eq!(parse("t-3", &[]), None);
+    }
+}

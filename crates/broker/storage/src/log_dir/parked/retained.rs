@@ -1,0 +1,185 @@
+//! The logs of deleted topics that can still be undeleted (P-39).
+//!
+//! # Invariants
+//! * A retained log is intact only if its segments have the size that was recorded at the deletion.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
+
+use super::{Parked, ParkedDir, RetainedLog};
+use crate::dir_state::check_partition_read;
+use crate::error::{DiskError, LogError};
+use crate::files::Access;
+use crate::log_dir::LogDir;
+use crate::log_dir::removals::{FinalState, UNDELETED};
+use crate::names;
+
+impl LogDir {
+    /// Finds the retained logs on disk. Call it at startup, before opening any log.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed, or the marks of a retained log cannot be read. The logs
+    /// found until then stay loaded.
+    pub fn load_retained(&self) -> Result<(), DiskError> {
+        let state = &self.state;
+        let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
+        for parked in self.parked_among(&entries) {
+            if let Parked::Retained(id) = parked.reason {
+                let marks = self.read_marks(&self.path().join(&parked.name))?;
+                let log = RetainedLog::new(&parked.topic, marks.and_then(|marks| marks.retained));
+                self.parking.index.lock().retained.insert(id, log);
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls `read` with the retained logs, without disk access.
+    pub fn with_retained<T>(
+        &self,
+        read: impl FnOnce(&BTreeMap<PartitionId, RetainedLog>) -> T,
+    ) -> T {
+        read(&self.parking.index.lock().retained)
+    }
+
+    /// Returns whether the partition has a retained log whose files are as they were at the deletion.
+    pub fn is_retained_intact(&self, id: PartitionId) -> bool {
+        let parked = self.parking.index.lock().find_retained(id);
+        parked.is_some_and(|parked| {
+            let dir = self.path().join(parked.name);
+            let owner = self.topic_id_in(&dir);
+            owner.is_ok_and(|owner| owner == Some(id.topic_id))
+                && self.has_saved_size(&dir).unwrap_or(false)
+        })
+    }
+
+    /// Returns whether the partition has a directory under its normal name.
+    ///
+    /// # Errors
+    /// Only transient errors, such as a lack of file descriptors.
+    pub fn has_partition(&self, topic: &str, id: PartitionId) -> Result<bool, DiskError> {
+        Ok(self.topic_id_in(&self.partition_path(topic, id.partition))? == Some(id.topic_id))
+    }
+
+    /// Makes a retained log the partition's directory again. Call it before [`LogDir::open_log`].
+    /// Does nothing if there is none. A log that is not intact is left out, and becomes a stray.
+    /// The log records that no removal up to leader epoch `current` applies to it.
+    ///
+    /// # Errors
+    /// Another topic has the directory name, another thread is changing the retained log, or the disk
+    /// fails. The log must not be opened then.
+    pub fn restore_retained(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        current: LeaderEpoch,
+    ) -> Result<(), LogError> {
+        let claim = self.claim_parked(&[Parked::Retained(id)])?;
+        if claim.has_skipped_busy {
+            return Err(DiskError::Busy.into());
+        }
+        let Some(parked) = claim.dirs.first() else {
+            return Ok(());
+        };
+        self.with_free_name(topic, id, || {
+            let is_intact = self.has_saved_size(&self.path().join(&parked.name))?;
+            if is_intact && self.unpark(parked, topic, id)? {
+                return Ok(self.record_return(topic, id.partition, current, UNDELETED)?);
+            }
+            Ok(self.end_retention(parked)?)
+        })
+    }
+
+    /// Turns a retained log into a stray. Does nothing if there is none, or while another thread is
+    /// restoring or deleting it.
+    ///
+    /// # Errors
+    /// The log directory cannot be changed. The call can be repeated.
+    pub fn keep_retained_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
+        self.state.ensure_online()?;
+        let claim = self.claim_parked(&[Parked::Retained(id)])?;
+        claim
+            .dirs
+            .iter()
+            .try_for_each(|parked| self.end_retention(parked))
+    }
+
+    /// Turns a claimed retained log into a stray.
+    fn end_retention(&self, parked: &ParkedDir) -> Result<(), DiskError> {
+        self.state.ensure_online()?;
+        self.move_out(parked, |from| {
+            let _changing = self.parking.changing.lock();
+            let cause = "the log of a deleted topic is neither purged nor usable";
+            self.move_to_stray(from, &parked.topic, parked.partition, cause)
+        })
+    }
+
+    /// Parks a partition's directory. After a power loss that undoes the rename, startup finds the
+    /// partition and retains it again.
+    pub(in crate::log_dir) fn park_as_retained(
+        &self,
+        topic: &str,
+        id: PartitionId,
+        final_state: Option<FinalState>,
+    ) -> Result<(), DiskError> {
+        let (state, from) = (&self.state, self.partition_path(topic, id.partition));
+        // Only a directory that was copied by hand can have left an earlier one.
+        self.keep_retained_as_stray(id)?;
+        self.detach_from_journal(&from)?;
+        for entry in check_partition_read("list", &from, state.files.list(&from))? {
+            if [names::DELETED, names::CLEANED]
+                .iter()
+                .any(|end| entry.name.ends_with(end))
+            {
+                state.remove_file(&from.join(entry.name))?;
+            }
+        }
+        if final_state.is_some_and(|state| state.high_watermark == Offset::ZERO)
+            && self.is_unwritten(topic, id.partition)
+        {
+            // Without a segment it would not count as intact, which a full disk may also cause.
+            let path = from.join(names::segment_file(Offset::ZERO, names::LOG));
+            match state.check_read("create", &path, state.files.open(&path, Access::Create)) {
+                Ok(_) | Err(DiskError::NoSpace) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let mut marks = self.marks_of(topic, id.partition);
+        marks.retained = final_state.zip(self.segment_bytes(&from)?);
+        let log = RetainedLog::new(topic, marks.retained);
+        self.save_marks(marks, id.partition)?;
+        let to = self
+            .path()
+            .join(ParkedDir::new(topic, id.partition, Parked::Retained(id)).name);
+        state.check_read("rename", &from, state.files.rename(&from, &to))?;
+        self.parking.index.lock().retained.insert(id, log);
+        Ok(())
+    }
+
+    /// Returns whether the segments in `dir` have the size that was recorded at the deletion.
+    fn has_saved_size(&self, dir: &Path) -> Result<bool, DiskError> {
+        match self.read_marks(dir)?.and_then(|marks| marks.retained) {
+            Some((_, saved_bytes)) => Ok(self.segment_bytes(dir)? == Some(saved_bytes)),
+            None => Ok(false),
+        }
+    }
+
+    /// Returns the total size of a directory's segments, or `None` if it has none or is marked as
+    /// damaged.
+    fn segment_bytes(&self, dir: &Path) -> Result<Option<u64>, DiskError> {
+        let (files, mut total) = (&self.state.files, None);
+        for entry in check_partition_read("list", dir, files.list(dir))? {
+            if entry.name.ends_with(names::DAMAGED) {
+                return Ok(None);
+            }
+            let name = entry.name.strip_suffix(names::SWAP).unwrap_or(&entry.name);
+            if names::parse_segment_file(name).is_some_and(|(_, suffix)| suffix == names::LOG) {
+                let path = dir.join(&entry.name);
+                let size = files.open(&path, Access::Read).and_then(|file| file.size());
+                *total.get_or_insert(0) += check_partition_read("stat", &path, size)?;
+            }
+        }
+        Ok(total)
+    }
+}

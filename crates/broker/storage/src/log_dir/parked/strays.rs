@@ -1,0 +1,208 @@
+//! Stray partitions: logs that are neither assigned to this broker nor known to be deleted. The copy
+//! of a move that has stopped counts as one too, until the broker removes it (ADR 47).
+
+use std::collections::BTreeSet;
+
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
+use uuid::Uuid;
+
+use super::{Parked, ParkedDir};
+use crate::dir_state::check_partition_read;
+use crate::error::{DiskError, LogError};
+use crate::files::Access;
+use crate::index::StoredEntries;
+use crate::log_dir::LogDir;
+use crate::names;
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
+
+/// A partition directory that is neither assigned to this broker nor known to be deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stray {
+    /// The id in the directory's name, or one that is derived from it.
+    pub id: Uuid,
+    pub directory: String,
+    pub topic: String,
+    /// The topic id, if the directory has a readable one.
+    pub topic_id: Option<TopicId>,
+    pub partition: PartitionIndex,
+    pub size_bytes: u64,
+    /// First offset that was readable.
+    pub log_start_offset: Offset,
+    /// The offset after the log's last batch.
+    pub log_end_offset: Offset,
+    /// The leader epoch of the last batch; zero for an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// The error from reading the segments, if any. Size and offsets are then incomplete.
+    pub error: Option<String>,
+}
+
+impl Stray {
+    /// Returns what the name of a parked directory tells, or `None` if it is no stray.
+    fn named(parked: ParkedDir) -> Option<Stray> {
+        let Parked::Stray(id) = parked.reason else {
+            return None;
+        };
+        Some(Stray {
+            id,
+            topic_id: names::parse_future_dir(&parked.name).map(|(_, copy)| copy.topic_id),
+            directory: parked.name,
+            topic: parked.topic,
+            partition: parked.partition,
+            ..Stray::default()
+        })
+    }
+}
+
+impl LogDir {
+    /// Returns the cached number of stray partitions, without disk access.
+    pub fn stray_count(&self) -> usize {
+        self.parking.index.lock().strays.len()
+    }
+
+    /// Like [`LogDir::stray_count`], for the strays of one kind.
+    pub fn stray_count_of(&self, kind: StrayKind) -> usize {
+        self.parking
+            .index
+            .lock()
+            .strays
+            .iter()
+            .filter(|id| StrayKind::of(**id) == kind)
+            .count()
+    }
+
+    /// Sets the partitions whose copies are no strays, without disk access. Returns whether they
+    /// have changed.
+    pub fn set_moving_in(&self, ids: BTreeSet<PartitionId>) -> bool {
+        let mut moving_in = self.parking.moving_in.lock();
+        std::mem::replace(&mut *moving_in, ids) != *moving_in
+    }
+
+    /// Counts the strays on disk, which an operator may have moved by hand.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed. The previous count then stays.
+    pub fn recount_strays(&self) -> Result<usize, DiskError> {
+        let _changing = self.parking.changing.lock();
+        Ok(self.find_strays()?.len())
+    }
+
+    /// Describes every stray, sorted by name. Reads the tail of each and changes nothing.
+    ///
+    /// # Errors
+    /// The log directory cannot be listed. A stray that cannot be read is returned with its `error`
+    /// set.
+    pub fn list_strays(&self) -> Result<Vec<Stray>, DiskError> {
+        let found = {
+            let _changing = self.parking.changing.lock();
+            self.find_strays()?
+        };
+        let mut strays = Vec::from_iter(found.into_iter().filter_map(Stray::named));
+        strays.sort_by(|a, b| a.directory.cmp(&b.directory));
+        for stray in &mut strays {
+            stray.error = self.describe(stray).err().map(|error| error.to_string());
+        }
+        Ok(strays)
+    }
+
+    /// Adopts a stray log as the directory of a new partition. Call it before [`LogDir::open_log`].
+    /// Does nothing if the stray does not exist, as on a follower or after a completed import.
+    ///
+    /// # Errors
+    /// Another topic has the directory name, or the disk fails. The log must not be opened then,
+    /// because that would create an empty one.
+    pub fn import_stray(
+        &self,
+        stray_id: Uuid,
+        topic: &str,
+        id: PartitionId,
+    ) -> Result<(), LogError> {
+        self.with_free_name(topic, id, || {
+            let claim = self.claim_parked(&[Parked::Stray(stray_id)])?;
+            if let Some(stray) = claim.dirs.first() {
+                self.unpark(stray, topic, id)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Parks the directory of a partition that is not open, with its checkpointed offsets.
+    pub(in crate::log_dir) fn park_as_stray(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<(), DiskError> {
+        self.save_marks(self.marks_of(topic, partition), partition)?;
+        self.park_without_marks(topic, partition, "neither assigned nor deleted")
+    }
+
+    /// Parks the directory of a partition that is not open as a stray, and logs `cause`.
+    pub(in crate::log_dir) fn park_without_marks(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        cause: &str,
+    ) -> Result<(), DiskError> {
+        let _changing = self.parking.changing.lock();
+        let from = self.partition_path(topic, partition);
+        self.detach_from_journal(&from)?;
+        self.move_to_stray(&from, topic, partition, cause)
+    }
+
+    fn describe(&self, stray: &mut Stray) -> Result<(), DiskError> {
+        let (files, dir) = (&*self.state.files, self.path().join(&stray.directory));
+        stray.topic_id = self.topic_id_in(&dir)?.or(stray.topic_id);
+        if let Some(marks) = self.read_marks(&dir)? {
+            (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
+        }
+        let entries = check_partition_read("list", &dir, files.list(&dir))?;
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.name.ends_with(names::CUT))
+        {
+            let path = dir.join(&entry.name);
+            let size = files.open(&path, Access::Read).and_then(|file| file.size());
+            stray.size_bytes += check_partition_read("stat", &path, size)?;
+        }
+        let segments = entries
+            .iter()
+            .filter_map(|entry| names::parse_segment_file(&entry.name));
+        let mut bases: Vec<Offset> = segments
+            .filter_map(|(base, suffix)| (suffix == names::LOG).then_some(base))
+            .collect();
+        bases.sort_unstable();
+        let first = bases.first().copied().unwrap_or_default();
+        stray.log_start_offset = stray.log_start_offset.max(first);
+        stray.log_end_offset = stray.log_start_offset;
+        let mut found_batch = false;
+        for base in bases.into_iter().rev() {
+            let path = dir.join(names::segment_file(base, names::LOG));
+            let file = check_partition_read("open", &path, files.open(&path, Access::Read))?;
+            let size = check_partition_read("stat", &path, file.size())?;
+            stray.size_bytes += size;
+            if found_batch {
+                continue;
+            }
+            let index = StoredEntries::read(files, &dir, base).checked_below(&*file, base, size);
+            let indexed = index
+                .ok()
+                .and_then(|index| index.offsets.last().map(|entry| entry.position));
+            let mut scan =
+                HeaderScan::new(&*file, indexed.map_or(0, u64::from), size, LOOKUP_CHUNK);
+            loop {
+                let header = match scan.next() {
+                    Ok(Some(found)) => found.header,
+                    Ok(None) | Err(ScanError::Bad { .. }) => break,
+                    Err(ScanError::Io(error)) => {
+                        return check_partition_read("read", &path, Err(error));
+                    }
+                };
+                found_batch = true;
+                stray.log_end_offset = stray.log_end_offset.max(header.next_offset());
+                stray.last_epoch = stray
+                    .last_epoch
+                    .max(header.leader_epoch().unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+}
