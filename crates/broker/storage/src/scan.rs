@@ -16,7 +16,7 @@ pub(crate) const LOOKUP_CHUNK: usize = 8 * 1024;
 pub(crate) const SCAN_CHUNK: usize = 256 * 1024;
 
 /// Position in a batch of the first byte covered by the CRC.
-const CRC_FROM: u64 = 21;
+pub(crate) const CRC_FROM: u64 = 21;
 
 #[derive(Debug)]
 pub(crate) enum ScanError {

@@ -5,44 +5,22 @@
 //! * The quarantined file leaves its partition last, and is never deleted. After a crash the work
 //!   is repeated, and leaves no second copy.
 
-use std::io;
-use std::ops::Range;
 use std::path::Path;
 
-use ottla_records::{BATCH_OVERHEAD, BatchHeader};
-use ottla_types::{Offset, StrayKind};
+use ottla_types::StrayKind;
 
 use super::LogDir;
 use super::parked::{Parked, ParkedDir};
 use super::tails::{LogTail, SetAsideError};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
-use crate::files::{Access, File, is_unreadable, read_zeroing_bad_pages, write_bytes_at};
+use crate::files::{Access, File, read_zeroing_bad_pages, write_bytes_at};
 use crate::names;
-use crate::scan::{HeaderScan, LocatedBatch, SCAN_CHUNK, ScanError, check_body};
+use crate::scan::SCAN_CHUNK;
 
-/// The search of one file ends after this many wrong CRCs and ends of runs. The first can each take
-/// a read of the whole file, and the second each make a stray.
-const CORRUPTIONS_MAX: usize = 64;
+mod search;
 
-/// Intact batches that follow each other in a file, with increasing offsets.
-struct Run {
-    bytes: Range<u64>,
-    offsets: Range<Offset>,
-    last: BatchHeader,
-    /// Whether offsets are missing between its batches, as after compaction.
-    has_gaps: bool,
-}
-
-/// Finds the intact batches of one quarantined file.
-struct Search<'a> {
-    file: &'a dyn File,
-    size: u64,
-    base_offset: Offset,
-    corruptions: usize,
-    /// Scratch space for the CRC.
-    buffer: Vec<u8>,
-}
+use search::Run;
 
 impl LogDir {
     /// Turns a `.lost` file in the directory of `log` into strays of this kind. An intact file
@@ -68,14 +46,9 @@ impl LogDir {
         let file = self.state.files.open(&path, Access::Read);
         let file = check_partition_read("open", &path, file)?;
         let size = check_partition_read("stat", &path, file.size())?;
-        let search = Search {
-            file: &*file,
-            size,
-            base_offset,
-            corruptions: 0,
-            buffer: Vec::new(),
-        };
-        let runs = check_partition_read("read", &path, search.runs())?;
+        let may_have_gaps = log.is_compacted || log.cleaner_marks.touched > base_offset;
+        let runs = search::find_runs(&*file, size, base_offset, may_have_gaps);
+        let runs = check_partition_read("read", &path, runs)?;
 
         if let [run] = &runs[..]
             && run.bytes == (0..size)
@@ -89,6 +62,7 @@ impl LogDir {
         }
         let copied = runs.iter().try_for_each(|run| {
             let tail = run.describe(log);
+            let kind = self.kind_of_copy(&tail)?.unwrap_or(kind);
             let write = |dir: &Path| Ok(self.copy_run(&*file, run, dir)?);
             let needed_bytes = free_bytes_min.saturating_add(run.bytes.end - run.bytes.start);
             self.create_stray(&tail, kind, needed_bytes, write)
@@ -101,6 +75,18 @@ impl LogDir {
         let name = names::quarantine_file(base_offset, 0, names::CUT);
         self.move_to_new_stray(&path, &empty, &name, kind)?;
         copied
+    }
+
+    /// Returns the kind under which an interrupted attempt has copied `tail`. The kind is part of
+    /// the name, and a broker that has restarted may choose another.
+    fn kind_of_copy(&self, tail: &LogTail) -> Result<Option<StrayKind>, DiskError> {
+        for kind in [StrayKind::Truncated, StrayKind::PossibleLoss] {
+            let stray = self.path().join(self.stray_name(tail, kind));
+            if self.topic_id_in(&stray)?.is_some() {
+                return Ok(Some(kind));
+            }
+        }
+        Ok(None)
     }
 
     fn copy_run(&self, file: &dyn File, run: &Run, dir: &Path) -> Result<(), DiskError> {
@@ -157,72 +143,5 @@ impl Run {
             tail.cleaner_marks.touched = tail.cleaner_marks.touched.max(self.offsets.end);
         }
         tail
-    }
-}
-
-impl Search<'_> {
-    fn runs(mut self) -> io::Result<Vec<Run>> {
-        let (mut runs, mut position) = (Vec::<Run>::new(), 0);
-        while let Some(batch) = self.first_intact_from(position)? {
-            let (first, next) = (batch.header.first_offset(), batch.header.next_offset());
-            position = batch.end();
-            match runs.last_mut() {
-                Some(run) if run.bytes.end == batch.position && run.offsets.end <= first => {
-                    run.has_gaps |= run.offsets.end < first;
-                    (run.bytes.end, run.offsets.end, run.last) = (position, next, batch.header);
-                }
-                _ => {
-                    self.corruptions += usize::from(!runs.is_empty());
-                    runs.push(Run {
-                        bytes: batch.position..position,
-                        offsets: first..next,
-                        last: batch.header,
-                        has_gaps: false,
-                    });
-                }
-            }
-        }
-        Ok(runs)
-    }
-
-    /// A corrupt batch may have a wrong length, so the next one is sought at every later byte.
-    fn first_intact_from(&mut self, from: u64) -> io::Result<Option<LocatedBatch>> {
-        if let Some(batch) = self.intact_at(from)? {
-            return Ok(Some(batch));
-        }
-        let mut buffer = vec![0; SCAN_CHUNK + BATCH_OVERHEAD - 1];
-        for start in (from + 1..self.size).step_by(SCAN_CHUNK) {
-            let read = read_zeroing_bad_pages(self.file, &mut buffer, start)?;
-            for (position, bytes) in (start..).zip(buffer[..read].windows(BATCH_OVERHEAD)) {
-                if BatchHeader::parse(bytes).is_ok_and(|header| self.fits_segment(&header))
-                    && let Some(batch) = self.intact_at(position)?
-                {
-                    return Ok(Some(batch));
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    fn intact_at(&mut self, position: u64) -> io::Result<Option<LocatedBatch>> {
-        if self.corruptions >= CORRUPTIONS_MAX {
-            return Ok(None);
-        }
-        let batch = match HeaderScan::new(self.file, position, self.size, 0).next() {
-            Ok(Some(batch)) if self.fits_segment(&batch.header) => batch,
-            Ok(_) | Err(ScanError::Bad { .. }) => return Ok(None),
-            Err(ScanError::Io(error)) => return Err(error),
-        };
-        let is_intact = match check_body(self.file, &batch, &mut self.buffer) {
-            Err(error) if is_unreadable(&error) => false,
-            checked => checked?,
-        };
-        self.corruptions += usize::from(!is_intact);
-        Ok(is_intact.then_some(batch))
-    }
-
-    fn fits_segment(&self, header: &BatchHeader) -> bool {
-        header.first_offset() >= self.base_offset
-            && header.last_offset().since(self.base_offset) <= i64::from(i32::MAX)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //! * A copy with its final name is complete and durable.
-//! * Its name depends only on the records and the log directory, so a copy that is repeated after a
-//!   crash leaves one stray.
+//! * Its name depends only on the records, the kind and the log directory, so a copy of the same
+//!   kind that is repeated after a crash leaves one stray.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -35,6 +35,7 @@ pub struct LogTail {
     pub(super) offsets: Range<Offset>,
     pub(super) last_epoch: Option<LeaderEpoch>,
     pub(super) cleaner_marks: CleanerMarks,
+    pub(super) is_compacted: bool,
 }
 
 /// Why a [`LogTail`] was not copied. The log must not be truncated.
@@ -56,6 +57,7 @@ impl LogTail {
             offsets: offset.max(log.log_start_offset())..log.log_end_offset(),
             last_epoch: log.latest_epoch(),
             cleaner_marks: log.cleaner_marks(),
+            is_compacted: log.config().compaction.is_some(),
         }
     }
 
