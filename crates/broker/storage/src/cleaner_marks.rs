@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut};
 
-use ottla_format::{CLEANER_MARKS, HEADER_BYTES};
+use ottla_format::{CLEANER_MARKS, FormatError, HEADER_BYTES};
 use ottla_types::{Offset, WallClockMs};
 
 use crate::dir_state::check_partition_read;
@@ -60,10 +60,10 @@ impl CleanerMarks {
 
 /// The content of a partition's `cleaner-marks` file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CleanerCheckpoint {
-    pub(crate) marks: CleanerMarks,
+pub struct CleanerCheckpoint {
+    pub marks: CleanerMarks,
     /// No tombstone below `marks.clean` expires before this time; `None` if there is none.
-    pub(crate) next_horizon: Option<WallClockMs>,
+    pub next_horizon: Option<WallClockMs>,
 }
 
 impl CleanerCheckpoint {
@@ -73,7 +73,7 @@ impl CleanerCheckpoint {
         let path = dir.join(names::CLEANER_MARKS);
         match read_small_file(files, &path, HEADER_BYTES + BODY_BYTES) {
             Ok(None) => Ok(Some(Self::default())),
-            Ok(Some(bytes)) => Ok(Self::decode(&bytes)),
+            Ok(Some(bytes)) => Ok(Self::decode(&bytes).ok()),
             Err(error)
                 if is_unreadable(&error) || error.kind() == std::io::ErrorKind::InvalidData =>
             {
@@ -92,18 +92,23 @@ impl CleanerCheckpoint {
         CLEANER_MARKS.seal(&out)
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut body = CLEANER_MARKS
-            .open(bytes)
-            .ok()
-            .filter(|body| body.len() == BODY_BYTES)?;
+    /// Parses a `cleaner-marks` file.
+    ///
+    /// # Errors
+    /// The file is corrupt, or was written by a newer version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+        let mut body = CLEANER_MARKS.open(bytes)?;
+        if body.len() != BODY_BYTES {
+            return Err(FormatError::Corrupt);
+        }
+        let mut offset = || Offset::new(body.get_i64()).ok_or(FormatError::Corrupt);
         let marks = CleanerMarks {
-            purged: Offset::new(body.get_i64())?,
-            clean: Offset::new(body.get_i64())?,
-            touched: Offset::new(body.get_i64())?,
+            purged: offset()?,
+            clean: offset()?,
+            touched: offset()?,
         };
         let next_horizon = Some(WallClockMs(body.get_i64())).filter(|time| time.0 != i64::MAX);
-        Some(CleanerCheckpoint {
+        Ok(CleanerCheckpoint {
             marks,
             next_horizon,
         })

@@ -139,28 +139,61 @@ impl EpochCache {
     /// Parses `leader-epoch-checkpoint`. Returns `None` if it is malformed or not strictly
     /// increasing.
     pub(crate) fn decode(bytes: &[u8]) -> Option<EpochCache> {
-        let text = std::str::from_utf8(bytes).ok()?;
-        let mut lines = text.lines();
-        if lines.next()?.trim() != "0" {
-            return None;
-        }
-        let count: usize = lines.next()?.trim().parse().ok()?;
-        let mut entries: Vec<EpochEntry> = Vec::new();
-        for line in lines {
-            let (epoch, start) = line.trim().split_once(' ')?;
-            let entry = EpochEntry {
-                epoch: LeaderEpoch::new(epoch.parse().ok()?)?,
-                start_offset: Offset::new(start.parse().ok()?)?,
-            };
-            let increases = entries.last().is_none_or(|last| {
-                last.epoch < entry.epoch && last.start_offset < entry.start_offset
+        let file = EpochFile::parse(std::str::from_utf8(bytes).ok()?)?;
+        let (mut entries, mut last) = (Vec::new(), None);
+        for line in file.lines() {
+            let line = line.filter(|line| last.is_none_or(|last| line.follows(last)))?;
+            entries.push(EpochEntry {
+                epoch: LeaderEpoch::new(line.epoch)?,
+                start_offset: Offset::new(line.start_offset)?,
             });
-            if !increases {
-                return None;
-            }
-            entries.push(entry);
+            last = Some(line);
         }
-        (entries.len() == count).then_some(EpochCache { entries })
+        (file.count == Some(entries.len() as u64)).then_some(EpochCache { entries })
+    }
+}
+
+/// The text of a `leader-epoch-checkpoint` file: a version line, a count, then one line per epoch.
+#[derive(Clone, Debug)]
+pub struct EpochFile<'a> {
+    /// The number of entries that the second line announces, if it is a number.
+    pub count: Option<u64>,
+    entries: std::str::Lines<'a>,
+}
+
+/// A line of an [`EpochFile`] as it is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochLine {
+    pub epoch: i32,
+    pub start_offset: i64,
+}
+
+impl EpochFile<'_> {
+    /// Returns `None` unless the first line is version 0.
+    pub fn parse(text: &str) -> Option<EpochFile<'_>> {
+        let mut lines = text.lines();
+        (lines.next()?.trim() == "0").then(|| EpochFile {
+            count: lines.next().and_then(|line| line.trim().parse().ok()),
+            entries: lines,
+        })
+    }
+
+    /// Returns the lines from the third on, with `None` for one that is not an epoch and an offset.
+    pub fn lines(&self) -> impl Iterator<Item = Option<EpochLine>> {
+        self.entries.clone().map(|line| {
+            let (epoch, start_offset) = line.trim().split_once(' ')?;
+            Some(EpochLine {
+                epoch: epoch.parse().ok()?,
+                start_offset: start_offset.parse().ok()?,
+            })
+        })
+    }
+}
+
+impl EpochLine {
+    /// Returns whether this line may come after `last`.
+    pub fn follows(self, last: EpochLine) -> bool {
+        self.epoch > last.epoch && self.start_offset > last.start_offset
     }
 }
 

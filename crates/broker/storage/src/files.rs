@@ -16,6 +16,7 @@ mod release;
 mod uncached;
 
 pub(crate) use cache::{CachedFiles, is_removed};
+pub(crate) use os::OsFile;
 pub use os::OsFiles;
 pub use release::RemovedFile;
 pub(crate) use release::release_gradually;

@@ -17,8 +17,10 @@ use crate::memory_index::MemoryIndex;
 use crate::names;
 use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
 
-pub(crate) const OFFSET_ENTRY: usize = 8;
-pub(crate) const TIME_ENTRY: usize = 12;
+/// Size in bytes of an [`OffsetEntry`].
+pub const OFFSET_ENTRY: usize = 8;
+/// Size in bytes of a [`TimeEntry`].
+pub const TIME_ENTRY: usize = 12;
 
 /// Maximum size of an index file that is loaded into memory. It allows one entry per batch in a
 /// segment full of minimal batches.
@@ -26,16 +28,16 @@ const INDEX_BYTES_MAX: usize = 512 << 20;
 
 /// An offset index entry: the batch with last offset `base_offset + relative` starts at `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OffsetEntry {
-    pub(crate) relative: u32,
-    pub(crate) position: u32,
+pub struct OffsetEntry {
+    pub relative: u32,
+    pub position: u32,
 }
 
 /// A time index entry: `timestamp` is the largest timestamp up to offset `base_offset + relative`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TimeEntry {
-    pub(crate) timestamp: i64,
-    pub(crate) relative: u32,
+pub struct TimeEntry {
+    pub timestamp: i64,
+    pub relative: u32,
 }
 
 impl OffsetEntry {
@@ -43,8 +45,13 @@ impl OffsetEntry {
         ((u64::from(self.relative) << 32) | u64::from(self.position)).to_be_bytes()
     }
 
-    pub(crate) fn decode(bytes: [u8; OFFSET_ENTRY]) -> OffsetEntry {
+    pub fn decode(bytes: [u8; OFFSET_ENTRY]) -> OffsetEntry {
         OffsetEntry::from_word(u64::from_be_bytes(bytes))
+    }
+
+    /// Returns whether this entry may come after `last` in an index.
+    pub fn follows(self, last: OffsetEntry) -> bool {
+        self.relative > last.relative && self.position > last.position
     }
 
     fn word(self) -> u64 {
@@ -68,12 +75,17 @@ impl TimeEntry {
         bytes
     }
 
-    pub(crate) fn decode(bytes: [u8; TIME_ENTRY]) -> TimeEntry {
+    pub fn decode(bytes: [u8; TIME_ENTRY]) -> TimeEntry {
         let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
         TimeEntry {
             timestamp: i64::from_be_bytes([a, b, c, d, e, f, g, h]),
             relative: u32::from_be_bytes([i, j, k, l]),
         }
+    }
+
+    /// Returns whether this entry may come after `last` in an index.
+    pub fn follows(self, last: TimeEntry) -> bool {
+        self.timestamp > last.timestamp && self.relative > last.relative
     }
 }
 
@@ -208,9 +220,7 @@ impl StoredEntries {
         let mut known = StoredEntries::default();
         for bytes in read(names::OFFSET_INDEX).as_chunks::<OFFSET_ENTRY>().0 {
             let entry = OffsetEntry::decode(*bytes);
-            let increases = known.offsets.last().is_none_or(|last| {
-                entry.relative > last.relative && entry.position > last.position
-            });
+            let increases = known.offsets.last().is_none_or(|last| entry.follows(*last));
             if !increases {
                 break;
             }
@@ -218,9 +228,7 @@ impl StoredEntries {
         }
         for bytes in read(names::TIME_INDEX).as_chunks::<TIME_ENTRY>().0 {
             let entry = TimeEntry::decode(*bytes);
-            let increases = known.times.last().is_none_or(|last| {
-                entry.timestamp > last.timestamp && entry.relative > last.relative
-            });
+            let increases = known.times.last().is_none_or(|last| entry.follows(*last));
             if !increases {
                 break;
             }

@@ -22,7 +22,7 @@
 //! * An offset is reported as flushed only when its data and directory entries are durable (S-8),
 //!   and only within the same log generation.
 //!
-//! Start with [`LogDir`], then [`Log`].
+//! Start with [`LogDir`], then [`Log`]. Tools that only read files use [`inspect`].
 
 mod aborted;
 mod active;
@@ -51,6 +51,7 @@ mod scan;
 mod segment;
 mod txn_index;
 
+pub mod inspect;
 // Not behind a Cargo feature, which would compile every dependent crate twice for tests. The linker
 // drops the unused code.
 pub mod testing;

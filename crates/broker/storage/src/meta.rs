@@ -152,17 +152,34 @@ pub(crate) fn encode_partition_metadata(topic_id: TopicId) -> Vec<u8> {
 
 /// Parses the topic id from `partition.metadata`.
 pub(crate) fn decode_partition_metadata(bytes: &[u8]) -> Option<TopicId> {
-    let text = std::str::from_utf8(bytes).ok()?;
+    parse_partition_metadata(std::str::from_utf8(bytes).ok()?).ok()
+}
+
+/// Why a `partition.metadata` file has no usable topic id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PartitionMetadataError {
+    #[error("not version 0")]
+    Version,
+    #[error("no valid topic id")]
+    TopicId,
+}
+
+/// Parses the topic id from the text of `partition.metadata`.
+///
+/// # Errors
+/// The version or the topic id is missing or invalid.
+pub fn parse_partition_metadata(text: &str) -> Result<TopicId, PartitionMetadataError> {
     let value = |key| {
         text.lines()
             .filter_map(|line| line.split_once(':'))
             .find(|(name, _)| name.trim() == key)
             .map(|(_, value)| value.trim())
     };
-    if value("version")? != "0" {
-        return None;
+    if value("version") != Some("0") {
+        return Err(PartitionMetadataError::Version);
     }
-    value("topic_id")?.parse().ok()
+    let topic_id = value("topic_id").and_then(|id| id.parse().ok());
+    topic_id.ok_or(PartitionMetadataError::TopicId)
 }
 
 #[cfg(test)]

@@ -106,8 +106,15 @@ pub(crate) fn partition_dir(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
+/// Splits `<topic>-<digits>`, and validates neither part.
+pub(crate) fn split_partition_dir(name: &str) -> Option<(&str, &str)> {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    name.rsplit_once('-')
+        .filter(|(_, digits)| is_number(digits))
+}
+
 pub(crate) fn parse_partition_dir(name: &str) -> Option<(&str, PartitionIndex)> {
-    let (topic, partition) = name.rsplit_once('-')?;
+    let (topic, partition) = split_partition_dir(name)?;
     let number: i32 = partition.parse().ok()?;
     // Accept only canonical partition numbers, not `t-01` or `t-+1`.
     if !is_topic_name(topic) || number.to_string() != partition || name == KAFKA_METADATA_DIR {

@@ -7,7 +7,7 @@
 
 use bytes::{Buf, BufMut};
 
-use ottla_format::PRODUCERS;
+use ottla_format::{FormatError, PRODUCERS};
 use ottla_types::Offset;
 
 use crate::producers::{BATCHES_KEPT, Completed, IdRange, Producer, Producers, WrittenBatch};
@@ -15,6 +15,8 @@ use crate::txn_index::{Checksum, Manifest};
 
 /// Format version of Kafka's `.snapshot` file.
 const KAFKA_VERSION: i16 = 1;
+/// Size in bytes of the version, CRC and count of a `.snapshot` file.
+const KAFKA_HEADER: usize = 10;
 /// Size in bytes of a producer entry in a `.snapshot` file.
 const KAFKA_ENTRY: usize = 46;
 /// Size in bytes of a producer entry in a `.producers` file, without its batches.
@@ -24,6 +26,138 @@ const BATCH: usize = 24;
 
 /// Stands in the place of a producer id at the start of a range of forgotten ids.
 const FORGOTTEN: i64 = -1;
+
+/// A producer with its last batch, as a `.snapshot` file stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerEntry {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// -1 if the producer has no batch, and so is `last_offset`.
+    pub last_sequence: i32,
+    pub last_offset: i64,
+    pub offset_delta: i32,
+    /// In epoch milliseconds.
+    pub last_timestamp: i64,
+    /// -1 if the producer has no transaction marker.
+    pub coordinator_epoch: i32,
+    /// The first offset of the open transaction, or -1.
+    pub transaction_start: i64,
+}
+
+impl ProducerEntry {
+    fn new(producer_id: i64, producer: &Producer) -> ProducerEntry {
+        let last = producer.last();
+        ProducerEntry {
+            producer_id,
+            producer_epoch: producer.epoch,
+            last_sequence: last.map_or(-1, |batch| batch.last_sequence),
+            last_offset: last.map_or(-1, |batch| batch.last_offset),
+            offset_delta: last.map_or(0, |batch| batch.offset_delta),
+            last_timestamp: producer.last_timestamp,
+            coordinator_epoch: producer.coordinator_epoch,
+            transaction_start: producer.transaction_start,
+        }
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        out.put_i64(self.producer_id);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.last_sequence);
+        out.put_i64(self.last_offset);
+        out.put_i32(self.offset_delta);
+        out.put_i64(self.last_timestamp);
+        out.put_i32(self.coordinator_epoch);
+        out.put_i64(self.transaction_start);
+    }
+
+    fn decode(bytes: &[u8; KAFKA_ENTRY]) -> ProducerEntry {
+        let mut fields = &bytes[..];
+        ProducerEntry {
+            producer_id: fields.get_i64(),
+            producer_epoch: fields.get_i16(),
+            last_sequence: fields.get_i32(),
+            last_offset: fields.get_i64(),
+            offset_delta: fields.get_i32(),
+            last_timestamp: fields.get_i64(),
+            coordinator_epoch: fields.get_i32(),
+            transaction_start: fields.get_i64(),
+        }
+    }
+}
+
+/// A `.snapshot` file in Kafka's format whose CRC matches.
+#[derive(Clone, Copy, Debug)]
+pub struct KafkaSnapshot<'a> {
+    count: i32,
+    entries: &'a [u8],
+}
+
+/// Why a `.snapshot` file is corrupt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SnapshotError {
+    #[error("file too short: {0} bytes")]
+    Short(usize),
+    #[error("unknown version {0}")]
+    Version(i16),
+    #[error("the crc does not match")]
+    Crc,
+    #[error("{count} producers in {size_bytes} bytes")]
+    Count { count: i32, size_bytes: usize },
+}
+
+impl SnapshotError {
+    /// Returns the byte position of the field that is wrong.
+    pub fn position(self) -> u64 {
+        match self {
+            SnapshotError::Short(_) | SnapshotError::Version(_) => 0,
+            SnapshotError::Crc => 2,
+            SnapshotError::Count { .. } => 6,
+        }
+    }
+}
+
+impl KafkaSnapshot<'_> {
+    /// Parses the header. Call [`KafkaSnapshot::check_count`] next.
+    ///
+    /// # Errors
+    /// The header is incomplete, or has the wrong version or CRC.
+    pub fn parse(bytes: &[u8]) -> Result<KafkaSnapshot<'_>, SnapshotError> {
+        let mut input = bytes;
+        if input.remaining() < KAFKA_HEADER {
+            return Err(SnapshotError::Short(bytes.len()));
+        }
+        let (version, crc) = (input.get_i16(), input.get_u32());
+        if version != KAFKA_VERSION {
+            return Err(SnapshotError::Version(version));
+        }
+        if crc32c::crc32c(input) != crc {
+            return Err(SnapshotError::Crc);
+        }
+        Ok(KafkaSnapshot {
+            count: input.get_i32(),
+            entries: input,
+        })
+    }
+
+    /// Checks that the file has the number of producers that its header announces.
+    ///
+    /// # Errors
+    /// It has more or fewer bytes than those take.
+    pub fn check_count(&self) -> Result<(), SnapshotError> {
+        let (count, size_bytes) = (self.count, self.entries.len());
+        let expected = usize::try_from(count).ok();
+        if expected.and_then(|count| count.checked_mul(KAFKA_ENTRY)) == Some(size_bytes) {
+            Ok(())
+        } else {
+            Err(SnapshotError::Count { count, size_bytes })
+        }
+    }
+
+    /// Returns the complete entries, in file order.
+    pub fn entries(&self) -> impl Iterator<Item = ProducerEntry> {
+        self.entries.as_chunks().0.iter().map(ProducerEntry::decode)
+    }
+}
 
 /// Estimates the combined size of both snapshot files.
 pub(crate) fn size_bytes(producers: &Producers) -> u64 {
@@ -37,15 +171,7 @@ pub(crate) fn encode_kafka(producers: &Producers) -> Vec<u8> {
     let mut all: Vec<_> = producers.iter().collect();
     all.sort_unstable_by_key(|(id, _)| *id);
     for (id, producer) in all {
-        let last = producer.last();
-        body.put_i64(id);
-        body.put_i16(producer.epoch);
-        body.put_i32(last.map_or(-1, |batch| batch.last_sequence));
-        body.put_i64(last.map_or(-1, |batch| batch.last_offset));
-        body.put_i32(last.map_or(0, |batch| batch.offset_delta));
-        body.put_i64(producer.last_timestamp);
-        body.put_i32(producer.coordinator_epoch);
-        body.put_i64(producer.transaction_start);
+        ProducerEntry::new(id, producer).encode(&mut body);
     }
     let mut out = Vec::with_capacity(6 + body.len());
     out.put_i16(KAFKA_VERSION);
@@ -56,35 +182,23 @@ pub(crate) fn encode_kafka(producers: &Producers) -> Vec<u8> {
 
 /// Decodes a `.snapshot` file. Returns `None` if it is corrupt.
 pub(crate) fn decode_kafka(bytes: &[u8]) -> Option<Producers> {
-    let mut input = bytes;
-    if input.remaining() < 10 || input.get_i16() != KAFKA_VERSION {
-        return None;
-    }
-    let crc = input.get_u32();
-    if crc32c::crc32c(input) != crc {
-        return None;
-    }
-    let count = usize::try_from(input.get_i32()).ok()?;
-    if input.remaining() != count.checked_mul(KAFKA_ENTRY)? {
-        return None;
-    }
+    let snapshot = KafkaSnapshot::parse(bytes).ok()?;
+    snapshot.check_count().ok()?;
     let mut producers = Producers::default();
-    for _ in 0..count {
-        let id = input.get_i64();
-        let mut producer = Producer::new(input.get_i16());
-        let batch = WrittenBatch {
-            last_sequence: input.get_i32(),
-            last_offset: input.get_i64(),
-            offset_delta: input.get_i32(),
-            timestamp: input.get_i64(),
-        };
-        if batch.last_sequence >= 0 {
-            producer.push(batch);
+    for entry in snapshot.entries() {
+        let mut producer = Producer::new(entry.producer_epoch);
+        if entry.last_sequence >= 0 {
+            producer.push(WrittenBatch {
+                last_sequence: entry.last_sequence,
+                last_offset: entry.last_offset,
+                offset_delta: entry.offset_delta,
+                timestamp: entry.last_timestamp,
+            });
         }
-        producer.last_timestamp = batch.timestamp;
-        producer.coordinator_epoch = input.get_i32();
-        producer.transaction_start = input.get_i64().max(-1);
-        producers.insert(id, producer);
+        producer.last_timestamp = entry.last_timestamp;
+        producer.coordinator_epoch = entry.coordinator_epoch;
+        producer.transaction_start = entry.transaction_start.max(-1);
+        producers.insert(entry.producer_id, producer);
     }
     Some(producers)
 }
@@ -118,31 +232,51 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(Producers, Manifest)> {
     let count = input.try_get_u32().ok()?;
     let mut producers = Producers::default();
     for _ in 0..count {
-        if input.remaining() < ENTRY {
-            return None;
-        }
-        let id = input.get_i64();
-        let mut producer = Producer::new(input.get_i16());
-        producer.coordinator_epoch = input.get_i32();
-        producer.transaction_start = input.get_i64().max(-1);
-        let last_timestamp = input.get_i64();
-        let batches = usize::from(input.get_u8());
-        if input.remaining() < batches * BATCH {
-            return None;
-        }
-        for _ in 0..batches {
-            producer.push(WrittenBatch {
-                last_sequence: input.get_i32(),
-                last_offset: input.get_i64(),
-                offset_delta: input.get_i32(),
-                timestamp: input.get_i64(),
-            });
-        }
-        producer.last_timestamp = last_timestamp;
+        let (id, producer) = decode_producer(&mut input)?;
         producers.insert(id, producer);
     }
     let manifest = decode_transactions(input, &mut producers)?;
     Some((producers, manifest))
+}
+
+/// Returns the producers of a `.producers` file, in file order. Only the CRC checks what follows them.
+///
+/// # Errors
+/// The file is corrupt, or was written by a newer version.
+pub fn parse_producers(bytes: &[u8]) -> Result<Vec<ProducerEntry>, FormatError> {
+    let mut input = PRODUCERS.open(bytes)?;
+    let count = input.try_get_u32().map_err(|_| FormatError::Corrupt)?;
+    let entry = |_| {
+        let (id, producer) = decode_producer(&mut input).ok_or(FormatError::Corrupt)?;
+        Ok(ProducerEntry::new(id, &producer))
+    };
+    (0..count).map(entry).collect()
+}
+
+/// Decodes the next producer of a `.producers` file, with its id.
+fn decode_producer(input: &mut &[u8]) -> Option<(i64, Producer)> {
+    if input.remaining() < ENTRY {
+        return None;
+    }
+    let id = input.get_i64();
+    let mut producer = Producer::new(input.get_i16());
+    producer.coordinator_epoch = input.get_i32();
+    producer.transaction_start = input.get_i64().max(-1);
+    let last_timestamp = input.get_i64();
+    let batches = usize::from(input.get_u8());
+    if input.remaining() < batches * BATCH {
+        return None;
+    }
+    for _ in 0..batches {
+        producer.push(WrittenBatch {
+            last_sequence: input.get_i32(),
+            last_offset: input.get_i64(),
+            offset_delta: input.get_i32(),
+            timestamp: input.get_i64(),
+        });
+    }
+    producer.last_timestamp = last_timestamp;
+    Some((id, producer))
 }
 
 fn encode_transactions(producers: &Producers, manifest: &Manifest, out: &mut Vec<u8>) {

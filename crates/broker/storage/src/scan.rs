@@ -57,9 +57,9 @@ impl From<io::Error> for ScanError {
 
 /// A batch header and its byte position in the segment file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LocatedBatch {
-    pub(crate) position: u64,
-    pub(crate) header: BatchHeader,
+pub struct LocatedBatch {
+    pub position: u64,
+    pub header: BatchHeader,
 }
 
 impl LocatedBatch {
@@ -173,8 +173,28 @@ pub(crate) fn check_body(
     found: &LocatedBatch,
     buffer: &mut Vec<u8>,
 ) -> io::Result<bool> {
+    let body = read_body(file, found, buffer, |_| {})?;
+    Ok(body.is_complete && (body.crc == found.header.crc || active(Mutant::TornBatchKept)))
+}
+
+/// The CRC-32C that was computed from a stored batch.
+#[derive(Clone, Copy, Debug)]
+pub struct BodyCrc {
+    pub crc: u32,
+    /// False if the file has ended within the batch.
+    pub is_complete: bool,
+}
+
+/// Computes the CRC of a stored batch, and passes the bytes after its header to `each` in chunks.
+pub(crate) fn read_body(
+    file: &dyn File,
+    found: &LocatedBatch,
+    buffer: &mut Vec<u8>,
+    mut each: impl FnMut(&[u8]),
+) -> io::Result<BodyCrc> {
     buffer.resize(SCAN_CHUNK, 0);
     let (mut position, end) = (found.position + CRC_FROM, found.end());
+    let records_at = found.position + ottla_records::BATCH_OVERHEAD as u64;
     let mut crc = 0;
     while position < end {
         let len = usize::try_from(end - position)
@@ -182,12 +202,17 @@ pub(crate) fn check_body(
             .min(buffer.len());
         let read = read_full_at(file, &mut buffer[..len], position)?;
         if read == 0 {
-            return Ok(false);
+            break;
         }
         crc = crc32c::crc32c_append(crc, &buffer[..read]);
+        let header_left = usize::try_from(records_at.saturating_sub(position)).unwrap_or(read);
+        each(&buffer[header_left.min(read)..read]);
         position += read as u64;
     }
-    Ok(crc == found.header.crc || active(Mutant::TornBatchKept))
+    Ok(BodyCrc {
+        crc,
+        is_complete: position == end,
+    })
 }
 
 /// Reads one batch. Returns `None` if it is larger than `bytes_max` or truncated.

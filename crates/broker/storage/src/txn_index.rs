@@ -18,10 +18,34 @@ use crate::files::read_small_file;
 use crate::names;
 use crate::reader::Shared;
 
-/// Size in bytes of an entry: a format version and four 64-bit fields.
-const ENTRY: usize = 34;
+/// Size in bytes of a [`TxnEntry`]: a format version and four 64-bit fields.
+pub const TXN_ENTRY: usize = 34;
 /// Maximum file size. Even a 2 GiB segment of abort markers has a smaller index.
 const FILE_BYTES_MAX: usize = 1 << 30;
+
+/// An entry of a `.txnindex` file as it is stored. See [`AbortedTransaction`] for its meaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TxnEntry {
+    /// The format version, of which only 0 exists.
+    pub version: i16,
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub last_stable_offset: i64,
+}
+
+impl TxnEntry {
+    pub fn decode(bytes: [u8; TXN_ENTRY]) -> TxnEntry {
+        let mut fields = &bytes[..];
+        TxnEntry {
+            version: fields.get_i16(),
+            producer_id: fields.get_i64(),
+            first_offset: fields.get_i64(),
+            last_offset: fields.get_i64(),
+            last_stable_offset: fields.get_i64(),
+        }
+    }
+}
 
 /// The length and CRC-32C of the leading entries of a `.txnindex` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +110,7 @@ impl TxnIndexFiles {
             if Checksum::new(listed) != *expected {
                 return None;
             }
-            entries.extend(listed.chunks_exact(ENTRY).map(decode));
+            entries.extend(listed.as_chunks().0.iter().map(decode));
             let is_exact = listed.len() == bytes.len();
             self.files
                 .insert(*base_offset, is_exact.then_some(*expected));
@@ -121,7 +145,7 @@ impl TxnIndexFiles {
         log: &Shared,
         offsets: Range<Offset>,
     ) -> Result<Option<Checksum>, DiskError> {
-        let len = log.aborted.count(offsets.clone()) * ENTRY;
+        let len = log.aborted.count(offsets.clone()) * TXN_ENTRY;
         if len == 0 {
             return Ok(None);
         }
@@ -142,7 +166,7 @@ fn path(dir: &Path, base_offset: Offset) -> PathBuf {
 }
 
 fn encode(entries: &[AbortedTransaction]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(entries.len() * ENTRY);
+    let mut out = Vec::with_capacity(entries.len() * TXN_ENTRY);
     for entry in entries {
         out.put_i16(0);
         out.put_i64(entry.producer_id.get());
@@ -153,12 +177,12 @@ fn encode(entries: &[AbortedTransaction]) -> Vec<u8> {
     out
 }
 
-fn decode(mut entry: &[u8]) -> AbortedTransaction {
-    let _version = entry.get_i16();
+fn decode(bytes: &[u8; TXN_ENTRY]) -> AbortedTransaction {
+    let entry = TxnEntry::decode(*bytes);
     AbortedTransaction {
-        producer_id: ProducerId(entry.get_i64()),
-        first_offset: Offset::saturating(entry.get_i64()),
-        last_offset: Offset::saturating(entry.get_i64()),
-        last_stable_offset: Offset::saturating(entry.get_i64()),
+        producer_id: ProducerId(entry.producer_id),
+        first_offset: Offset::saturating(entry.first_offset),
+        last_offset: Offset::saturating(entry.last_offset),
+        last_stable_offset: Offset::saturating(entry.last_stable_offset),
     }
 }

@@ -1,11 +1,10 @@
 //! `ottla dump-log`: prints and verifies a partition's files without contacting a cluster.
 //!
 //! Files are streamed, with at most one batch in memory. The records of a batch with a bad CRC are
-//! not decoded.
+//! not decoded. The parsers are the broker's own ([`ottla_storage::inspect`]).
 
 mod entries;
 mod item;
-mod native;
 mod reader;
 mod segment;
 mod state;
@@ -16,6 +15,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use ottla_storage::inspect::{FileKind, leading_offset};
 
 use self::item::Item;
 use crate::failure::{Exit, Failure, Outcome};
@@ -149,57 +149,11 @@ fn dump_files(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
     Err(Failure::already_reported(exit))
 }
 
-/// The type of a log file, derived from its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Segment,
-    OffsetIndex,
-    TimeIndex,
-    TxnIndex,
-    Snapshot,
-    Producers,
-    CleanerMarks,
-    Epochs,
-    PartitionMetadata,
-}
-
-/// Suffixes that a broker appends to a file during deletion, compaction or quarantine.
-const RENAME_SUFFIXES: &[&str] = &[".deleted", ".cleaned", ".swap", ".damaged", ".lost", ".cut"];
-
-fn kind(name: &str) -> Option<Kind> {
-    let name = RENAME_SUFFIXES.iter().fold(name, |name, suffix| {
-        name.strip_suffix(suffix).unwrap_or(name)
-    });
-    if name == "leader-epoch-checkpoint" {
-        return Some(Kind::Epochs);
-    }
-    if name == "partition.metadata" {
-        return Some(Kind::PartitionMetadata);
-    }
-    if name == "cleaner-marks" {
-        return Some(Kind::CleanerMarks);
-    }
-    match name.rsplit_once('.')?.1 {
-        // Kafka's KRaft snapshots (`.checkpoint`) also consist of record batches.
-        "log" | "checkpoint" => Some(Kind::Segment),
-        "index" => Some(Kind::OffsetIndex),
-        "timeindex" => Some(Kind::TimeIndex),
-        "txnindex" => Some(Kind::TxnIndex),
-        "snapshot" => Some(Kind::Snapshot),
-        "producers" => Some(Kind::Producers),
-        _ => None,
-    }
-}
-
-fn base_offset(name: &str) -> Option<i64> {
-    name.split(['.', '-']).next()?.parse().ok()
-}
-
 fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
     let shown = path.display().to_string();
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.unwrap_or_default();
-    let Some(kind) = kind(name) else {
+    let Some(kind) = FileKind::of(name) else {
         let message = format!("skipping {shown}: unrecognized file type");
         return Err(Failure::usage(message).hint(
             "supported: .log, .index, .timeindex, .txnindex, .snapshot, .producers, \
@@ -207,22 +161,17 @@ fn dump_file(dump: &mut Dump<'_>, path: &Path) -> Outcome {
         ));
     };
     dump.item(&Item::File { path: &shown })?;
-    let base = base_offset(name);
+    let base = leading_offset(name);
     let dumped = match kind {
-        Kind::Segment => segment::dump(dump, path, base),
-        Kind::OffsetIndex => entries::offset_index(dump, path, base),
-        Kind::TimeIndex => entries::time_index(dump, path, base),
-        Kind::TxnIndex => entries::txn_index(dump, path),
-        Kind::Snapshot => state::snapshot(dump, path),
-        Kind::Producers => native::dump(dump, path, ottla_format::PRODUCERS, native::producers),
-        Kind::CleanerMarks => native::dump(
-            dump,
-            path,
-            ottla_format::CLEANER_MARKS,
-            native::cleaner_marks,
-        ),
-        Kind::Epochs => state::epochs(dump, path),
-        Kind::PartitionMetadata => state::partition_metadata(dump, path),
+        FileKind::Segment => segment::dump(dump, path, base),
+        FileKind::OffsetIndex => entries::offset_index(dump, path, base),
+        FileKind::TimeIndex => entries::time_index(dump, path, base),
+        FileKind::TxnIndex => entries::txn_index(dump, path),
+        FileKind::Snapshot => state::snapshot(dump, path),
+        FileKind::Producers => state::producers(dump, path),
+        FileKind::CleanerMarks => state::cleaner_marks(dump, path),
+        FileKind::Epochs => state::epochs(dump, path),
+        FileKind::PartitionMetadata => state::partition_metadata(dump, path),
     };
     let contents = dumped.map_err(|failure| match failure.exit {
         Exit::BrokenPipe => failure,

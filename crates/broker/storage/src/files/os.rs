@@ -27,7 +27,13 @@ static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 pub struct OsFiles;
 
 #[derive(Debug)]
-struct OsFile(Arc<fs::File>);
+pub(crate) struct OsFile(Arc<fs::File>);
+
+impl From<fs::File> for OsFile {
+    fn from(file: fs::File) -> OsFile {
+        OsFile(Arc::new(file))
+    }
+}
 
 #[derive(Debug)]
 struct OsLock {

@@ -2,8 +2,8 @@
 
 use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
 
-use bytes::Buf as _;
 use ottla_records::{BATCH_OVERHEAD, BatchHeader};
+use ottla_storage::inspect::{OffsetEntry, TimeEntry, TxnEntry};
 
 use super::{
     Dump,
@@ -11,10 +11,6 @@ use super::{
     reader::{Reader, open},
 };
 use crate::failure::Outcome;
-
-const OFFSET_ENTRY: usize = 8;
-const TIME_ENTRY: usize = 12;
-const TXN_ENTRY: usize = 34;
 
 /// Calls `each` with every index entry and its file position. Trailing zeros are skipped, because
 /// the indexes of active segments are preallocated.
@@ -57,16 +53,14 @@ pub(super) fn offset_index(
 ) -> Outcome<Contents> {
     let base = base.unwrap_or(0);
     let segment = segment_of(dump, path)?;
-    let mut last: Option<(u32, u32)> = None;
-    entries(dump, path, |dump, at, entry: &[u8; OFFSET_ENTRY]| {
-        let mut bytes = &entry[..];
-        let (relative, position) = (bytes.get_u32(), bytes.get_u32());
-        let offset = base.saturating_add(i64::from(relative));
+    let mut last = None;
+    entries(dump, path, |dump, at, bytes| {
+        let entry = OffsetEntry::decode(*bytes);
+        let (offset, position) = (base.saturating_add(entry.relative.into()), entry.position);
         dump.item(&Item::OffsetEntry { offset, position })?;
-        if last.is_some_and(|last| relative <= last.0 || position <= last.1) {
+        if last.replace(entry).is_some_and(|last| !entry.follows(last)) {
             dump.problem(at, "index entry is out of order")?;
         }
-        last = Some((relative, position));
         match &segment {
             Some(segment) => check(dump, segment, at, offset, position),
             None => Ok(()),
@@ -114,32 +108,31 @@ fn check(dump: &mut Dump<'_>, segment: &File, at: u64, offset: i64, position: u3
 
 pub(super) fn time_index(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outcome<Contents> {
     let base = base.unwrap_or(0);
-    let mut last: Option<(i64, u32)> = None;
-    entries(dump, path, |dump, at, entry: &[u8; TIME_ENTRY]| {
-        let mut bytes = &entry[..];
-        let (timestamp, relative) = (bytes.get_i64(), bytes.get_u32());
-        let offset = base.saturating_add(i64::from(relative));
-        dump.item(&Item::TimeEntry { timestamp, offset })?;
-        if last.is_some_and(|last| timestamp <= last.0 || relative <= last.1) {
+    let mut last = None;
+    entries(dump, path, |dump, at, bytes| {
+        let entry = TimeEntry::decode(*bytes);
+        dump.item(&Item::TimeEntry {
+            timestamp: entry.timestamp,
+            offset: base.saturating_add(entry.relative.into()),
+        })?;
+        if last.replace(entry).is_some_and(|last| !entry.follows(last)) {
             dump.problem(at, "index entry is out of order")?;
         }
-        last = Some((timestamp, relative));
         Ok(())
     })
 }
 
 pub(super) fn txn_index(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
-    entries(dump, path, |dump, at, entry: &[u8; TXN_ENTRY]| {
-        let mut bytes = &entry[..];
-        let version = bytes.get_i16();
-        if version != 0 {
-            return dump.problem(at, format!("unknown version {version}"));
+    entries(dump, path, |dump, at, bytes| {
+        let entry = TxnEntry::decode(*bytes);
+        if entry.version != 0 {
+            return dump.problem(at, format!("unknown version {}", entry.version));
         }
         dump.item(&Item::AbortedTransaction {
-            producer_id: bytes.get_i64(),
-            first_offset: bytes.get_i64(),
-            last_offset: bytes.get_i64(),
-            last_stable_offset: bytes.get_i64(),
+            producer_id: entry.producer_id,
+            first_offset: entry.first_offset,
+            last_offset: entry.last_offset,
+            last_stable_offset: entry.last_stable_offset,
         })
     })
 }

@@ -14,20 +14,16 @@ pub(super) struct Reader {
     file: BufReader<File>,
     pub(super) position: u64,
     /// File size when it was opened. Data appended later is not dumped.
-    pub(super) size: u64,
+    size: u64,
 }
 
 impl Reader {
     pub(super) fn open(path: &Path) -> Outcome<Reader> {
-        let file = open(path)?;
-        let metadata = file.metadata().map_err(Failure::from)?;
-        if !metadata.is_file() {
-            return Err(Failure::failed("not a file").hint("to dump a directory, use DIRECTORY/*"));
-        }
+        let (file, size) = open_with_size(path)?;
         Ok(Reader {
             file: BufReader::with_capacity(BUFFER_BYTES, file),
             position: 0,
-            size: metadata.len(),
+            size,
         })
     }
 
@@ -49,27 +45,6 @@ impl Reader {
         self.position += read as u64;
         Ok(read)
     }
-
-    /// Passes the next `count` bytes to `each` in chunks. Returns false if the file ends first.
-    pub(super) fn read_chunks(
-        &mut self,
-        count: usize,
-        mut each: impl FnMut(&[u8]),
-    ) -> io::Result<bool> {
-        let mut buffer = vec![0; count.min(BUFFER_BYTES)];
-        let mut left = count;
-        while left > 0 {
-            let piece = buffer.len().min(left);
-            let piece = buffer.get_mut(..piece).unwrap_or_default();
-            let read = self.fill(piece)?;
-            each(piece.get(..read).unwrap_or_default());
-            if read < piece.len() {
-                return Ok(false);
-            }
-            left -= read;
-        }
-        Ok(true)
-    }
 }
 
 pub(super) fn open(path: &Path) -> Outcome<File> {
@@ -77,6 +52,16 @@ pub(super) fn open(path: &Path) -> Outcome<File> {
         io::ErrorKind::NotFound => Failure::not_found("no such file"),
         _ => Failure::failed(error.to_string()),
     })
+}
+
+/// Opens a regular file, and returns it with its present size in bytes.
+pub(super) fn open_with_size(path: &Path) -> Outcome<(File, u64)> {
+    let file = open(path)?;
+    let metadata = file.metadata().map_err(Failure::from)?;
+    if !metadata.is_file() {
+        return Err(Failure::failed("not a file").hint("to dump a directory, use DIRECTORY/*"));
+    }
+    Ok((file, metadata.len()))
 }
 
 /// Reads a whole file, or returns `None` if it is larger than `bytes_max`.

@@ -3,54 +3,37 @@
 use std::path::Path;
 
 use ottla_records::{BATCH_OVERHEAD, BatchHeader, RecordIter, TimestampType, decompress};
+use ottla_storage::inspect::{BodyCrc, LocatedBatch, SegmentError, SegmentFile, SegmentScan};
 
 use super::{
     Dump,
     item::{Batch, Contents, Item, Record},
-    reader::Reader,
+    reader::open_with_size,
 };
 use crate::{failure::Outcome, text::to_base64};
 
 /// Maximum size of a batch to decode, both before and after decompression.
 const BATCH_BYTES_MAX: usize = 128 << 20;
-/// Position in the batch header of the first byte covered by the CRC.
-const CRC_FROM: usize = 21;
 
 pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outcome<Contents> {
-    let mut reader = Reader::open(path)?;
+    let (file, size) = open_with_size(path)?;
+    let segment = SegmentFile::new(file, size);
+    let mut scan = segment.scan();
     let mut contents = Contents {
         records: Some(0),
         ..Contents::default()
     };
     let mut next_offset = base.unwrap_or(0);
-    while reader.left() > 0 {
-        let position = reader.position;
-        let mut head = [0; BATCH_OVERHEAD];
-        let read = reader.fill(&mut head)?;
-        let head = head.get(..read).unwrap_or_default();
-        if head.iter().all(|byte| *byte == 0) {
-            dump.problem(position, "zeros instead of a batch")?;
-            break;
-        }
-        let header = match BatchHeader::parse(head) {
-            Ok(header) => header,
-            // Stop: without a valid header, the position of the next batch is unknown.
+    loop {
+        let found = match scan.next_batch() {
+            Ok(Some(found)) => found,
+            Ok(None) => break,
             Err(error) => {
-                let left = reader.size.saturating_sub(position);
-                let message = format!("{error}; the last {left} bytes are not read");
-                dump.problem(position, message)?;
+                report_end(dump, error, size)?;
                 break;
             }
         };
-        let body = header.size_bytes().saturating_sub(BATCH_OVERHEAD);
-        if body as u64 > reader.left() {
-            let (size, have) = (header.size_bytes(), reader.size.saturating_sub(position));
-            dump.problem(
-                position,
-                format!("a batch of {size} bytes ends after {have}"),
-            )?;
-            break;
-        }
+        let LocatedBatch { position, header } = found;
         if header.base_offset < next_offset {
             let message = format!("offset {} after {}", header.base_offset, next_offset - 1);
             dump.problem(position, message)?;
@@ -63,35 +46,57 @@ pub(super) fn dump(dump: &mut Dump<'_>, path: &Path, base: Option<i64>) -> Outco
         contents.records = contents
             .records
             .map(|records| records.saturating_add(count));
-        if !dump_batch(dump, &mut reader, &header, head, position, body)? {
+        if !dump_batch(dump, &mut scan, &found)? {
             break;
         }
     }
     Ok(contents)
 }
 
+/// Reports why a file of `size` bytes cannot be read to its end.
+fn report_end(dump: &mut Dump<'_>, error: SegmentError, size: u64) -> Outcome {
+    match error {
+        SegmentError::Io(error) => Err(error.into()),
+        SegmentError::Zeros { position } => dump.problem(position, "zeros instead of a batch"),
+        SegmentError::Header { position, error } => {
+            let left = size.saturating_sub(position);
+            dump.problem(
+                position,
+                format!("{error}; the last {left} bytes are not read"),
+            )
+        }
+        SegmentError::Torn {
+            position,
+            size_bytes,
+        } => {
+            let have = size.saturating_sub(position);
+            dump.problem(
+                position,
+                format!("a batch of {size_bytes} bytes ends after {have}"),
+            )
+        }
+    }
+}
+
 /// Reads, verifies and prints one batch. Returns false if the file ends within it.
 fn dump_batch(
     dump: &mut Dump<'_>,
-    reader: &mut Reader,
-    header: &BatchHeader,
-    head: &[u8],
-    position: u64,
-    body_bytes: usize,
+    scan: &mut SegmentScan<'_>,
+    found: &LocatedBatch,
 ) -> Outcome<bool> {
+    let (header, position) = (&found.header, found.position);
+    let body_bytes = header.size_bytes().saturating_sub(BATCH_OVERHEAD);
     let decodes = dump.arguments.deep || (dump.arguments.print_records && !dump.arguments.quiet);
     let is_buffered = decodes && body_bytes <= BATCH_BYTES_MAX;
     let mut body = Vec::new();
-    let mut crc = crc32c::crc32c(head.get(CRC_FROM..).unwrap_or_default());
-    let is_whole = reader.read_chunks(body_bytes, |piece| {
-        crc = crc32c::crc32c_append(crc, piece);
+    let BodyCrc { crc, is_complete } = scan.read_records(found, |piece| {
         if is_buffered {
             body.extend_from_slice(piece);
         }
     })?;
     let crc_ok = crc == header.crc;
     dump.item(&Item::Batch(batch(header, position, crc_ok)))?;
-    if !is_whole {
+    if !is_complete {
         dump.problem(position, "the file was truncated while being read")?;
         return Ok(false);
     }

@@ -1,102 +1,92 @@
-//! Dumps producer state snapshots, `leader-epoch-checkpoint` and `partition.metadata`.
+//! Dumps the files that are read whole: producer snapshots, `cleaner-marks`,
+//! `leader-epoch-checkpoint` and `partition.metadata`.
 
 use std::path::Path;
 
-use bytes::Buf as _;
-use ottla_types::TopicId;
+use ottla_format::FormatError;
+use ottla_storage::inspect::{
+    CleanerCheckpoint, EpochFile, KafkaSnapshot, ProducerEntry, parse_partition_metadata,
+    parse_producers,
+};
 
 use super::{
     Dump,
     item::{Contents, Item, Producer},
     reader::read_small,
 };
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 
-/// Maximum file size to read; enough for a snapshot of a million producers.
+/// Maximum size of a file in one of Kafka's formats; enough for a snapshot of a million producers.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-const SNAPSHOT_VERSION: i16 = 1;
-const SNAPSHOT_HEAD: usize = 10;
-const PRODUCER: usize = 46;
+/// Maximum size of a file in one of Ottla's formats, the same as in a broker.
+const OWN_FILE_BYTES_MAX: u64 = 256 << 20;
 
 pub(super) fn snapshot(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
-    let mut contents = Contents::default();
     let Some(bytes) = read_small(path, FILE_BYTES_MAX)? else {
-        dump.problem(0, format!("more than {FILE_BYTES_MAX} bytes"))?;
-        return Ok(contents);
+        return corrupt(dump, 0, format!("more than {FILE_BYTES_MAX} bytes"));
     };
-    let mut rest = &bytes[..];
-    if rest.len() < SNAPSHOT_HEAD {
-        dump.problem(0, format!("file too short: {} bytes", rest.len()))?;
-        return Ok(contents);
+    let snapshot = match KafkaSnapshot::parse(&bytes) {
+        Ok(snapshot) => snapshot,
+        Err(error) => return corrupt(dump, error.position(), error.to_string()),
+    };
+    if let Err(error) = snapshot.check_count() {
+        dump.problem(error.position(), error.to_string())?;
     }
-    let version = rest.get_i16();
-    if version != SNAPSHOT_VERSION {
-        dump.problem(0, format!("unknown version {version}"))?;
-        return Ok(contents);
+    items(dump, snapshot.entries().map(producer))
+}
+
+pub(super) fn producers(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
+    let bytes = read_small(path, OWN_FILE_BYTES_MAX)?.unwrap_or_default();
+    match parse_producers(&bytes) {
+        Ok(entries) => items(dump, entries.into_iter().map(producer)),
+        Err(error) => unreadable(dump, error),
     }
-    let crc = rest.get_u32();
-    if crc32c::crc32c(rest) != crc {
-        dump.problem(2, "the crc does not match")?;
-        return Ok(contents);
-    }
-    let count = rest.get_i32();
-    let (entries, left_over) = rest.as_chunks::<PRODUCER>();
-    if usize::try_from(count).ok() != Some(entries.len()) || !left_over.is_empty() {
-        let message = format!("{count} producers in {} bytes", rest.len());
-        dump.problem(6, message)?;
-    }
-    for entry in entries {
-        let mut entry = &entry[..];
-        let producer = Producer {
-            producer_id: entry.get_i64(),
-            producer_epoch: entry.get_i16(),
-            last_sequence: entry.get_i32(),
-            last_offset: entry.get_i64(),
-            offset_delta: entry.get_i32(),
-            last_timestamp: entry.get_i64(),
-            coordinator_epoch: entry.get_i32(),
-            transaction_start_offset: Some(entry.get_i64()).filter(|first| *first >= 0),
-        };
-        contents.items += 1;
-        dump.item(&Item::Producer(producer))?;
-    }
-    Ok(contents)
+}
+
+pub(super) fn cleaner_marks(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
+    let bytes = read_small(path, OWN_FILE_BYTES_MAX)?.unwrap_or_default();
+    let checkpoint = match CleanerCheckpoint::decode(&bytes) {
+        Ok(checkpoint) => checkpoint,
+        Err(error) => return unreadable(dump, error),
+    };
+    let item = Item::CleanerMarks {
+        purged: checkpoint.marks.purged.get(),
+        clean: checkpoint.marks.clean.get(),
+        touched: checkpoint.marks.touched.get(),
+        next_delete_horizon: checkpoint.next_horizon.map(|time| time.0),
+    };
+    items(dump, [item])
 }
 
 pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
-    let mut contents = Contents::default();
     let Some(bytes) = read_small(path, FILE_BYTES_MAX)? else {
-        dump.problem(0, format!("more than {FILE_BYTES_MAX} bytes"))?;
-        return Ok(contents);
+        return corrupt(dump, 0, format!("more than {FILE_BYTES_MAX} bytes"));
     };
     let text = String::from_utf8_lossy(&bytes);
-    let mut lines = text.lines();
-    if lines.next() != Some("0") {
-        dump.problem(0, "the first line is not version 0")?;
-        return Ok(contents);
-    }
-    let announced: Option<u64> = lines.next().and_then(|line| line.parse().ok());
-    let mut last: Option<(i32, i64)> = None;
-    for (number, line) in (3u64..).zip(lines) {
-        let Some((epoch, start_offset)) = epoch_entry(line) else {
+    let Some(file) = EpochFile::parse(&text) else {
+        return corrupt(dump, 0, "the first line is not version 0");
+    };
+    let (mut contents, mut last) = (Contents::default(), None);
+    for (number, line) in (3u64..).zip(file.lines()) {
+        let Some(line) = line else {
             dump.problem(
                 number,
                 format!("line {number} is not an epoch and an offset"),
             )?;
             continue;
         };
-        if last.is_some_and(|last| epoch <= last.0 || start_offset <= last.1) {
+        if last.is_some_and(|last| !line.follows(last)) {
             dump.problem(number, format!("line {number} is out of order"))?;
         }
-        last = Some((epoch, start_offset));
+        last = Some(line);
         contents.items += 1;
         dump.item(&Item::Epoch {
-            epoch,
-            start_offset,
+            epoch: line.epoch,
+            start_offset: line.start_offset,
         })?;
     }
-    if announced != Some(contents.items) {
-        let announced = crate::items::or_dash(announced);
+    if file.count != Some(contents.items) {
+        let announced = crate::items::or_dash(file.count);
         let message = format!("expected {announced} entries, found {}", contents.items);
         dump.problem(2, message)?;
     }
@@ -104,27 +94,49 @@ pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
 }
 
 pub(super) fn partition_metadata(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
-    let mut contents = Contents::default();
     let bytes = read_small(path, FILE_BYTES_MAX)?.unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let value = |key| {
-        let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
-        pairs.find_map(|(name, value)| (name.trim() == key).then(|| value.trim()))
-    };
-    let topic_id = value("topic_id").and_then(|id| id.parse::<TopicId>().ok());
-    match (value("version"), topic_id) {
-        (Some("0"), Some(topic_id)) => {
-            contents.items = 1;
+    match parse_partition_metadata(&String::from_utf8_lossy(&bytes)) {
+        Ok(topic_id) => {
             let topic_id = topic_id.to_string();
-            dump.item(&Item::Topic { topic_id })?;
+            items(dump, [Item::Topic { topic_id }])
         }
-        (Some("0"), None) => dump.problem(0, "no valid topic id")?,
-        _ => dump.problem(0, "not version 0")?,
+        Err(error) => corrupt(dump, 0, error.to_string()),
+    }
+}
+
+/// Prints and counts the items of a file.
+fn items(dump: &mut Dump<'_>, items: impl IntoIterator<Item = Item<'static>>) -> Outcome<Contents> {
+    let mut contents = Contents::default();
+    for item in items {
+        contents.items += 1;
+        dump.item(&item)?;
     }
     Ok(contents)
 }
 
-fn epoch_entry(line: &str) -> Option<(i32, i64)> {
-    let (epoch, start_offset) = line.split_once(' ')?;
-    Some((epoch.parse().ok()?, start_offset.trim().parse().ok()?))
+/// Reports a problem that leaves no item to print.
+fn corrupt(dump: &mut Dump<'_>, position: u64, message: impl Into<String>) -> Outcome<Contents> {
+    dump.problem(position, message)?;
+    Ok(Contents::default())
+}
+
+/// Like [`corrupt`], except that a file of a newer version is not called damaged.
+fn unreadable(dump: &mut Dump<'_>, error: FormatError) -> Outcome<Contents> {
+    match error {
+        FormatError::Newer(_) => Err(Failure::failed(error.to_string())),
+        FormatError::Corrupt => corrupt(dump, 0, error.to_string()),
+    }
+}
+
+fn producer(entry: ProducerEntry) -> Item<'static> {
+    Item::Producer(Producer {
+        producer_id: entry.producer_id,
+        producer_epoch: entry.producer_epoch,
+        last_sequence: entry.last_sequence,
+        last_offset: entry.last_offset,
+        offset_delta: entry.offset_delta,
+        last_timestamp: entry.last_timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        transaction_start_offset: Some(entry.transaction_start).filter(|first| *first >= 0),
+    })
 }

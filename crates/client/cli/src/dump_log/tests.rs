@@ -228,18 +228,6 @@ fn a_snapshot_shows_its_producers() {
 }
 
 #[test]
-fn the_file_type_is_derived_from_the_name() {
-    assert_eq!(kind(LOG), Some(Kind::Segment));
-    assert_eq!(
-        kind("00000000000000000000.index.deleted"),
-        Some(Kind::OffsetIndex)
-    );
-    assert_eq!(kind("leader-epoch-checkpoint"), Some(Kind::Epochs));
-    assert_eq!((kind("notes.txt"), kind("")), (None, None));
-    assert_eq!(base_offset("00000000000000000042.log.deleted"), Some(42));
-}
-
-#[test]
 fn exit_codes_distinguish_missing_and_valid_files() {
     let directory = tempfile::tempdir().unwrap();
     let (valid, missing) = (directory.path().join(LOG), directory.path().join("1.log"));

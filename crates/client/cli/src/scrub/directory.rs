@@ -9,6 +9,7 @@ use std::{
 use indicatif::ProgressBar;
 use ottla_format::{LEVEL_FILE, level_of};
 use ottla_records::{BadBatch, BatchError, StreamCheck};
+use ottla_storage::inspect;
 use ottla_types::Levels;
 use serde::Serialize;
 
@@ -21,8 +22,6 @@ use crate::{
 };
 
 const BUFFER_BYTES: usize = 1 << 20;
-/// Number of digits of the base offset in a segment's file name.
-const DIGITS: usize = 20;
 
 struct Segment {
     path: PathBuf,
@@ -118,11 +117,8 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        // Only names ending in `-<number>` are live partitions. This excludes deleted partitions
-        // and the controller's store.
-        let is_partition = name.to_string_lossy().rsplit_once('-').is_some_and(|name| {
-            !name.1.is_empty() && name.1.bytes().all(|byte| byte.is_ascii_digit())
-        });
+        // This excludes deleted partitions and the controller's store.
+        let is_partition = inspect::is_partition_dir(&name.to_string_lossy());
         if is_partition && entry.file_type()?.is_dir() {
             partitions.push(entry.path());
         }
@@ -134,17 +130,16 @@ fn find(directory: &Path, report: &mut Report) -> Outcome<Vec<Segment>> {
         for entry in fs::read_dir(&partition)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            report.has_partitions |= name == "partition.metadata";
-            if name.ends_with(".log.damaged") || name.ends_with(".log.lost") {
+            report.has_partitions |= inspect::is_partition_metadata(&name);
+            if inspect::is_quarantined(&name) {
                 report.set_aside.push(entry.path());
             }
-            let digits = name.strip_suffix(".log").filter(|d| d.len() == DIGITS);
-            let Some(base_offset) = digits.and_then(|digits| digits.parse().ok()) else {
+            let Some(base_offset) = inspect::segment_base_offset(&name) else {
                 continue;
             };
             segments.push(Segment {
                 path: entry.path(),
-                base_offset,
+                base_offset: base_offset.get(),
                 size: entry.metadata()?.len(),
                 end_offset: None,
                 is_last: false,

@@ -269,6 +269,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "types",
             "format",
             "records",
+            "storage",
             "wire",
             "invariants",
             "client",
