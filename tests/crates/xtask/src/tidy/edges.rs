@@ -18,6 +18,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-types", &[]),
     ("ottla-access", &[]),
     ("ottla-stats", &[]),
+    ("ottla-tasks", &[]),
     ("ottla-budget", &[]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
@@ -296,6 +297,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
+            "ottla-tasks",
             "ottla-budget",
             "ottla-rpc",
             "ottla-security",

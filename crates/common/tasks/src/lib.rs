@@ -1,0 +1,19 @@
+//! Background tasks with a name, a status and a failure policy, and the delays between retries.
+//!
+//! A component describes each long-lived loop as a [`Task`] and spawns it in its [`TaskGroup`]. The
+//! groups of a node share one [`Supervisor`], which applies the policies and keeps the statuses.
+//!
+//! # Invariant
+//! No task fails in silence: the process aborts, or the task is restarted and that is counted.
+
+mod backoff;
+mod group;
+mod panics;
+mod supervisor;
+mod task;
+
+pub use backoff::Backoff;
+pub use group::TaskGroup;
+pub use panics::{catch_panic, catch_panics_on_this_thread, panics_are_caught};
+pub use supervisor::{Supervisor, TaskStatus};
+pub use task::Task;

@@ -1,0 +1,218 @@
+//! Applies the failure policies of a node's tasks, and keeps their statuses.
+
+use std::{
+    collections::BTreeMap, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll,
+    time::Duration,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+use crate::{
+    backoff::Backoff,
+    panics::catch_panic,
+    task::{Policy, Shutdown, Task},
+};
+
+const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
+/// A task that has run for this long starts again with the shortest delay.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// The status of all tasks with one name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TaskStatus {
+    /// How many run now. One that is done, or waits for its restart, does not count.
+    pub running: usize,
+    /// How often one has panicked and was scheduled for a restart.
+    pub restarts: u64,
+}
+
+/// Runs the tasks of one node according to their policies. Clones share the statuses.
+#[derive(Clone, Debug, Default)]
+pub struct Supervisor {
+    statuses: Arc<Mutex<BTreeMap<&'static str, TaskStatus>>>,
+}
+
+/// The failure of a vital task.
+#[derive(Debug, PartialEq, Eq)]
+enum Fatal {
+    Panicked,
+    Returned,
+}
+
+/// Counts a task as running until it is dropped.
+struct Running<'a> {
+    supervisor: &'a Supervisor,
+    name: &'static str,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        (self.supervisor).update(self.name, |status| status.running -= 1);
+    }
+}
+
+impl Supervisor {
+    /// Returns the status of every task that has ever started, by name.
+    pub fn statuses(&self) -> BTreeMap<&'static str, TaskStatus> {
+        self.statuses.lock().clone()
+    }
+
+    /// Returns a future that runs `task` until it is done or `stop` is cancelled, and aborts the
+    /// process if a vital task fails. [`crate::TaskGroup::spawn`] also spawns it.
+    pub fn run(&self, task: Task, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        let (supervisor, name) = (self.clone(), task.name);
+        Box::pin(async move {
+            if let Err(failure) = supervisor.supervise(task, &stop).await {
+                error!(task = name, ?failure, "vital task failed, aborting");
+                std::process::abort();
+            }
+        })
+    }
+
+    async fn supervise(&self, task: Task, stop: &CancellationToken) -> Result<(), Fatal> {
+        let supervised = self.apply(task.name, task.policy, stop);
+        match task.shutdown {
+            Shutdown::Dropped => stop.run_until_cancelled(supervised).await.unwrap_or(Ok(())),
+            Shutdown::Awaited => supervised.await,
+        }
+    }
+
+    async fn apply(
+        &self,
+        name: &'static str,
+        policy: Policy,
+        stop: &CancellationToken,
+    ) -> Result<(), Fatal> {
+        match policy {
+            Policy::Vital(work) => {
+                self.run_once(name, work).await?;
+                stop.is_cancelled().then_some(()).ok_or(Fatal::Returned)
+            }
+            Policy::VitalUntilDone(work) => self.run_once(name, work).await,
+            Policy::Restarted(start) => {
+                self.run_with_restarts(name, start, stop).await;
+                Ok(())
+            }
+        }
+    }
+
+    /// Does not use [`catch_panic`], so that the panic hook may abort before the stack unwinds.
+    async fn run_once(
+        &self,
+        name: &'static str,
+        work: BoxFuture<'static, ()>,
+    ) -> Result<(), Fatal> {
+        let _running = self.count_running(name);
+        let result = AssertUnwindSafe(work).catch_unwind().await;
+        result.map_err(|_| Fatal::Panicked)
+    }
+
+    async fn run_with_restarts(
+        &self,
+        name: &'static str,
+        mut start: impl FnMut() -> BoxFuture<'static, ()>,
+        stop: &CancellationToken,
+    ) {
+        let mut backoff = Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
+        loop {
+            let (started, running) = (Instant::now(), self.count_running(name));
+            let mut work = start();
+            let has_panicked = poll_fn(move |context| {
+                let polled = catch_panic(|| work.poll_unpin(context));
+                polled.map_or(Poll::Ready(true), |poll| poll.map(|()| false))
+            });
+            if !has_panicked.await {
+                return;
+            }
+            drop(running);
+            if started.elapsed() >= RESTART_DELAY_MAX {
+                backoff.reset();
+            }
+            let delay = backoff.next_delay();
+            error!(task = name, ?delay, "task panicked, restarting");
+            self.update(name, |status| status.restarts += 1);
+            if stop.run_until_cancelled(sleep(delay)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn count_running(&self, name: &'static str) -> Running<'_> {
+        self.update(name, |status| status.running += 1);
+        Running {
+            supervisor: self,
+            name,
+        }
+    }
+
+    fn update(&self, name: &'static str, change: impl FnOnce(&mut TaskStatus)) {
+        change(self.statuses.lock().entry(name).or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+    use crate::panics::panics_are_caught;
+
+    async fn outcome(task: Task, stop: &CancellationToken) -> Result<(), Fatal> {
+        Supervisor::default().supervise(task, stop).await
+    }
+
+    #[tokio::test]
+    async fn a_vital_task_may_neither_panic_nor_return_early() {
+        let stop = CancellationToken::new();
+        let returns = Task::vital("test", async {});
+        assert_eq!(outcome(returns, &stop).await, Err(Fatal::Returned));
+        let panics = Task::vital_until_done("test", async { panic!("a bug") });
+        assert_eq!(outcome(panics, &stop).await, Err(Fatal::Panicked));
+        let finishes = Task::vital_until_done("test", async {});
+        assert_eq!(outcome(finishes, &stop).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_stop_drops_a_task_unless_it_stops_itself() {
+        let (stop, began) = (CancellationToken::new(), Instant::now());
+        stop.cancel();
+        assert_eq!(outcome(Task::vital("test", pending()), &stop).await, Ok(()));
+        let drains = Task::vital("test", sleep(Duration::from_millis(20))).stops_itself();
+        assert_eq!(outcome(drains, &stop).await, Ok(()));
+        assert!(began.elapsed() >= Duration::from_millis(20));
+    }
+
+    #[tokio::test]
+    async fn a_restarted_task_backs_off_and_shows_in_the_status() {
+        let (supervisor, mut starts) = (Supervisor::default(), 0);
+        let task = Task::restarted("test", move || {
+            starts += 1;
+            async move {
+                assert!(starts > 2 && panics_are_caught(), "a bug");
+                pending().await
+            }
+        });
+        let mut run = supervisor.run(task, CancellationToken::new());
+        let began = Instant::now();
+        for (running, restarts) in [(0, 1), (0, 2), (1, 2)] {
+            let expected = TaskStatus { running, restarts };
+            poll_fn(|context| {
+                assert!(run.poll_unpin(context).is_pending());
+                if supervisor.statuses()["test"] == expected {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
+        }
+        assert!(began.elapsed() >= RESTART_DELAY_MIN * 3);
+        assert!(!panics_are_caught());
+        drop(run);
+        assert_eq!(supervisor.statuses()["test"].running, 0);
+    }
+}
