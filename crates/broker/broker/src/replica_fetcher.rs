@@ -32,6 +32,7 @@ use ottla_rpc::{
     replication::{Ack, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, replicate},
 };
+use ottla_tasks::Backoff;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
@@ -187,7 +188,7 @@ impl Fetchers {
     /// Keeps one stream to a leader connected while any replica needs it, reconnecting with
     /// back-off.
     async fn run(&self, link: Arc<Link>, lane: u32) {
-        let mut back_off = BACK_OFF_MIN;
+        let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         while !self.shutdown.is_cancelled() {
             if link.wanted.load(Ordering::SeqCst) == 0 {
                 tokio::select! {
@@ -201,14 +202,14 @@ impl Fetchers {
                 Some(target) => self.connect_and_serve(&link, lane, &target).await,
                 None => false,
             };
-            back_off = if connected {
-                BACK_OFF_MIN
+            if connected {
+                backoff.reset();
             } else {
-                (back_off * 2).min(BACK_OFF_MAX)
-            };
+                backoff.grow();
+            }
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                () = tokio::time::sleep(back_off) => {}
+                () = tokio::time::sleep(backoff.delay()) => {}
             }
         }
     }

@@ -27,6 +27,7 @@ use ottla_rpc::{
     },
     convert,
 };
+use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 
 use crate::{
@@ -254,7 +255,7 @@ impl Controllers {
                 return Err(ControllerError::TooLarge);
             }
             let mut retried = RetriedCommand::new(command, self.metadata.load_full());
-            let mut backoff = BACKOFF_MIN;
+            let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
             let mut maybe_applied = false;
             while let Some(left) = time_left(deadline) {
                 match self.attempt(&bytes, left.min(ATTEMPT_TIMEOUT)).await {
@@ -275,8 +276,7 @@ impl Controllers {
                     }
                     Attempt::NotApplied | Attempt::Unknown => {}
                 }
-                sleep(backoff.min(left)).await;
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                sleep(backoff.next_delay().min(left)).await;
             }
             Err(if maybe_applied {
                 ControllerError::TimedOut
@@ -394,14 +394,14 @@ fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
 /// Reopens a controller stream forever. `stream` returns whether it received anything, which resets
 /// the backoff.
 pub(crate) async fn reconnect_forever(mut stream: impl AsyncFnMut() -> bool) {
-    let mut backoff = RECONNECT_BACKOFF_MIN;
+    let mut backoff = Backoff::new(RECONNECT_BACKOFF_MIN, BACKOFF_MAX);
     loop {
-        backoff = if stream().await {
-            RECONNECT_BACKOFF_MIN
+        if stream().await {
+            backoff.reset();
         } else {
-            (backoff * 2).min(BACKOFF_MAX)
-        };
-        sleep(backoff).await;
+            backoff.grow();
+        }
+        sleep(backoff.delay()).await;
     }
 }
 

@@ -8,19 +8,24 @@ use tracing::{info, warn};
 
 use ottla_bucket::{Owner, names};
 use ottla_metadata::{Image, ObjectId, Position, RemoteCommand};
+use ottla_tasks::Backoff;
 use ottla_types::Level;
 
 use crate::context::{Context, RemoteError, is_drill};
 use heartbeats::{Heartbeats, Verdict};
 
 const INTERVAL_MS: u64 = 10_000;
+/// The delays between attempts until the first one works.
+const START_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(20), Duration::from_millis(1_280));
 const TIMEOUT: Duration = Duration::from_secs(30);
 const IS_COPY: &str = "another running cluster has the same claim on the bucket. If this one runs on \
     copies of its disks, remove ottla.remote.storage.url; otherwise stop the other, and restart this broker";
 
 pub(crate) async fn run(cx: &Context) {
     cx.broker.wait_live().await;
-    let (mut is_probed, mut failures, mut heartbeats) = (false, 0_u32, Heartbeats::default());
+    let (mut is_probed, mut backoff, mut heartbeats) =
+        (false, START_BACKOFF, Heartbeats::default());
     let mut is_starting = true;
     if is_drill(&cx.broker.image()) {
         warn!(
@@ -57,9 +62,13 @@ pub(crate) async fn run(cx: &Context) {
             ))
         });
         is_starting &= result.is_err();
-        failures = if result.is_ok() { 0 } else { failures + 1 };
+        if result.is_ok() {
+            backoff.reset();
+        } else {
+            backoff.grow();
+        }
         // The first broker usually claims a new bucket within a moment.
-        if failures == 0 || failures > 5 || !is_starting {
+        if !is_starting || backoff.failures() > 5 {
             cx.conclude("ownership", result);
         }
         let interval_ms = cx
@@ -67,11 +76,13 @@ pub(crate) async fn run(cx: &Context) {
             .backup_interval_ms
             .unwrap_or(INTERVAL_MS)
             .clamp(1_000, INTERVAL_MS);
-        cx.sleep_ms(match failures {
-            1.. if is_starting => (20 << failures.min(6)).min(interval_ms),
-            _ => interval_ms,
-        })
-        .await;
+        let interval = Duration::from_millis(interval_ms);
+        let pause = if is_starting {
+            backoff.delay().min(interval)
+        } else {
+            interval
+        };
+        cx.broker.clock().sleep(pause).await;
     }
 }
 

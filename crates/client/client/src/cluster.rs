@@ -16,10 +16,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 
 use crate::{
-    backoff::Backoff,
     config::ClientConfig,
     connection::Connection,
     error::RequestError,
@@ -224,7 +224,8 @@ impl Cluster {
             }
             Err(error) => {
                 state.connection = None;
-                state.not_before = Some(Instant::now() + state.backoff.next());
+                state.not_before =
+                    Some(Instant::now() + state.backoff.next_jittered(rand::random()));
                 Err(error)
             }
         }
@@ -253,7 +254,7 @@ impl Cluster {
             slot.state
                 .try_lock()
                 .ok()
-                .map(|state| state.backoff.has_failed())
+                .map(|state| state.backoff.failures() > 0)
         })
         .unwrap_or(false)
     }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
+use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
 use crate::{
-    backoff::Backoff,
     cluster::{Cluster, Lane},
     error::RequestError,
     metadata::TopicPartition,
@@ -123,7 +123,7 @@ where
         if pending.is_empty() || Instant::now() >= deadline || cluster.shutdown().is_cancelled() {
             break;
         }
-        sleep_until(deadline.min(Instant::now() + backoff.next())).await;
+        sleep_until(deadline.min(Instant::now() + backoff.next_jittered(rand::random()))).await;
         // A failed metadata refresh is retried in the next iteration, until the deadline.
         if let Err(error) = cluster.refresh(deadline).await {
             tracing::debug!(%error, "metadata refresh failed");

@@ -27,7 +27,6 @@
 #![warn(missing_docs)]
 
 mod admin;
-mod backoff;
 mod clock;
 mod cluster;
 mod config;

@@ -4,7 +4,10 @@
 //! A replica is reported only once all its records are on disk, and keeps them afterwards: a report
 //! that has timed out may still make it the leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tracing::info;
@@ -12,6 +15,7 @@ use tracing::info;
 use ottla_broker::Download;
 use ottla_bucket::{Part, Point};
 use ottla_metadata::{Image, PointId, RemoteCommand};
+use ottla_tasks::Backoff;
 use ottla_types::{Offset, PartitionId};
 
 use super::{
@@ -21,7 +25,7 @@ use super::{
 use crate::context::{Context, RemoteError, is_drill};
 
 const RETRY_MS: u64 = 200;
-const RETRY_MS_MAX: u64 = 10_000;
+const BACKOFF: Backoff = Backoff::linear(Duration::from_millis(RETRY_MS), Duration::from_secs(10));
 
 /// The partitions to fill, by the id that they have in the point.
 type Targets = BTreeMap<PartitionId, PartitionId>;
@@ -30,15 +34,15 @@ type Filled = BTreeMap<PartitionId, Offset>;
 
 pub(crate) async fn run(cx: &Context) {
     cx.broker.wait_live().await;
-    let (mut changes, mut failures) = (cx.broker.image_changes(), 0);
+    let (mut changes, mut backoff) = (cx.broker.image_changes(), BACKOFF);
     let mut filled = Filled::new();
     loop {
         changes.mark_unchanged();
         let image = cx.broker.image();
-        let Some((point, targets)) = next_targets(cx, &image, failures) else {
+        let Some((point, targets)) = next_targets(cx, &image, backoff.failures().into()) else {
             cx.conclude("restore", Ok(()));
             filled.clear();
-            failures = 0;
+            backoff.reset();
             if changes.changed().await.is_err() {
                 return;
             }
@@ -53,11 +57,10 @@ pub(crate) async fn run(cx: &Context) {
         }
         let result = restore(cx, &image, point, targets, &mut filled).await;
         if result.is_err() {
-            failures += 1;
-            cx.sleep_ms((failures * RETRY_MS).min(RETRY_MS_MAX)).await;
+            cx.broker.clock().sleep(backoff.next_delay()).await;
         }
         // The first attempt may come before the logs are open.
-        if failures != 1 {
+        if backoff.failures() != 1 {
             cx.conclude("restore", result);
         }
     }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
+use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 use ottla_wire::{ErrorCode, Request};
 
 use super::{Admin, AdminError, BrokerError};
-use crate::{backoff::Backoff, cluster::Lane, error::RequestError};
+use crate::{cluster::Lane, error::RequestError};
 
 /// A broker that is absent from the metadata for this long is treated as gone rather than
 /// restarting.
@@ -65,7 +66,7 @@ impl Admin {
                     }
                 }
             }
-            let pause = Instant::now() + backoff.next();
+            let pause = Instant::now() + backoff.next_jittered(rand::random());
             if pause >= deadline {
                 return Err(AdminError::TimedOut(last));
             }
@@ -102,7 +103,7 @@ impl Admin {
                 Ok(response) => return Ok(response),
                 Err(error) if !error.is_retriable() => return Err(error.into()),
                 Err(error) => {
-                    let pause = Instant::now() + backoff.next();
+                    let pause = Instant::now() + backoff.next_jittered(rand::random());
                     if pause >= deadline {
                         return Err(AdminError::TimedOut(Some(error.to_string())));
                     }

@@ -8,6 +8,7 @@ use std::{
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use ottla_tasks::Backoff;
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{MetadataRequest, TopicName, metadata_request::MetadataRequestTopic},
@@ -15,7 +16,6 @@ use ottla_wire::{
 
 use super::Cluster;
 use crate::{
-    backoff::Backoff,
     error::RequestError,
     metadata::{Metadata, Topic},
 };
@@ -110,7 +110,8 @@ impl Cluster {
             if let Ok(true) = result {
                 refreshing.backoff.reset();
             }
-            refreshing.not_before = Some(Instant::now() + refreshing.backoff.next());
+            refreshing.not_before =
+                Some(Instant::now() + refreshing.backoff.next_jittered(rand::random()));
             self.inner.refreshes.fetch_add(1, Ordering::AcqRel);
             result.map(|_| ())
         })

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use ottla_tasks::Backoff;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -19,7 +20,6 @@ use super::{
     join::{JoinConfig, Joined},
 };
 use crate::{
-    backoff::Backoff,
     cluster::Lane,
     error::code,
     group::{Committer, Coordinator},

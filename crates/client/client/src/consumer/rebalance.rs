@@ -224,7 +224,8 @@ impl Consumer {
         membership.member_id = member_id;
         let pause = |membership: &mut super::membership::Membership| {
             membership.stage = Stage::Outside;
-            membership.not_before = Some(Instant::now() + membership.backoff.next());
+            membership.not_before =
+                Some(Instant::now() + membership.backoff.next_jittered(rand::random()));
         };
         match result {
             Ok(joined) => self.joined = Some(joined),

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode, Request,
@@ -13,7 +14,6 @@ use ottla_wire::{
 
 use super::GroupError;
 use crate::{
-    backoff::Backoff,
     cluster::{Cluster, Lane},
     error::{RequestError, code},
     leaders::text,
@@ -174,7 +174,7 @@ impl Coordinator {
                 }
                 Err(error) => return Err(error),
             };
-            let pause = Instant::now() + backoff.next();
+            let pause = Instant::now() + backoff.next_jittered(rand::random());
             if pause >= deadline || self.cluster.shutdown().is_cancelled() {
                 return Err(GroupError::TimedOut(Some(last)));
             }
@@ -207,7 +207,7 @@ impl Coordinator {
                 }
                 Err(error) => return Err(error),
             };
-            let pause = Instant::now() + backoff.next();
+            let pause = Instant::now() + backoff.next_jittered(rand::random());
             if pause >= deadline {
                 return Err(GroupError::TimedOut(Some(last)));
             }

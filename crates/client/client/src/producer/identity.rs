@@ -2,12 +2,12 @@
 
 use tokio::time::Instant;
 
+use ottla_tasks::Backoff;
 use ottla_types::{ProducerEpoch, ProducerId};
 use ottla_wire::{ErrorCode, messages::InitProducerIdRequest};
 
 use super::{batch::Identity, record::DeliveryError};
 use crate::{
-    backoff::Backoff,
     cluster::Cluster,
     error::{RequestError, code},
 };
@@ -71,6 +71,6 @@ pub(super) async fn init_producer_id(cluster: &Cluster) -> Result<Identity, Iden
             }
             Err(error) => return Err(IdentityError::Request(error)),
         }
-        tokio::time::sleep(backoff.next()).await;
+        tokio::time::sleep(backoff.next_jittered(rand::random())).await;
     }
 }

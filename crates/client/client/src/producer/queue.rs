@@ -16,11 +16,11 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
+use ottla_tasks::Backoff;
 use ottla_wire::ErrorCode;
 
 use super::batch::{Batch, Identity, Order};
 use super::record::DeliveryError;
-use crate::backoff::Backoff;
 
 /// The producer settings that a partition queue uses.
 #[derive(Clone, Copy, Debug)]
@@ -342,7 +342,7 @@ impl Queue {
         self.not_before = if immediately {
             None
         } else {
-            Some(now + self.backoff.next())
+            Some(now + self.backoff.next_jittered(rand::random()))
         };
         self.insert_retry(batch);
     }
@@ -378,7 +378,7 @@ impl Queue {
 
     /// Backs off before the next send, for example while the partition has no leader.
     pub(super) fn pause(&mut self, now: Instant) {
-        self.not_before = Some(now + self.backoff.next());
+        self.not_before = Some(now + self.backoff.next_jittered(rand::random()));
     }
 
     /// Bumps the producer epoch. Unwritten batches are renumbered from sequence 0.

@@ -12,6 +12,8 @@ use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::sync::Notify;
 
+use ottla_tasks::Backoff;
+
 use crate::{
     error::{AuthError, SettingError},
     http::Endpoint,
@@ -157,15 +159,16 @@ impl Validator {
 
     /// Loads the key set. HTTP requests are retried for `retry.backoff.max.ms`.
     pub(crate) async fn load(&self) -> Result<(), SettingError> {
-        let (started, mut backoff) = (tokio::time::Instant::now(), self.backoff);
+        let started = tokio::time::Instant::now();
+        let mut backoff = Backoff::new(self.backoff, Duration::MAX);
         while let Err(reason) = self.fetch().await {
+            let delay = backoff.next_delay();
             if matches!(self.endpoint, Endpoint::File(_))
-                || started.elapsed() + backoff > self.backoff_max
+                || started.elapsed() + delay > self.backoff_max
             {
                 return Err(self.properties.error(URL, reason));
             }
-            tokio::time::sleep(backoff).await;
-            backoff *= 2;
+            tokio::time::sleep(delay).await;
         }
         Ok(())
     }

@@ -3,13 +3,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use ottla_tasks::Backoff;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
-/// A broker whose disk could not take a partition is not tried again for the first time, which
-/// doubles with each failure up to the second.
-const BACKOFF: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(24 * 3600)];
+/// For how long a broker whose disk could not take a partition is not tried again. The time doubles
+/// with each failure.
+const BACKOFF_MIN: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
 
 type Replica = (PartitionId, BrokerId);
 
@@ -18,14 +20,14 @@ pub(super) struct DiskFaults {
     /// The first fault of each replica since it left the ISR. A disk that accepts a few writes
     /// between faults therefore does not restart the delay.
     since: BTreeMap<Replica, Duration>,
-    /// The end and the length of the backoff after a failed copy.
-    backoffs: BTreeMap<Replica, (Duration, Duration)>,
+    /// The end of the pause after a failed copy, and the backoff for the next one.
+    backoffs: BTreeMap<Replica, (Duration, Backoff)>,
 }
 
 impl DiskFaults {
     pub(super) fn observe(&mut self, image: &Image, now: Duration) {
-        let ([least, most], earlier) = (BACKOFF, std::mem::take(&mut self.since));
-        self.backoffs.retain(|_, (end, _)| now < *end + most);
+        let earlier = std::mem::take(&mut self.since);
+        self.backoffs.retain(|_, (end, _)| now < *end + BACKOFF_MAX);
         for (id, record) in image.partitions() {
             let lagging = record
                 .replicas
@@ -38,9 +40,9 @@ impl DiskFaults {
                 } else if has_fault(record, broker) {
                     self.since.insert(replica, now);
                     if record.adding_replicas.contains(&broker.broker_id) {
-                        let (end, wait) = self.backoffs.entry(replica).or_default();
-                        *wait = (*wait * 2).clamp(least, most);
-                        *end = now + *wait;
+                        let first = (now, Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
+                        let (end, backoff) = self.backoffs.entry(replica).or_insert(first);
+                        *end = now + backoff.next_delay();
                     }
                 }
             }

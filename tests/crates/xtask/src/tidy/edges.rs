@@ -30,6 +30,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-metadata",
         &[
+            "tasks",
             "budget",
             "types",
             "access",
@@ -44,7 +45,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // Checks replica snapshots from the simulator or from `ottla cluster debug-check`.
     ("ottla-invariants", &["types", "records"]),
-    ("ottla-security", &["budget", "types"]),
+    ("ottla-security", &["tasks", "budget", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
     ("ottla-rpc", &["budget", "types", "records", "security"]),
     ("ottla-wire", &["types", "records"]),
@@ -58,11 +59,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-link",
-        &["events", "types", "replication", "metadata", "rpc"],
+        &["tasks", "events", "types", "replication", "metadata", "rpc"],
     ),
     (
         "ottla-broker",
         &[
+            "tasks",
             "events",
             "budget",
             "types",
@@ -97,6 +99,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-remote",
         &[
+            "tasks",
             "budget",
             "types",
             "records",
@@ -144,7 +147,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-client",
-        &["types", "records", "wire", "access", "security"],
+        &["tasks", "types", "records", "wire", "access", "security"],
     ),
     (
         "ottla-mirror",
