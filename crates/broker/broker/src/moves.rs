@@ -15,6 +15,7 @@ use std::{
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
+use ottla_access::RateMeter;
 use ottla_storage::{LogCopy, LogDirError, LogReader};
 use ottla_types::{MonotonicMs, PartitionId};
 
@@ -57,8 +58,8 @@ struct Mover {
     running: BTreeMap<PartitionId, Running>,
     /// The copies that no move is filling, by partition and disk.
     leftovers: BTreeMap<(PartitionId, usize), Leftover>,
-    /// Bytes that were copied and that the throttle has not yet waited for.
-    debt_bytes: u64,
+    /// The bytes that all moves have copied under a throttle.
+    meter: RateMeter,
     /// When to remove the sources of completed moves, by disk.
     purges: BTreeMap<usize, MonotonicMs>,
     balance_at: MonotonicMs,
@@ -78,7 +79,7 @@ pub(crate) async fn run(
         disks,
         running: BTreeMap::new(),
         leftovers: BTreeMap::new(),
-        debt_bytes: 0,
+        meter: RateMeter::default(),
         purges: BTreeMap::new(),
     };
     for (target, topic, id) in unfinished {
@@ -232,24 +233,19 @@ impl Mover {
         if rate == Some(0) {
             return false;
         }
-        if let Some(rate) = rate.map(|rate| rate as u64).filter(|_| self.debt_bytes > 0) {
+        let wait = self.charge(rate, 0);
+        if !wait.is_zero() {
             // Wait in short steps, so that a new rate or a cancellation applies at once.
-            let bytes = self.debt_bytes.min(rate.div_ceil(5));
-            self.debt_bytes -= bytes;
-            shared
-                .clock
-                .sleep(Duration::from_secs_f64(bytes as f64 / rate as f64))
-                .await;
-            if self.debt_bytes > 0 {
+            shared.clock.sleep(wait.min(PAUSE)).await;
+            if wait > PAUSE {
                 return true;
             }
         }
-        let bytes_max = rate.map_or(STEP_BYTES, |rate| rate.div_ceil(5).min(STEP_BYTES));
         let Some(mut running) = self.running.remove(&id) else {
             return false;
         };
         let source = handle.disk();
-        let result = self.step(handle, &mut running, bytes_max as u64).await;
+        let result = self.step(handle, &mut running, rate).await;
         if handle.disk() != source {
             info!(topic = %handle.topic, partition = %id.partition,
                 to = %running.target.log_dir.path().display(), "moved replica");
@@ -277,14 +273,28 @@ impl Mover {
         result.unwrap_or(false)
     }
 
+    /// Charges `bytes` to the throttle, if there is one, and returns how long it pauses the copying.
+    fn charge(&mut self, rate: Option<usize>, bytes: u64) -> Duration {
+        let now = Duration::from_micros(self.shared.clock.micros());
+        rate.map_or(Duration::ZERO, |rate| {
+            self.meter.record(now, rate as f64, bytes as f64);
+            self.meter.time_left(now)
+        })
+    }
+
     /// Copies more, and switches if the copy has caught up. Returns whether more is left to copy.
     async fn step(
         &mut self,
         handle: &PartitionHandle,
         running: &mut Running,
-        bytes_max: u64,
+        rate: Option<usize>,
     ) -> Result<bool, LogDirError> {
-        let (shared, id, target) = (&self.shared, handle.id, Arc::clone(&running.target));
+        let bytes_max = rate.map_or(STEP_BYTES, |rate| rate.div_ceil(5).min(STEP_BYTES)) as u64;
+        let (shared, id, target) = (
+            Arc::clone(&self.shared),
+            handle.id,
+            Arc::clone(&running.target),
+        );
         let begin = || target.log_dir.begin_copy(&handle.topic, id);
         let (mut copy, view) = (
             running.copy.take().unwrap_or_else(begin),
@@ -299,7 +309,7 @@ impl Mover {
                 (wish.size_bytes, wish.end_offset) = (returned.size_bytes(), end_offset);
             }
             let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |outcome| *outcome);
-            self.debt_bytes = bytes;
+            self.charge(rate, bytes);
             shared.metrics.moved_bytes.add(bytes);
             target
                 .space

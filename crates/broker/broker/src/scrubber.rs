@@ -15,6 +15,7 @@ use std::{
 
 use tracing::{info, warn};
 
+use ottla_access::RateMeter;
 use ottla_storage::{LogReader, LogScrub};
 use ottla_types::{MonotonicMs, WallClockMs};
 
@@ -72,7 +73,7 @@ async fn pass(shared: &Shared, requested: bool) {
         config.server.storage.scrub_period_ms
     };
     logs.rotate_left(first_log(&sizes, clock.wall(), period_ms));
-    let pace = Pace::new(
+    let mut pace = Pace::new(
         total_bytes,
         period_ms,
         config.server.storage.scrub_bytes_per_second_max,
@@ -87,7 +88,7 @@ async fn pass(shared: &Shared, requested: bool) {
     // A pass takes days, so it must not keep the state of deleted partitions alive.
     let logs: Vec<_> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
     for log in logs.iter().filter_map(Weak::upgrade) {
-        if let Err(error) = scrub_log(shared, &log, &pace).await {
+        if let Err(error) = scrub_log(shared, &log, &mut pace).await {
             warn!(topic = %log.topic, partition = %log.id.partition, %error, "scrub log");
             shared.scrubbing.status.lock().unread_logs += 1;
         }
@@ -101,7 +102,7 @@ async fn pass(shared: &Shared, requested: bool) {
     info!(logs, bytes = status.read_bytes, unread, "logs scrubbed");
 }
 
-async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &Pace) -> io::Result<()> {
+async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> io::Result<()> {
     let (mut scrub, generation) = {
         let view = log.view.load();
         let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {
@@ -168,6 +169,7 @@ struct Pace {
     bytes_per_second_max: u64,
     /// When the pass should finish. Logs grow during a pass, so it runs at full speed afterwards.
     target: MonotonicMs,
+    meter: RateMeter,
 }
 
 impl Pace {
@@ -177,16 +179,19 @@ impl Pace {
             bytes_per_second: total_bytes.saturating_mul(1_000) / duration_ms.max(1) + 1,
             bytes_per_second_max: bytes_per_second_max.max(1),
             target: now.plus_ms(duration_ms),
+            meter: RateMeter::default(),
         }
     }
 
     /// Returns how long the scrubber pauses after reading `bytes`.
-    fn pause(&self, bytes: u64, now: MonotonicMs) -> Duration {
-        let at_rate = |rate: u64| Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
+    fn pause(&mut self, bytes: u64, now: MonotonicMs) -> Duration {
         let remaining = Duration::from_millis(self.target.ms_since(now));
-        at_rate(self.bytes_per_second)
-            .min(remaining)
-            .max(at_rate(self.bytes_per_second_max))
+        let rate = (bytes as f64 / remaining.as_secs_f64())
+            .max(self.bytes_per_second as f64)
+            .min(self.bytes_per_second_max as f64);
+        let now = Duration::from_millis(now.0);
+        self.meter.record(now, rate, bytes as f64);
+        self.meter.time_left(now)
     }
 }
 
@@ -232,7 +237,7 @@ mod tests {
 
     #[test]
     fn p28_logs_that_grow_during_a_pass_do_not_stall_it() {
-        let pace = Pace::new(100, 100_000, 1 << 20, MonotonicMs(0));
+        let mut pace = Pace::new(100, 100_000, 1 << 20, MonotonicMs(0));
         assert_eq!(
             pace.pause(1 << 20, MonotonicMs(10_000)),
             Duration::from_secs(80)

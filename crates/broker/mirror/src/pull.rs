@@ -13,6 +13,7 @@ use std::{
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout};
 
+use ottla_access::RateMeter;
 use ottla_broker::{Download, Pulled};
 use ottla_client::{ErrorCode, FetchLimits, FetchedLog, LogPosition, Metadata};
 use ottla_metadata::{Image, MirrorOptions};
@@ -65,9 +66,11 @@ struct Puller<'a> {
     in_flight: BTreeMap<BrokerId, Vec<PartitionId>>,
     retry_at: BTreeMap<PartitionId, Instant>,
     adopt_at: Instant,
-    /// This broker's part of the throttle, in bytes per second, and when it allows the next fetch.
+    /// This broker's part of the throttle, in bytes per second.
     rate: Option<u64>,
-    unthrottled_at: Instant,
+    meter: RateMeter,
+    /// The origin of the meter's times.
+    started: Instant,
     turn: usize,
 }
 
@@ -100,7 +103,8 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         retry_at: BTreeMap::new(),
         adopt_at: now,
         rate: None,
-        unthrottled_at: now,
+        meter: RateMeter::default(),
+        started: now,
         turn: 0,
     };
     let (mut fetches, mut lookups) = (FuturesUnordered::new(), FuturesUnordered::new());
@@ -212,7 +216,7 @@ impl<'a> Puller<'a> {
     /// Returns a fetch for each source broker that has none, and whether a partition was held back.
     fn take_ready(&mut self) -> (BTreeMap<BrokerId, Vec<(PartitionId, Cursor)>>, bool) {
         let (mut ready, mut is_holding) = (BTreeMap::<_, Vec<_>>::new(), false);
-        if Instant::now() < self.unthrottled_at {
+        if !self.meter.time_left(self.started.elapsed()).is_zero() {
             return (ready, true);
         }
         for (id, mut cursor) in std::mem::take(&mut self.idle) {
@@ -267,8 +271,8 @@ impl<'a> Puller<'a> {
             }
         }
         if let Some(rate) = self.rate {
-            let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-            self.unthrottled_at = self.unthrottled_at.max(now) + cost;
+            self.meter
+                .record(now - self.started, rate as f64, bytes as f64);
         }
     }
 }

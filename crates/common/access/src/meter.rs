@@ -1,4 +1,5 @@
-//! Measures usage against a rate limit and computes throttle times.
+//! Measures usage against a rate limit and computes throttle times, for quotas and for the pacing of
+//! background work.
 //!
 //! Usage adds to a debt that drains at the permitted rate. A client is delayed by the time that its
 //! debt exceeds the burst allowance. The allowance shrinks while the debt lasts, so a burst is
@@ -18,7 +19,17 @@ pub struct Burst {
     pub sustained: Duration,
 }
 
-/// The recent usage of one quota. Times are measured from any fixed origin.
+impl Burst {
+    /// Returns an allowance that does not shrink.
+    pub const fn fixed(allowance: Duration) -> Burst {
+        Burst {
+            initial: allowance,
+            sustained: allowance,
+        }
+    }
+}
+
+/// The recent usage of one rate limit. Times are measured from any fixed origin.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RateMeter {
     /// Usage that had not drained at `updated`.
@@ -32,6 +43,14 @@ pub struct RateMeter {
 }
 
 impl RateMeter {
+    /// Creates a meter that counts earlier usage as if it happened at `start`.
+    pub fn starting_at(start: Duration) -> RateMeter {
+        RateMeter {
+            updated: start,
+            ..RateMeter::default()
+        }
+    }
+
     /// Records usage against a limit of `rate` per second. A negative amount is a refund.
     pub fn record(&mut self, now: Duration, rate: f64, amount: f64) {
         if self.is_idle(now) {
@@ -51,6 +70,13 @@ impl RateMeter {
         let elapsed = self.updated.saturating_sub(self.in_debt_since);
         let allowance = burst.initial.saturating_sub(elapsed).max(burst.sustained);
         self.drain_time().saturating_sub(allowance).min(DELAY_MAX)
+    }
+
+    /// Returns how much longer it takes after `now` until all recorded usage has drained.
+    pub fn time_left(&self, now: Duration) -> Duration {
+        self.updated
+            .saturating_add(self.drain_time())
+            .saturating_sub(now)
     }
 
     /// Returns whether all usage has drained, so that the meter is equivalent to a new one.
@@ -113,6 +139,17 @@ mod tests {
             meter.record(now, 1e6, 1e6);
         }
         assert!((29..=30).contains(&now.as_secs()), "{now:?}");
+    }
+
+    #[test]
+    fn paced_work_waits_for_its_usage_and_saves_no_idle_time() {
+        let seconds = Duration::from_secs;
+        let mut meter = RateMeter::starting_at(seconds(10));
+        meter.record(seconds(8), 100.0, 300.0);
+        assert_eq!(meter.time_left(seconds(11)), seconds(2));
+        assert_eq!(meter.time_left(seconds(20)), Duration::ZERO);
+        meter.record(seconds(20), 100.0, 100.0);
+        assert_eq!(meter.time_left(seconds(20)), seconds(1));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use ottla_access::{Burst, RateMeter};
 use ottla_budget::{Ledger, Tenant, Usage};
 use ottla_config::{ConnectionLimits, ListenerLimits};
 
@@ -293,14 +294,24 @@ impl Drop for ConnectionSlot {
 }
 
 /// Limits the connection creation rate, allowing a burst of one second's worth of connections.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ConnectionRate {
-    /// The time at which the latest connection would have arrived at exactly the configured rate.
-    scheduled: Mutex<Option<Instant>>,
+    meter: Mutex<RateMeter>,
+    /// The origin of the meter's times.
+    started: Instant,
+}
+
+impl Default for ConnectionRate {
+    fn default() -> ConnectionRate {
+        ConnectionRate {
+            meter: Mutex::default(),
+            started: Instant::now(),
+        }
+    }
 }
 
 impl ConnectionRate {
-    const BURST: Duration = Duration::from_secs(1);
+    const BURST: Burst = Burst::fixed(Duration::from_secs(1));
 
     /// Returns how long to delay a new connection, or `None` if `delayed_max` are already delayed.
     pub(crate) fn admit(
@@ -309,14 +320,16 @@ impl ConnectionRate {
         per_second: usize,
         delayed_max: u32,
     ) -> Option<Duration> {
-        let interval = Self::BURST / u32::try_from(per_second.max(1)).unwrap_or(u32::MAX);
-        let mut scheduled = self.scheduled.lock();
-        let at = scheduled.map_or(now, |scheduled| scheduled.max(now)) + interval;
-        let delay = at.saturating_duration_since(now + Self::BURST);
-        if delay > interval * delayed_max {
+        let rate = per_second.max(1) as f64;
+        let mut meter = self.meter.lock();
+        // A refused connection does not count.
+        let mut charged = *meter;
+        charged.record(now.saturating_duration_since(self.started), rate, 1.0);
+        let delay = charged.delay(Self::BURST);
+        if delay > Duration::from_secs_f64(f64::from(delayed_max) / rate) {
             return None;
         }
-        *scheduled = Some(at);
+        *meter = charged;
         Some(delay)
     }
 }

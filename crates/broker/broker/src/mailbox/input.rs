@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
+use ottla_access::RateMeter;
 use ottla_metadata::Changed;
 use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
@@ -146,8 +147,8 @@ pub(crate) struct RunningPass {
     pub(crate) id: PartitionId,
     pub(crate) pass: CleanPass,
     pub(crate) started: MonotonicMs,
-    /// When the cleaner's I/O rate limit allows the next step.
-    pub(crate) resume_micros: u64,
+    /// The pass's I/O, against its share of the cleaner's rate limit.
+    pub(crate) meter: RateMeter,
 }
 
 /// A request to complete a move to another disk.

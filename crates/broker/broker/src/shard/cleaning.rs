@@ -3,8 +3,9 @@
 //! A pass alternates between the cleaner pool, which does its I/O, and the shard, which swaps
 //! segments and applies the rate limit. The simulator runs the same code.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
 
+use ottla_access::RateMeter;
 use ottla_storage::{CleanError, CleanStep};
 use ottla_types::{MonotonicMs, PartitionId};
 
@@ -61,12 +62,12 @@ impl Shard {
             .and_then(|p| p.begin_cleaning(&self.env, now))
         {
             Some(pass) => {
-                let resume_micros = self.env.clock.micros();
+                let meter = RateMeter::starting_at(Duration::from_micros(self.env.clock.micros()));
                 self.run_steps(Box::new(RunningPass {
                     id,
                     pass,
                     started: now.at,
-                    resume_micros,
+                    meter,
                 }));
             }
             None => self.env.cleaner.release(id, false),
@@ -101,13 +102,13 @@ impl Shard {
         let rate = settings
             .io_bytes_per_second_max
             .map(|rate| (rate / settings.threads.max(1) as u64).max(1));
-        let now_micros = self.env.clock.micros();
-        if rate.is_some() && now_micros < running.resume_micros {
+        let now = Duration::from_micros(self.env.clock.micros());
+        if rate.is_some() && !running.meter.time_left(now).is_zero() {
             self.cleaning.throttled.push(*running);
             return;
         }
-        // Unused I/O budget expires, so that a delayed compaction pass does not burst.
-        let floor_micros = now_micros.saturating_sub(2_000 * super::TICK_MS);
+        // A pass resumes only at a tick, so it may use the I/O budget of the last two.
+        let charged_at = now.saturating_sub(Duration::from_millis(2 * super::TICK_MS));
         let (mailbox, metrics) = (Arc::clone(&self.env.mailbox), Arc::clone(&self.env.metrics));
         self.env.cleaner.pool.submit(move || {
             let before = running.pass.stats();
@@ -122,8 +123,11 @@ impl Shard {
             );
             metrics.cleaner_read_bytes.add(read);
             metrics.cleaner_written_bytes.add(written);
-            let pause_micros = rate.map_or(0, |rate| (read + written) * 1_000_000 / rate);
-            running.resume_micros = running.resume_micros.max(floor_micros) + pause_micros;
+            if let Some(rate) = rate {
+                running
+                    .meter
+                    .record(charged_at, rate as f64, (read + written) as f64);
+            }
             mailbox.post(Input::CleanStep(running, step));
         });
     }
