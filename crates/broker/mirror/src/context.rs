@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_broker::BrokerHandle;
 use ottla_client::AdminError;
 use ottla_config::ServerConfig;
 use ottla_coordinator_runtime::{
     PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
 };
 use ottla_metadata::{Command, Image, Mirror, MirrorChange, MirrorCommand, Outcome};
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::PartitionId;
 
 use crate::protocol::{Fault, MirrorStatus};
 
@@ -75,18 +75,7 @@ pub(crate) fn fitting<T: serde::Serialize>(items: &[T]) -> usize {
     items.iter().take_while(fits).count()
 }
 
-/// Returns the broker that runs the rounds. For a moment, brokers may disagree.
-pub(crate) fn runner_of(image: &Image) -> Option<BrokerId> {
-    let first = image.live_brokers().find(|broker| broker.in_service());
-    first.map(|broker| broker.broker_id)
-}
-
 impl Context {
-    pub(crate) fn runs_rounds(&self, image: &Image) -> bool {
-        runner_of(image) == Some(self.broker.broker_id())
-            && self.broker.state() == BrokerState::Running
-    }
-
     /// Commits a change, and waits until this broker's metadata has it.
     pub(crate) async fn change(
         &self,

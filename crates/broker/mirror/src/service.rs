@@ -8,7 +8,7 @@ use tokio::{
     task::{AbortHandle, JoinSet},
 };
 
-use ottla_broker::{BrokerHandle, vital};
+use ottla_broker::{BrokerHandle, cluster_job_broker, vital};
 use ottla_client::Topic;
 use ottla_config::ServerConfig;
 use ottla_coordinator_runtime::{
@@ -17,7 +17,7 @@ use ottla_coordinator_runtime::{
 use ottla_metadata::{Mirror, MirrorOptions, codec};
 
 use crate::{
-    context::{Context, MirrorError, runner_of},
+    context::{Context, MirrorError},
     member,
     protocol::{Call, MirrorStatus, Reply},
     pull,
@@ -72,7 +72,7 @@ impl Mirrors {
         loop {
             changes.mark_unchanged();
             let (image, mut before) = (cx.broker.image(), std::mem::take(&mut all));
-            let runs_rounds = cx.runs_rounds(&image);
+            let runs_rounds = cx.broker.runs_cluster_jobs(&image);
             for (name, mirror) in image.mirrors.iter() {
                 let old = before.remove(name);
                 let key = |mirror: &Mirror| (mirror.id, mirror.state, mirror.options.clone());
@@ -204,13 +204,13 @@ impl Mirrors {
 
     /// Returns whether this broker is the one that reports on all mirrors.
     pub fn runs_rounds(&self) -> bool {
-        self.0.runs_rounds(&self.0.broker.image())
+        self.0.broker.runs_cluster_jobs(&self.0.broker.image())
     }
 
     /// Like [`Mirrors::own_statuses`], from whichever broker runs them. Empty if that does not respond.
     pub async fn statuses(&self) -> BTreeMap<String, MirrorStatus> {
         let image = self.0.broker.image();
-        let Some(runner) = runner_of(&image).filter(|_| !image.mirrors.is_empty()) else {
+        let Some(runner) = cluster_job_broker(&image).filter(|_| !image.mirrors.is_empty()) else {
             return BTreeMap::new();
         };
         match member::call(&self.0, runner, Call::Status).await {

@@ -210,7 +210,7 @@ impl<'a> Rounds<'a> {
         let barrier = cx.broker.barrier(cx.after(STEP_TIMEOUT)).await;
         barrier.map_err(|error| RemoteError::Interrupted(error.to_string()))?;
         let mut image = Image::clone(&cx.broker.image());
-        if !cx.is_first_broker(&image) {
+        if !cx.broker.runs_cluster_jobs(&image) {
             return Err(RemoteError::Interrupted(
                 "another broker runs the rounds".to_owned(),
             ));

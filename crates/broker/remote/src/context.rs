@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use ottla_broker::{BrokerHandle, BrokerState};
+use ottla_broker::BrokerHandle;
 use ottla_bucket::{Bucket, BucketError, Owner};
 use ottla_budget::Tenant;
 use ottla_config::{BACKUP_RETENTION_MS, RemoteConfig, ServerConfig};
@@ -135,15 +135,7 @@ impl Context {
 
     /// Returns whether this broker runs the rounds and deletes objects.
     pub(crate) fn is_in_charge(&self, image: &Image) -> bool {
-        self.era().is_some() && self.is_first_broker(image) && self.state.lock().is_alone
-    }
-
-    /// Returns whether this broker acts for the cluster. For a moment, two brokers may think so.
-    pub(crate) fn is_first_broker(&self, image: &Image) -> bool {
-        let first = image.live_brokers().find(|broker| broker.in_service());
-        first.is_some_and(|broker| broker.broker_id == self.broker.broker_id())
-            && self.broker.state() == BrokerState::Running
-            && self.broker.staleness().is_none()
+        self.era().is_some() && self.broker.runs_cluster_jobs(image) && self.state.lock().is_alone
     }
 
     pub(crate) async fn change(&self, command: RemoteCommand) -> Result<(), RemoteError> {

@@ -167,7 +167,10 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     image
         .require_level(Level::V2)
         .map_err(|error| RemoteError::Refused(error.to_string()))?;
-    let (mut owner, is_first) = (cx.bucket.owner().await?, cx.is_first_broker(&image));
+    let (mut owner, is_first) = (
+        cx.bucket.owner().await?,
+        cx.broker.runs_cluster_jobs(&image),
+    );
     if is_first && let Some(era) = claimable(cx, &image, owner.as_ref()) {
         info!(era, "claiming the bucket");
         let claim = Owner {

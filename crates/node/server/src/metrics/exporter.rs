@@ -1,10 +1,11 @@
 //! The metrics of kafka_exporter, and consumer lag in seconds.
 //!
 //! Dashboards sum these over all instances, so each series is on one broker's page only: a group on
-//! its coordinator, a partition on its leader, and the rest on the live broker with the lowest id.
+//! its coordinator, a partition on its leader, and the rest on the broker that does cluster-wide jobs.
 
 use std::{fmt, sync::Arc};
 
+use ottla_broker::cluster_job_broker;
 use ottla_metadata::{Image, PartitionRecord};
 use ottla_monitor::Offsets;
 use ottla_stats::Lag;
@@ -52,7 +53,7 @@ impl Exporter {
 
     /// Returns whether this page has the series of `owner`, or those without an owner.
     fn includes(&self, owner: Option<BrokerId>) -> bool {
-        let first = || Some(self.image.live_brokers().next()?.broker_id);
+        let first = || cluster_job_broker(&self.image);
         self.broker.is_none() || self.broker == owner.or_else(first)
     }
 

@@ -1,0 +1,94 @@
+//! Chooses the broker that does the jobs which a cluster needs only once, such as backup rounds and
+//! the rounds of mirrors.
+//!
+//! There is no election. For a moment two brokers may act, or none, so each job must tolerate that.
+
+use ottla_metadata::Image;
+use ottla_types::BrokerId;
+
+use crate::{api::BrokerState, handle::BrokerHandle};
+
+/// Returns the broker in service with the lowest id. To decide whether this broker should act, use
+/// [`BrokerHandle::runs_cluster_jobs`].
+pub fn cluster_job_broker(image: &Image) -> Option<BrokerId> {
+    let first = image.live_brokers().find(|broker| broker.in_service());
+    first.map(|broker| broker.broker_id)
+}
+
+impl BrokerHandle {
+    /// Returns whether this broker does the cluster-wide jobs. One with stale metadata does not,
+    /// because it may have been fenced and replaced without knowing.
+    pub fn runs_cluster_jobs(&self, image: &Image) -> bool {
+        let own = Candidate {
+            broker_id: self.broker_id(),
+            state: self.state(),
+            is_stale: self.staleness().is_some(),
+        };
+        own.is_chosen(image)
+    }
+}
+
+/// What a broker knows about itself.
+struct Candidate {
+    broker_id: BrokerId,
+    state: BrokerState,
+    is_stale: bool,
+}
+
+impl Candidate {
+    fn is_chosen(&self, image: &Image) -> bool {
+        cluster_job_broker(image) == Some(self.broker_id)
+            && self.state == BrokerState::Running
+            && !self.is_stale
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::{BrokerRecord, Record};
+
+    use super::*;
+
+    #[test]
+    fn only_the_first_broker_in_service_acts_and_only_on_current_metadata() {
+        let mut image = Image::default();
+        for id in 0..4 {
+            image.apply(&Record::Broker(BrokerRecord {
+                broker_id: BrokerId(id),
+                fenced: id == 0,
+                in_controlled_shutdown: id == 1,
+                epoch: ottla_types::BrokerEpoch::new(7).unwrap(),
+                incarnation: uuid::Uuid::nil(),
+                directory_ids: Vec::new(),
+                endpoints: Vec::new(),
+                replication_address: String::new(),
+                rack: None,
+                supported_levels: ottla_types::Levels::STABLE,
+                offline_directories: Vec::new(),
+                no_space: false,
+                flags: Default::default(),
+                former_directory_ids: Vec::new(),
+                default_flush_mode: Default::default(),
+                directory_epoch: Default::default(),
+            }));
+        }
+        let running = |id| Candidate {
+            broker_id: BrokerId(id),
+            state: BrokerState::Running,
+            is_stale: false,
+        };
+        assert_eq!(
+            [0, 1, 2, 3].map(|id| running(id).is_chosen(&image)),
+            [false, false, true, false]
+        );
+        let stale = Candidate {
+            is_stale: true,
+            ..running(2)
+        };
+        let stopping = Candidate {
+            state: BrokerState::ShuttingDown,
+            ..running(2)
+        };
+        assert!(!stale.is_chosen(&image) && !stopping.is_chosen(&image));
+    }
+}
