@@ -13,9 +13,10 @@ use std::sync::{Arc, atomic::AtomicU8};
 use arc_swap::ArcSwap;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, sync::Semaphore};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 use ottla_storage::LogDirError;
+use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
 
 use crate::{
@@ -76,9 +77,8 @@ pub(crate) struct Parts {
     /// The target disk, topic name and id of each move that an earlier process began.
     unfinished_moves: Vec<(usize, String, PartitionId)>,
     pub(crate) peers: Peers,
-    /// Cancels the background tasks and replica streams.
-    pub(crate) stop: CancellationToken,
-    pub(crate) tasks: TaskTracker,
+    /// The background tasks and replica streams.
+    pub(crate) tasks: TaskGroup,
 }
 
 impl Parts {
@@ -90,7 +90,7 @@ impl Parts {
         let log_dirs = log_dirs::open_all(&mut config)?;
         let config = Arc::new(config);
         let settings = Arc::new(ArcSwap::from_pointee(Settings::new(&config)));
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
         let router = Arc::new(Router::new(mailboxes.collect()));
@@ -117,7 +117,6 @@ impl Parts {
             Arc::clone(&router),
             platform.runtime,
             tasks.clone(),
-            stop.clone(),
         );
         let streams = Arc::new(FollowerStreams::new(
             config.broker_id,
@@ -125,8 +124,8 @@ impl Parts {
             config.server.replication.replication_window_bytes,
             config.catch_up_window_bytes,
             link.metadata().clone(),
-            tasks.clone(),
-            stop.clone(),
+            tasks.tracker().clone(),
+            tasks.token().clone(),
         ));
         let cleaner = Cleaner::new(
             platform.cleaner_pool,
@@ -167,7 +166,6 @@ impl Parts {
             disks,
             unfinished_moves,
             peers,
-            stop,
             tasks,
         }))
     }
@@ -208,7 +206,7 @@ impl Parts {
         (0..count).map(shard).collect()
     }
 
-    /// Returns the broker's named background tasks. `recovery` yields the result of
+    /// Returns the broker's background tasks. `recovery` yields the result of
     /// [`Parts::recover`], or `None` if recovery was abandoned.
     ///
     /// A task is dropped at shutdown. To stay deterministic in the simulator, it must take timers
@@ -216,39 +214,39 @@ impl Parts {
     pub(crate) fn background_tasks(
         self: &Arc<Self>,
         recovery: BoxFuture<'static, Option<Recovered>>,
-    ) -> Vec<(&'static str, BoxFuture<'static, ()>)> {
+    ) -> Vec<Task> {
         let shared = || Arc::clone(&self.shared);
         let (recovered, is_recovered) = tokio::sync::watch::channel(false);
         let recovery = recovery.inspect(move |result| {
             let _ = recovered.send(result.is_some());
         });
-        let mut tasks = vec![("startup", Arc::clone(self).start_up(recovery).boxed())];
+        let startup = Arc::clone(self).start_up(recovery);
+        let mut tasks = vec![Task::vital_until_done("startup", startup)];
+        // Most tasks of a disk end when it fails.
         for disk in self.disks.iter() {
             let (disk, clock) = (|| Arc::clone(disk), self.shared.clock.clone());
             let failure_watch = disk_faults::watch_failure(shared(), disk());
             let journal = journal::maintain(disk(), clock, is_recovered.clone());
             tasks.extend([
-                ("maintenance", maintenance::run(shared(), disk()).boxed()),
-                ("trash", maintenance::empty_trash(shared(), disk()).boxed()),
-                ("purge", maintenance::purge(disk()).boxed()),
-                ("disk failure watch", failure_watch.boxed()),
-                ("journal maintenance", journal.boxed()),
+                Task::vital_until_done("maintenance", maintenance::run(shared(), disk())),
+                Task::vital_until_done("trash", maintenance::empty_trash(shared(), disk())),
+                Task::vital("purge", maintenance::purge(disk())),
+                Task::vital_until_done("disk_failure_watch", failure_watch),
+                Task::vital_until_done("journal_maintenance", journal),
             ]);
         }
-        let stall_watch = stall::run(shared(), Arc::clone(&self.disks));
-        tasks.push(("stall watch", stall_watch.boxed()));
-        let retained = |disk| retained::run(shared(), Arc::clone(disk)).boxed();
-        tasks.extend(
-            self.disks
-                .iter()
-                .map(|disk| ("deleted topics", retained(disk))),
-        );
-        tasks.push(("scrubber", scrubber::run(shared()).boxed()));
         let disks = || Arc::clone(&self.disks);
-        tasks.push(("disk faults", disk_faults::run(shared(), disks()).boxed()));
+        tasks.push(Task::vital("stall_watch", stall::run(shared(), disks())));
+        for disk in self.disks.iter() {
+            let retained = retained::run(shared(), Arc::clone(disk));
+            tasks.push(Task::vital_until_done("deleted_topics", retained));
+        }
+        tasks.push(Task::vital("scrubber", scrubber::run(shared())));
+        let disk_faults = disk_faults::run(shared(), disks());
+        tasks.push(Task::vital_until_done("disk_faults", disk_faults));
         if self.disks.len() > 1 || !self.unfinished_moves.is_empty() {
             let moves = moves::run(shared(), disks(), self.unfinished_moves.clone());
-            tasks.push(("moves", moves.boxed()));
+            tasks.push(Task::vital("moves", moves));
         }
         tasks
     }

@@ -43,6 +43,7 @@ pub struct BrokerConfig {
     /// The security protocols and credentials for connections to other nodes.
     pub connectors: ottla_link::Connectors,
     pub events: ottla_events::Events,
+    pub supervisor: ottla_tasks::Supervisor,
     /// The bucket of `server.remote`.
     pub bucket: Option<ottla_bucket::Bucket>,
     /// Advertised addresses of the Kafka listeners.
@@ -87,6 +88,7 @@ impl BrokerConfig {
             controllers: Vec::new(),
             connectors: ottla_link::Connectors::default(),
             events: ottla_events::Events::default(),
+            supervisor: ottla_tasks::Supervisor::default(),
             bucket: None,
             endpoints: Vec::new(),
             replication_address: String::new(),

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use ottla_link::Link;
 use ottla_storage::LogDirError;
+use ottla_tasks::Task;
 use ottla_types::{BrokerEpoch, MonotonicMs};
 
 use crate::{
@@ -48,7 +49,7 @@ pub struct DrivenBroker {
     parts: Arc<Parts>,
     shards: Vec<Shard>,
     syncs: Mutex<Vec<JournalSync>>,
-    tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
+    tasks: Vec<BoxFuture<'static, ()>>,
     /// Passes the result of log recovery to the startup task.
     recovered: Option<oneshot::Sender<Recovered>>,
 }
@@ -81,9 +82,11 @@ impl DrivenBroker {
         let parts = Parts::open(config, platform)?;
         parts.register(Uuid::from_u64_pair(id.into(), incarnation));
         let (recovered, recovery) = oneshot::channel();
+        let shards = parts.shards(incarnation << 32);
+        let tasks = parts.background_tasks(recovery.map(Result::ok).boxed());
         Ok(DrivenBroker {
-            shards: parts.shards(incarnation << 32),
-            tasks: parts.background_tasks(recovery.map(Result::ok).boxed()),
+            shards,
+            tasks: tasks.into_iter().map(Task::unsupervised).collect(),
             syncs: Mutex::default(),
             recovered: Some(recovered),
             parts,
@@ -126,8 +129,7 @@ impl DrivenBroker {
 
     /// Polls each background task once. Call it after every event and as time passes.
     pub fn poll_tasks(&mut self) {
-        self.tasks
-            .retain_mut(|(_, task)| task.now_or_never().is_none());
+        self.tasks.retain_mut(|task| task.now_or_never().is_none());
     }
 
     pub fn shard_count(&self) -> usize {

@@ -174,6 +174,11 @@ impl BrokerHandle {
                 .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
     }
 
+    /// Returns the supervisor of this node's background tasks.
+    pub fn supervisor(&self) -> &ottla_tasks::Supervisor {
+        &self.shared.config.supervisor
+    }
+
     /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
     pub fn staleness(&self) -> Option<crate::Staleness> {
         self.shared.link.staleness()

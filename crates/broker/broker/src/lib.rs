@@ -62,7 +62,6 @@ mod testing;
 mod throttle;
 mod used_counters;
 mod view;
-mod vital;
 mod worker_pool;
 
 pub use api::{
@@ -101,5 +100,3 @@ pub use settings::TopicSettings;
 pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
 pub use view::RemoteState;
-pub use vital::vital;
-pub use worker_pool::panics_are_caught;

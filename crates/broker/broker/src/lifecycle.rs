@@ -13,6 +13,7 @@ use ottla_rpc::{
     Connection,
     stream::{HTTP2_FRAME_BYTES_MAX, ReplicateService},
 };
+use ottla_tasks::Task;
 
 use crate::{
     api::BrokerState,
@@ -24,7 +25,6 @@ use crate::{
     recovery::Recovered,
     replica_fetcher::HTTP2_WINDOW_BYTES,
     replica_stream::{FOLLOWER_MESSAGE_BYTES_MAX, FollowerStreams, ReplicationService},
-    vital::vital,
     worker_pool::WorkerPool,
 };
 
@@ -84,14 +84,13 @@ impl Broker {
 
         for mailbox in parts.shared.router.all() {
             let mailbox = Arc::clone(mailbox);
-            let relay = async move { mailbox.relay_wakes().await };
-            (parts.tasks).spawn(parts.stop.clone().run_until_cancelled_owned(relay));
+            parts.tasks.spawn(Task::restarted("wake_relay", move || {
+                let mailbox = Arc::clone(&mailbox);
+                async move { mailbox.relay_wakes().await }
+            }));
         }
-        for (name, task) in tasks {
-            let stop = parts.stop.clone();
-            parts
-                .tasks
-                .spawn(stop.run_until_cancelled_owned(vital(name, task)));
+        for task in tasks {
+            parts.tasks.spawn(task);
         }
         Ok(Broker {
             parts,
@@ -104,14 +103,9 @@ impl Broker {
     // Not generic, so that this crate compiles the replica streams and not the caller (ADR 38).
     pub fn serve_peers(&self, connections: BoxStream<'static, Connection>, services: Routes) {
         let streams = Arc::clone(&self.parts.peers.streams);
-        let listener = vital(
-            "replication listener",
-            serve_replication(streams, services, connections),
-        );
-        let stop = self.parts.stop.clone();
-        self.parts
-            .tasks
-            .spawn(stop.run_until_cancelled_owned(listener));
+        let serving = serve_replication(streams, services, connections);
+        let listener = Task::vital("replication_listener", serving);
+        self.parts.tasks.spawn(listener);
     }
 
     pub fn handle(&self) -> BrokerHandle {
@@ -150,9 +144,7 @@ impl Broker {
     /// Cancels the background tasks and waits for them, the shards and the thread pools to finish.
     async fn join(&mut self) {
         let (parts, shards) = (Arc::clone(&self.parts), std::mem::take(&mut self.shards));
-        parts.stop.cancel();
-        parts.tasks.close();
-        parts.tasks.wait().await;
+        parts.tasks.stop().await;
         let joining = spawn_blocking(move || {
             for shard in shards {
                 let _ = shard.join();
@@ -172,10 +164,15 @@ async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
     let mut recovered = Recovered::default();
     loop {
         let attempt = Arc::clone(&parts);
-        let attempt = move || (attempt.recover(&attempt.stop, &mut recovered), recovered);
+        let attempt = move || {
+            (
+                attempt.recover(attempt.tasks.token(), &mut recovered),
+                recovered,
+            )
+        };
         recovered = match spawn_blocking(attempt).await {
             // Logs that were skipped because of the shutdown must not be reported as damaged.
-            Ok(_) if parts.stop.is_cancelled() => return None,
+            Ok(_) if parts.tasks.token().is_cancelled() => return None,
             Ok((Ok(()), recovered)) => return Some(recovered),
             Ok((Err(error), so_far)) => {
                 error!(%error, "recover logs");

@@ -24,7 +24,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use ottla_rpc::{
@@ -32,7 +32,7 @@ use ottla_rpc::{
     replication::{Ack, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, replicate},
 };
-use ottla_tasks::Backoff;
+use ottla_tasks::{Backoff, Task, TaskGroup};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
@@ -77,7 +77,7 @@ pub(crate) struct Fetchers {
     router: Arc<Router>,
     /// The runtime for the stream tasks, or `None` if the simulator drives the streams.
     runtime: Option<tokio::runtime::Handle>,
-    tasks: TaskTracker,
+    tasks: TaskGroup,
     shutdown: CancellationToken,
     links: Mutex<HashMap<BrokerId, Arc<Link>>>,
     /// A self-reference for spawning stream tasks.
@@ -90,16 +90,15 @@ impl Fetchers {
         controller_link: ottla_link::Link,
         router: Arc<Router>,
         runtime: Option<tokio::runtime::Handle>,
-        tasks: TaskTracker,
-        shutdown: CancellationToken,
+        tasks: TaskGroup,
     ) -> Arc<Fetchers> {
         Arc::new_cyclic(|this| Fetchers {
             broker_id,
             controller_link,
             router,
             runtime,
+            shutdown: tasks.token().clone(),
             tasks,
-            shutdown,
             links: Mutex::new(HashMap::new()),
             this: Weak::clone(this),
         })
@@ -178,8 +177,9 @@ impl Fetchers {
         if let (Some(this), Some(runtime)) = (self.this.upgrade(), &self.runtime) {
             for lane in 0..2 {
                 let (this, link) = (Arc::clone(&this), Arc::clone(&link));
-                self.tasks
-                    .spawn_on(async move { this.run(link, lane).await }, runtime);
+                let fetching = async move { this.run(link, lane).await };
+                let task = Task::vital("replica_fetcher", fetching).stops_itself();
+                self.tasks.spawn_on(task, runtime);
             }
         }
         link

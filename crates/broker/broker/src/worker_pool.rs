@@ -8,9 +8,8 @@
 //! aborts the process, because no caller would notice the unfinished work.
 
 use std::{
-    cell::Cell,
     collections::VecDeque,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    panic::resume_unwind,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -20,17 +19,10 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
+use ottla_tasks::catch_panic;
+
 /// Blocking work for a thread of a worker pool.
 pub type Job = Box<dyn FnOnce() + Send>;
-
-thread_local! {
-    static CAUGHT: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Returns whether a panic on this thread would currently be caught and turned into an error.
-pub fn panics_are_caught() -> bool {
-    CAUGHT.get()
-}
 
 #[derive(Default)]
 struct Queue {
@@ -153,12 +145,9 @@ impl WorkerPool {
         let (send, receive) = tokio::sync::oneshot::channel();
         let catches_panics = self.catches_panics;
         self.submit(move || {
-            CAUGHT.set(true);
             // Unwind-safe: the job's own state is dropped, and shared state is immutable or behind
             // non-poisoning locks.
-            let result = catch_unwind(AssertUnwindSafe(job));
-            CAUGHT.set(false);
-            match result {
+            match catch_panic(job) {
                 Ok(result) => drop(send.send(result)),
                 Err(panic) if !catches_panics => resume_unwind(panic),
                 Err(_) => {}
@@ -278,6 +267,8 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use ottla_tasks::panics_are_caught;
+
     use super::*;
 
     #[tokio::test]

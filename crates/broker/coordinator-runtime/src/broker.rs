@@ -10,12 +10,16 @@ use ottla_broker::{
     Produced, ReplicaStatus,
 };
 use ottla_metadata::{Command, Image, Outcome};
+use ottla_tasks::Supervisor;
 use ottla_types::{BrokerId, ClusterTime, LeaderEpoch, PartitionId};
 
 /// What a coordinator needs from the broker that hosts it: metadata, the local replicas and the controller.
 pub trait BrokerAccess: Send + Sync + 'static {
     /// Returns the broker's `node.id`.
     fn broker_id(&self) -> BrokerId;
+
+    /// Returns the supervisor of the node's background tasks.
+    fn supervisor(&self) -> Supervisor;
 
     /// Returns the time according to the cluster's clock (P-35).
     fn time(&self) -> ClusterTime;
@@ -65,6 +69,10 @@ pub trait BrokerAccess: Send + Sync + 'static {
 impl BrokerAccess for BrokerHandle {
     fn broker_id(&self) -> BrokerId {
         BrokerHandle::broker_id(self)
+    }
+
+    fn supervisor(&self) -> Supervisor {
+        BrokerHandle::supervisor(self).clone()
     }
 
     fn time(&self) -> ClusterTime {

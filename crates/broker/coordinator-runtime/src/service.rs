@@ -13,11 +13,11 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep_until, timeout_at},
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
-use ottla_broker::vital;
 use ottla_coordinator::Now;
 use ottla_storage::OsFiles;
+use ottla_tasks::{Task, TaskGroup};
 use ottla_types::{ClusterTime, MonotonicMs};
 
 use crate::{
@@ -40,8 +40,7 @@ const STEP_REQUESTS_MAX: usize = 512;
 /// The running tasks of one kind of coordinator on a broker, with the means to call and to stop them.
 pub struct Service<S: StateMachine> {
     handle: Handle<S>,
-    stop: CancellationToken,
-    tasks: TaskTracker,
+    tasks: TaskGroup,
 }
 
 impl<S: StateMachine> Service<S> {
@@ -86,7 +85,7 @@ impl<S: StateMachine> Service<S> {
             metrics: Arc::default(),
             budget: runtime.budget().clone(),
         };
-        let (stop, tasks) = (shutdown.child_token(), TaskTracker::new());
+        let tasks = TaskGroup::new(&broker.supervisor(), shutdown.child_token());
         let driver = Driver {
             image_changes: broker.image_changes(),
             broker,
@@ -100,13 +99,10 @@ impl<S: StateMachine> Service<S> {
             disk_writes: FuturesUnordered::new(),
             tail: None,
         };
-        tasks.spawn(vital(S::NAME, driver.run(runtime, stop.clone())));
-        tasks.close();
-        Service {
-            handle,
-            stop,
-            tasks,
-        }
+        // The driver also ends when the last handle is dropped.
+        let driving = driver.run(runtime, tasks.token().clone());
+        tasks.spawn(Task::vital_until_done(S::NAME, driving).stops_itself());
+        Service { handle, tasks }
     }
 
     pub fn handle(&self) -> Handle<S> {
@@ -116,8 +112,7 @@ impl<S: StateMachine> Service<S> {
     /// Fails all outstanding calls, writes the final checkpoints and waits for the task to end.
     /// Call this before stopping the broker.
     pub async fn stop(self) {
-        self.stop.cancel();
-        self.tasks.wait().await;
+        self.tasks.stop().await;
     }
 }
 

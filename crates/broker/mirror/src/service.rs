@@ -3,18 +3,16 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::{
-    sync::Mutex,
-    task::{AbortHandle, JoinSet},
-};
+use tokio::{sync::Mutex, task::AbortHandle};
 
-use ottla_broker::{BrokerHandle, cluster_job_broker, vital};
+use ottla_broker::{BrokerHandle, cluster_job_broker};
 use ottla_client::Topic;
 use ottla_config::ServerConfig;
 use ottla_coordinator_runtime::{
     PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
 };
 use ottla_metadata::{Mirror, MirrorOptions, codec};
+use ottla_tasks::{Task, TaskGroup};
 
 use crate::{
     context::{Context, MirrorError},
@@ -63,11 +61,11 @@ impl Mirrors {
         }))
     }
 
-    /// Runs the tasks of each mirror on the runtime that `runtime` returns, until it is dropped.
-    pub async fn run(&self, runtime: fn() -> &'static tokio::runtime::Handle) {
+    /// Spawns the tasks of each mirror in `tasks`, on the runtime that `runtime` returns, until it is dropped.
+    pub async fn run(&self, tasks: &TaskGroup, runtime: fn() -> &'static tokio::runtime::Handle) {
         let cx = &self.0;
         cx.broker.wait_live().await;
-        let (mut changes, mut tasks) = (cx.broker.image_changes(), JoinSet::new());
+        let mut changes = cx.broker.image_changes();
         let mut all = BTreeMap::<String, Running>::new();
         loop {
             changes.mark_unchanged();
@@ -99,14 +97,13 @@ impl Mirrors {
                     tasks: Vec::new(),
                 };
                 drop(old);
-                self.start(name, &mut running, &mut tasks, runtime());
+                self.start(name, &mut running, tasks, runtime());
                 all.insert(name.clone(), running);
             }
             drop(before);
             cx.statuses
                 .lock()
                 .retain(|name, _| runs_rounds && all.contains_key(name));
-            while tasks.try_join_next().is_some() {}
             tokio::time::sleep(CHECK_INTERVAL).await;
             if all.is_empty() && changes.changed().await.is_err() {
                 return;
@@ -118,7 +115,7 @@ impl Mirrors {
         &self,
         name: &str,
         running: &mut Running,
-        tasks: &mut JoinSet<()>,
+        tasks: &TaskGroup,
         runtime: &tokio::runtime::Handle,
     ) {
         let parts = || {
@@ -131,17 +128,15 @@ impl Mirrors {
         if running.mirror.state.is_pulling() {
             let (cx, name, mirror) = parts();
             let task = async move { pull::run(&cx, &name, &mirror.options).await };
-            running
-                .tasks
-                .push(tasks.spawn_on(vital("mirror", task), runtime));
+            let task = Task::vital("mirror_pull", task);
+            running.tasks.push(tasks.spawn_on(task, runtime));
         }
         if running.runs_rounds {
             let ((cx, name, mirror), memory) = (parts(), Arc::clone(&running.memory));
             let task =
                 async move { runner::run(&cx, &name, &mirror, &mut *memory.lock().await).await };
-            running
-                .tasks
-                .push(tasks.spawn_on(vital("mirror", task), runtime));
+            let task = Task::vital_until_done("mirror_rounds", task);
+            running.tasks.push(tasks.spawn_on(task, runtime));
         }
     }
 

@@ -3,13 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
 
 use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
 use ottla_budget::Usage;
 use ottla_config::ServerConfig;
 use ottla_metadata::{PointId, codec};
+use ottla_tasks::Task;
 use ottla_types::WallClockMs;
 
 use crate::{
@@ -70,15 +70,25 @@ impl Remote {
         })))
     }
 
-    /// Returns the futures to run for as long as the broker does. They can be dropped at any time.
-    pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+    /// Returns the tasks to run for as long as the broker does. They can be dropped at any time.
+    /// Those that the configuration does not need end at once.
+    pub fn tasks(&self) -> Vec<Task> {
         let [a, b, c, d, e] = std::array::from_fn(|_| Arc::clone(&self.0));
         vec![
-            async move { ownership::run(&a.cx).await }.boxed(),
-            async move { b.tiering.run(&b.cx).await }.boxed(),
-            async move { backup::run(&c.cx, &c.member).await }.boxed(),
-            async move { collector::run(&d.cx).await }.boxed(),
-            async move { restore::download::run(&e.cx).await }.boxed(),
+            Task::vital_until_done(
+                "bucket_ownership",
+                async move { ownership::run(&a.cx).await },
+            ),
+            Task::vital("tiering", async move { b.tiering.run(&b.cx).await }),
+            Task::vital_until_done("backup", async move { backup::run(&c.cx, &c.member).await }),
+            Task::vital(
+                "bucket_collector",
+                async move { collector::run(&d.cx).await },
+            ),
+            Task::vital(
+                "restore",
+                async move { restore::download::run(&e.cx).await },
+            ),
         ]
     }
 

@@ -12,12 +12,12 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
-use tokio_util::task::TaskTracker;
 
 use ottla_metadata::{
     BalanceCommand, Command,
     balancer::{Balancer, Request, Round, Scope, Status, Survey, Totals},
 };
+use ottla_tasks::{Task, TaskGroup};
 
 use crate::{cluster::Cluster, leadership::Active, raft::Quorum, sessions::SessionHub};
 
@@ -79,15 +79,16 @@ impl BalancerHub {
     }
 
     /// Starts a balancer. Call it before announcing that this controller is active.
-    pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskTracker) {
+    pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskGroup) {
         let (sender, calls) = mpsc::channel(CALLS_MAX);
         *self.calls.lock() = Some(sender);
         let (hub, active) = (self.clone(), active.clone());
-        tasks.spawn(async move {
+        let balancing = async move {
             let driving = hub.drive(active.since, calls);
             active.ended.run_until_cancelled(driving).await;
             hub.metrics.lock().totals = Totals::default();
-        });
+        };
+        tasks.spawn(Task::vital_until_done("balancer", balancing).stops_itself());
     }
 
     /// Returns `None` if this controller is not active, or has too many calls.

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 
 use ottla_metadata::{ControllerAddress, Restoration, Restored};
 use ottla_rpc::Connector;
+use ottla_tasks::Supervisor;
 use ottla_types::{BrokerId, Levels};
 
 /// One entry of `controller.quorum.voters`.
@@ -60,6 +61,7 @@ pub struct ControllerConfig {
     pub supported_levels: Levels,
     /// Asked before a new cluster is bootstrapped; without it, the cluster starts empty.
     pub origin: Option<Arc<dyn Origin>>,
+    pub supervisor: Supervisor,
 }
 
 /// Decides what a new cluster starts with.
@@ -134,6 +136,7 @@ impl ControllerConfig {
             snapshots: SnapshotPolicy::default(),
             supported_levels: Levels::STABLE,
             origin: None,
+            supervisor: Supervisor::default(),
         }
     }
 

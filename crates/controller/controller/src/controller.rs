@@ -14,11 +14,12 @@ use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
 use ottla_metadata::{COMMAND_BYTES_MAX, sessions::Limits};
 use ottla_rpc::{controller::controller_server::ControllerServer, raft::raft_server::RaftServer};
+use ottla_tasks::{Task, TaskGroup};
 
 use crate::{
     balancer::BalancerHub,
@@ -98,7 +99,7 @@ struct Parts {
     quorum: Arc<Quorum>,
     elections: Arc<Elections>,
     active: watch::Receiver<Option<Arc<crate::leadership::Active>>>,
-    tasks: TaskTracker,
+    tasks: TaskGroup,
     resigning: CancellationToken,
     leadership: CancellationToken,
     shutdown: CancellationToken,
@@ -203,9 +204,8 @@ impl Parts {
             self.elections.resign().await;
         }
         self.shutdown.cancel();
-        self.tasks.close();
         self.quorum.stop().await;
-        self.tasks.wait().await;
+        self.tasks.stop().await;
     }
 }
 
@@ -216,7 +216,7 @@ async fn assemble(
 ) -> Result<(Parts, ControllerHandle), StartError> {
     let incoming = accept_all(listeners)?;
     let shutdown = outer.child_token();
-    let tasks = TaskTracker::new();
+    let tasks = TaskGroup::new(&config.supervisor, shutdown.clone());
     let disk = open_disk(&config.data_dir.join(STORE_DIRECTORY), config.node_id).await?;
     let identity = disk.identity();
     let me = ReplicaKey {
@@ -265,7 +265,7 @@ struct Wiring {
     quorum: Arc<Quorum>,
     cluster: Arc<Cluster>,
     peers: Arc<Peers>,
-    tasks: TaskTracker,
+    tasks: TaskGroup,
     shutdown: CancellationToken,
 }
 
@@ -292,7 +292,9 @@ fn wire(
         peers: peers.clone(),
         quorum_limit,
     };
-    tasks.spawn(shutdown.clone().run_until_cancelled_owned(probe.run()));
+    // The tasks that follow raft or its store end when those fail, which `ControllerHandle::failure`
+    // reports.
+    tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
     let elections = Arc::new(Elections {
         quorum: quorum.clone(),
         peers: peers.clone(),
@@ -301,16 +303,21 @@ fn wire(
         resigning: resigning.clone(),
         shutdown: shutdown.clone(),
     });
-    tasks.spawn(elections.clone().send_heartbeats());
-    tasks.spawn(elections.clone().run_elections());
-    tasks.spawn(elections.clone().watch_leader());
+    for task in [
+        Task::vital("raft_heartbeats", elections.clone().send_heartbeats()),
+        Task::vital_until_done("raft_elections", elections.clone().run_elections()),
+        Task::vital_until_done("raft_leader_watch", elections.clone().watch_leader()),
+    ] {
+        tasks.spawn(task.stops_itself());
+    }
     let formation = Arc::new(Formation {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
         peers: peers.clone(),
         shutdown: shutdown.clone(),
     });
-    tasks.spawn(formation.clone().form());
+    tasks
+        .spawn(Task::vital_until_done("quorum_formation", formation.clone().form()).stops_itself());
 
     let limits = Limits::new(config.session_timeout, config.session_grace);
     let sessions = Arc::new(SessionHub::new(
@@ -343,20 +350,25 @@ fn wire(
         file_configs: config.file_configs.clone(),
         origin: config.origin.clone(),
         activations: activations.clone(),
+        supervisor: config.supervisor.clone(),
         shutdown: leadership_token.clone(),
     };
     let (publish, active) = watch::channel(None);
     let (hub, members, mover) = (sessions.clone(), formation.clone(), balancer.clone());
-    tasks.spawn(leadership.run(publish, move |active, period| {
+    let leading = leadership.run(publish, move |active, period| {
         hub.begin(&active, period);
-        period.spawn(members.clone().reconcile(active.ended.clone()));
+        let reconciling = members.clone().reconcile(active.ended.clone());
+        period.spawn(Task::vital("quorum_voters", reconciling).stops_itself());
         mover.begin(&active, period);
-        period.spawn(preferred.clone().run(active));
-    }));
+        let electing = preferred.clone().run(active);
+        period.spawn(Task::vital("preferred_leaders", electing).stops_itself());
+    });
+    tasks.spawn(Task::vital_until_done("controller_leadership", leading).stops_itself());
 
     let rejections = Arc::new(AtomicU64::new(0));
     let (report, lag) = watch::channel(0);
-    tasks.spawn(measure_lag(quorum.clone(), report, shutdown.clone()));
+    let measuring = measure_lag(quorum.clone(), report, shutdown.clone());
+    tasks.spawn(Task::vital("apply_lag", measuring).stops_itself());
     let raft = RaftService {
         quorum: quorum.clone(),
         peers: peers.clone(),
@@ -377,11 +389,12 @@ fn wire(
         formation,
         voter_request: Arc::new(tokio::sync::Semaphore::new(1)),
         permits: proposal_permits(),
-        tasks: tasks.clone(),
+        tasks: tasks.tracker().clone(),
         shutdown: shutdown.clone(),
         rejections: rejections.clone(),
     };
-    tasks.spawn(serve(incoming, raft, brokers, shutdown.clone()));
+    let serving = serve(incoming, raft, brokers, shutdown.clone());
+    tasks.spawn(Task::vital("controller_listener", serving).stops_itself());
 
     let handle = ControllerHandle {
         contact,

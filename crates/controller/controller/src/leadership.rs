@@ -17,11 +17,12 @@ use std::{
 };
 
 use tokio::{sync::watch, time::Instant};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, Outcome, RemoteCommand, Restoration,
 };
+use ottla_tasks::{Supervisor, TaskGroup};
 use ottla_types::{Level, TopicId};
 use uuid::Uuid;
 
@@ -67,6 +68,7 @@ pub(crate) struct Leadership {
     pub(crate) file_configs: BTreeMap<String, String>,
     pub(crate) origin: Option<Arc<dyn Origin>>,
     pub(crate) activations: Arc<AtomicU64>,
+    pub(crate) supervisor: Supervisor,
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -76,10 +78,10 @@ impl Leadership {
     pub(crate) async fn run(
         self,
         publish: watch::Sender<Option<Arc<Active>>>,
-        begin: impl Fn(Arc<Active>, &TaskTracker),
+        begin: impl Fn(Arc<Active>, &TaskGroup),
     ) {
         let mut changes = self.quorum.changes();
-        let mut period: Option<(Arc<Active>, TaskTracker)> = None;
+        let mut period: Option<(Arc<Active>, TaskGroup)> = None;
         loop {
             let state = changes.borrow_and_update().clone();
             let limit = self.quorum_limit + self.quorum.step_down_extension();
@@ -100,7 +102,7 @@ impl Leadership {
                 });
                 tracing::info!(term = state.term, "this is the active controller");
                 self.activations.fetch_add(1, Ordering::Relaxed);
-                let tasks = TaskTracker::new();
+                let tasks = TaskGroup::new(&self.supervisor, active.ended.clone());
                 begin(active.clone(), &tasks);
                 publish.send_replace(Some(active.clone()));
                 period = Some((active, tasks));
@@ -255,13 +257,12 @@ impl Leadership {
 
 async fn end(
     publish: &watch::Sender<Option<Arc<Active>>>,
-    period: Option<(Arc<Active>, TaskTracker)>,
+    period: Option<(Arc<Active>, TaskGroup)>,
 ) {
     publish.send_replace(None);
-    if let Some((active, tasks)) = period {
-        active.ended.cancel();
-        tasks.close();
-        tasks.wait().await;
+    if let Some((_, tasks)) = period {
+        // This cancels `Active::ended`.
+        tasks.stop().await;
     }
 }
 

@@ -22,6 +22,7 @@ use ottla_metadata::{
     sessions::{Action, Beat, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
 use ottla_rpc::controller::FenceCause;
+use ottla_tasks::{Task, TaskGroup};
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
@@ -95,12 +96,14 @@ impl SessionHub {
     }
 
     /// Starts tracking broker sessions. Call it before announcing that this controller is active.
-    pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskTracker) {
+    pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskGroup) {
         *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
         self.fenced.lock().clear();
         self.sync();
-        tasks.spawn(self.clone().drive(active.clone(), tasks.clone()));
-        tasks.spawn(self.clone().probe(active.clone()));
+        let driving = self.clone().drive(active.clone(), tasks.tracker().clone());
+        tasks.spawn(Task::vital("broker_sessions", driving).stops_itself());
+        let probing = self.clone().probe(active.clone());
+        tasks.spawn(Task::vital("broker_probes", probing).stops_itself());
     }
 
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::ServerConfig;
+use ottla_tasks::Supervisor;
 
 use crate::schema_source::SchemaSource;
 
@@ -23,6 +24,7 @@ pub struct GatewayConfig {
     pub controller_wait_min: Duration,
     /// The schemas for topics that validate their records. Without it, such topics reject all batches.
     pub schemas: Option<Arc<dyn SchemaSource>>,
+    pub supervisor: Supervisor,
 }
 
 impl GatewayConfig {
@@ -36,6 +38,7 @@ impl GatewayConfig {
             drain_limit: Duration::from_secs(2),
             controller_wait_min: Duration::from_secs(1),
             schemas: None,
+            supervisor: Supervisor::default(),
         }
     }
 }

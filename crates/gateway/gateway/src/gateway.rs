@@ -8,13 +8,14 @@ mod socket;
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 use ottla_broker::{BrokerHandle, Clock};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
 use ottla_security::{ListenerSecurity, Principal, Stream};
+use ottla_tasks::{Task, TaskGroup};
 
 use crate::{
     GatewayConfig,
@@ -49,7 +50,7 @@ pub struct GatewayListener {
 /// The Kafka protocol server of a broker.
 pub struct Gateway {
     shared: Arc<Shared>,
-    shutdown: CancellationToken,
+    tasks: TaskGroup,
 }
 
 impl Gateway {
@@ -94,13 +95,14 @@ impl Gateway {
         {
             let acceptor = Acceptor::new(
                 shared,
-                &gateway.shutdown,
+                gateway.tasks.token(),
                 name,
                 security,
                 replication,
                 Arc::clone(&rate),
             );
-            shared.tasks.spawn(acceptor.run(socket));
+            let accepting = Task::vital("kafka_listener", acceptor.run(socket));
+            gateway.tasks.spawn(accepting.stops_itself());
         }
         gateway
     }
@@ -131,6 +133,7 @@ impl Gateway {
         let apis = routes.0.iter().map(|route| route.api);
         let metrics = Arc::new(GatewayMetrics::new(listeners, apis));
         let quotas = QuotaManager::new(config.server.quotas, Arc::clone(&metrics.quotas));
+        let tasks = TaskGroup::new(&config.supervisor, shutdown.clone());
         let shared = Arc::new(Shared {
             role,
             revocations: Revocations::new(metadata.clone()),
@@ -143,13 +146,14 @@ impl Gateway {
             routes,
             admin,
             rejections: RejectionLog::default(),
-            tasks: TaskTracker::new(),
+            tasks: tasks.tracker().clone(),
             connections: Arc::new(connections),
             budgets: Budgets::new(network),
             config,
         });
-        (shared.tasks).spawn(shared.revocations.clone().run(shutdown.clone()));
-        Gateway { shared, shutdown }
+        let revoking = shared.revocations.clone().run(shutdown);
+        tasks.spawn(Task::vital("credential_revocations", revoking).stops_itself());
+        Gateway { shared, tasks }
     }
 
     /// Returns the connected clients, and the clock of their times.
@@ -168,10 +172,8 @@ impl Gateway {
     /// Stops accepting, waits up to the drain timeout for in-flight requests, and closes all
     /// connections.
     pub async fn stop(self) {
-        self.shutdown.cancel();
-        self.shared.tasks.close();
         let limit = self.shared.config.drain_limit + Duration::from_secs(1);
-        if tokio::time::timeout(limit, self.shared.tasks.wait())
+        if tokio::time::timeout(limit, self.tasks.stop())
             .await
             .is_err()
         {

@@ -43,6 +43,6 @@ pub use dev::{DevOptions, dev_sources};
 pub use exit::ExitReason;
 pub use hostname::hostname;
 pub use ottla_admin::{LogLevel, Loggers, ROOT_LOGGER};
-pub use ottla_broker::panics_are_caught;
+pub use ottla_tasks::panics_are_caught;
 pub use recover::recover_quorum;
 pub use run::{read_sources, run_dev, run_server};

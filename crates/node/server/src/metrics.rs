@@ -23,9 +23,10 @@ mod registry;
 mod remote;
 mod series;
 mod share;
+mod tasks;
 mod topics;
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use ottla_broker::{BrokerState, LogDirInfo, MetricsSnapshot};
 use ottla_controller::ControllerMetrics;
@@ -55,6 +56,7 @@ pub(crate) struct NodeMetrics {
     /// The certificate expiry of each TLS listener, in Unix seconds.
     pub(crate) certificate_expiries: Vec<(String, i64)>,
     pub(crate) budgets: Vec<ottla_budget::Usage>,
+    pub(crate) tasks: BTreeMap<&'static str, ottla_tasks::TaskStatus>,
     /// The events recorded since the start, by kind.
     pub(crate) events: Option<[u64; Kind::ALL.len()]>,
     pub(crate) recent: recent::Window,
@@ -102,6 +104,7 @@ impl Collector for NodeMetrics {
                 .map(|(name, expiry)| ([("listener", name.as_str())], *expiry)),
         )?;
         budgets::encode(encoder, &self.budgets)?;
+        tasks::encode(encoder, &self.tasks)?;
         if let Some(counts) = self.events {
             encode::counter_family(
                 encoder,

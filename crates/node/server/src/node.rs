@@ -15,7 +15,7 @@ mod usage;
 use std::{sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, sync::mpsc};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use ottla_admin::Loggers;
@@ -32,6 +32,7 @@ use ottla_gateway::{Gateway, GatewayConfig, GatewayListener};
 use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
 use ottla_storage::{Files, LogDir, OsFiles};
+use ottla_tasks::{Task, TaskGroup};
 
 use crate::{
     access::Role,
@@ -68,9 +69,10 @@ pub(crate) struct Node {
     groups: Option<Groups>,
     transactions: Option<Transactions>,
     gateway: Option<Gateway>,
-    stop_services: CancellationToken,
-    shutdown: CancellationToken,
-    tasks: TaskTracker,
+    /// The tasks that need the broker, and stop before it.
+    services: TaskGroup,
+    /// The tasks that run until the node has stopped its roles.
+    tasks: TaskGroup,
 }
 
 impl Node {
@@ -90,6 +92,8 @@ impl Node {
         let mut node = Node {
             peers: Peers::new(&config, Arc::clone(&security))?,
             bucket: NodeBucket::open(&config).await?,
+            services: TaskGroup::new(&state.supervisor, CancellationToken::new()),
+            tasks: TaskGroup::new(&state.supervisor, CancellationToken::new()),
             config,
             state,
             client: None,
@@ -98,16 +102,14 @@ impl Node {
             groups: None,
             transactions: None,
             gateway: None,
-            stop_services: CancellationToken::new(),
-            shutdown: CancellationToken::new(),
-            tasks: TaskTracker::new(),
         };
-        let shutdown = node.shutdown.clone();
+        let maintain = move || Arc::clone(&security).maintain();
         node.tasks
-            .spawn(shutdown.run_until_cancelled_owned(security.maintain()));
-        let logging = staleness::log_changes(Arc::clone(&node.state));
-        let logging = node.shutdown.clone().run_until_cancelled_owned(logging);
-        node.tasks.spawn_on(logging, control);
+            .spawn(Task::restarted("credential_refresh", maintain));
+        let state = Arc::clone(&node.state);
+        let log = move || staleness::log_changes(Arc::clone(&state));
+        node.tasks
+            .spawn_on(Task::restarted("quorum_contact", log), control);
         match node
             .start_roles(bound, loggers, control, &preflight, files, stopping)
             .await
@@ -167,6 +169,7 @@ impl Node {
                 dir.files = files;
             }
             broker_config.connectors = self.peers.connectors.clone();
+            broker_config.supervisor = self.state.supervisor.clone();
             broker_config.events = self.state.events.clone();
             broker_config.bucket = self.bucket.as_ref().map(|remote| remote.bucket.clone());
             Some(broker_config)
@@ -200,9 +203,9 @@ impl Node {
             self.serve_registry(socket, auth)?;
         }
         if let Some(controller) = &self.controller {
-            let recording = members::keep_current(config, controller.handle());
-            self.tasks
-                .spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
+            let controller = controller.handle();
+            let record = move || members::keep_current(Arc::clone(&config), controller.clone());
+            self.tasks.spawn(Task::restarted("members_file", record));
         }
         Ok(())
     }
@@ -230,6 +233,7 @@ impl Node {
         let mut config = wiring::controller_config(&self.config);
         config.cluster_id.clone_from(&preflight.cluster_id);
         config.connector = self.peers.connectors.controller.clone();
+        config.supervisor = self.state.supervisor.clone();
         config.origin = self.bucket.clone().map(|remote| remote as _);
         preflight.label_new_store().await;
         preflight.restrict_store();
@@ -240,9 +244,9 @@ impl Node {
             .controller
             .attach(Role::Controller(controller.handle()));
         self.state.controller.lock().replace(controller.handle());
-        let label = preflight.clone().label_formed_store(controller.handle());
-        let shutdown = self.shutdown.clone();
-        self.tasks.spawn(shutdown.run_until_cancelled_owned(label));
+        let (preflight, handle) = (preflight.clone(), controller.handle());
+        let label = move || preflight.clone().label_formed_store(handle.clone());
+        self.tasks.spawn(Task::restarted("store_label", label));
         if is_public {
             self.serve_kafka_on_controller(controller.handle(), accepted, loggers);
         }
@@ -257,14 +261,15 @@ impl Node {
         control: &Handle,
     ) -> Monitor {
         let monitor = Monitor::new(broker.clone(), groups, control.clone());
-        let reporting = usage::run(broker, monitor.clone(), Arc::clone(&self.config));
         let interval = Duration::from_millis(self.config.metrics.sample_interval_ms);
-        let sampling = monitor.clone().run(interval);
-        let sampling = async { tokio::join!(sampling, reporting) };
-        self.tasks.spawn_on(
-            self.shutdown.clone().run_until_cancelled_owned(sampling),
-            control,
-        );
+        let sampler = monitor.clone();
+        let sample = move || sampler.clone().run(interval);
+        self.tasks
+            .spawn_on(Task::restarted("metrics_sampling", sample), control);
+        let (prober, config) = (monitor.clone(), Arc::clone(&self.config));
+        let report = move || usage::run(broker.clone(), prober.clone(), Arc::clone(&config));
+        self.tasks
+            .spawn_on(Task::restarted("usage_reports", report), control);
         self.state.monitor.lock().insert(monitor).clone()
     }
 
@@ -283,12 +288,20 @@ impl Node {
         self.state.report(gate.usage());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
-        let recording = crate::log_dirs::record_layout(Arc::clone(&self.config), broker.handle());
-        (self.tasks).spawn(self.shutdown.clone().run_until_cancelled_owned(recording));
-        let (server, security) = (Arc::clone(&self.config), Arc::clone(&self.state.security));
-        let following = crate::dynamic_configs::follow(server, security, broker.handle());
-        let following = self.shutdown.clone().run_until_cancelled_owned(following);
-        self.tasks.spawn_on(following, control);
+        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let record = move || crate::log_dirs::record_layout(Arc::clone(&server), handle.clone());
+        self.tasks.spawn(Task::restarted("log_dir_layout", record));
+        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let security = Arc::clone(&self.state.security);
+        let follow = move || {
+            crate::dynamic_configs::follow(
+                Arc::clone(&server),
+                Arc::clone(&security),
+                handle.clone(),
+            )
+        };
+        self.tasks
+            .spawn_on(Task::restarted("dynamic_configs", follow), control);
         let groups = Groups::start(
             Arc::new(broker.handle()),
             GroupsConfig {
@@ -338,6 +351,13 @@ impl Node {
         Ok(())
     }
 
+    fn gateway_config(&self) -> GatewayConfig {
+        GatewayConfig {
+            supervisor: self.state.supervisor.clone(),
+            ..GatewayConfig::new(Arc::clone(&self.config))
+        }
+    }
+
     fn start_gateway(
         &self,
         broker: BrokerHandle,
@@ -362,7 +382,7 @@ impl Node {
                 replication: is_inter_broker.then(|| replication.clone()),
             });
         }
-        let mut config = GatewayConfig::new(Arc::clone(&self.config));
+        let mut config = self.gateway_config();
         if let Some(registry) = self.state.registry.lock().clone() {
             config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
         }
@@ -443,7 +463,7 @@ impl Node {
         {
             broker.controlled_shutdown().await;
         }
-        self.stop_services.cancel();
+        self.services.token().cancel();
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
@@ -464,9 +484,7 @@ impl Node {
         if let Some(controller) = self.controller.take() {
             controller.stop().await;
         }
-        self.shutdown.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
+        tokio::join!(self.services.stop(), self.tasks.stop());
     }
 }
 

@@ -47,6 +47,7 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, ExitReason> {
         // has dedicated pools.
         .max_blocking_threads(16)
         .thread_name(name)
+        .on_thread_start(ottla_tasks::catch_panics_on_this_thread)
         .thread_stack_size(ottla_budget::STACK_BYTES)
         .enable_all()
         .build()

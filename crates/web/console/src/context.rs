@@ -143,7 +143,7 @@ impl Context {
         work: impl FnOnce() -> Result<T, PageError> + Send + 'static,
     ) -> Result<T, PageError> {
         let lease = self.console.workers.acquire(&self.tenant(), 1).await;
-        let working = self.console.tasks.spawn_blocking(move || {
+        let working = self.console.tasks.tracker().spawn_blocking(move || {
             let _lease = lease;
             work()
         });

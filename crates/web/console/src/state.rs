@@ -5,9 +5,9 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 use ottla_budget::{Budget, Lease, Ledger, Tenant, Usage};
 use ottla_client::{Admin, ClientConfig, Identity};
 use ottla_security::ListenerSecurity;
+use ottla_tasks::{Task, TaskGroup};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{error::PageError, node::Node};
 
@@ -37,8 +37,7 @@ pub struct ConsoleConfig {
     pub anonymous_full_access: bool,
     /// Host names that anonymous requests may use besides `localhost` and IP addresses, or `*`.
     pub allowed_hosts: Vec<String>,
-    pub tasks: TaskTracker,
-    pub shutdown: CancellationToken,
+    pub tasks: TaskGroup,
 }
 
 /// The router's state; cheap to clone.
@@ -100,17 +99,17 @@ impl Console {
             downloads: Budget::new("console_downloads", WORKERS_MAX),
         };
         let admins = Arc::clone(&console.admins);
-        console.tasks.spawn(
-            console
-                .shutdown
-                .clone()
-                .run_until_cancelled_owned(async move {
+        console
+            .tasks
+            .spawn(Task::restarted("console_clients", move || {
+                let admins = Arc::clone(&admins);
+                async move {
                     loop {
                         tokio::time::sleep(CLIENT_LIFETIME).await;
                         admins.lock().cached.clear();
                     }
-                }),
-        );
+                }
+            }));
         console
     }
 
@@ -146,7 +145,7 @@ impl Console {
 
     /// Waits for a future on a blocking thread. Fails when the node stops.
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T, PageError> {
-        let output = Handle::current().block_on(self.shutdown.run_until_cancelled(future));
+        let output = Handle::current().block_on(self.tasks.token().run_until_cancelled(future));
         output.ok_or_else(|| PageError::unavailable("This node is shutting down."))
     }
 

@@ -19,6 +19,7 @@ use tokio::{
 
 use ottla_budget::{Tenant, Usage};
 use ottla_client::{ClientConfig, TopicId};
+use ottla_tasks::Task;
 
 use crate::{
     cache::Cache,
@@ -96,11 +97,7 @@ pub struct RegistryMetrics {
 
 impl Registry {
     /// Creates a registry on `topic`, and the task that the caller must run for as long as it is used.
-    pub fn new(
-        topic: &str,
-        client: ClientConfig,
-        host: Arc<dyn Host>,
-    ) -> (Registry, impl Future<Output = ()> + Send + use<>) {
+    pub fn new(topic: &str, client: ClientConfig, host: Arc<dyn Host>) -> (Registry, Task) {
         let reader = Arc::new(Reader::new(Topic::new(
             topic,
             client.clone(),
@@ -118,7 +115,13 @@ impl Registry {
             failures: AtomicU64::new(0),
             conflicts: AtomicU64::new(0),
         };
-        (Registry(Arc::new(shared)), reader.run(waiting))
+        // A restart keeps the queue. The callers whose read panicked get an error.
+        let waiting = Arc::new(tokio::sync::Mutex::new(waiting));
+        let task = Task::restarted("schema_reader", move || {
+            let (reader, waiting) = (Arc::clone(&reader), Arc::clone(&waiting));
+            async move { reader.run(&mut *waiting.lock().await).await }
+        });
+        (Registry(Arc::new(shared)), task)
     }
 
     /// Returns a snapshot with every write that completed before this call, on any node.

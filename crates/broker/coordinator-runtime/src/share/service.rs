@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 
-use ottla_broker::{BrokerHandle, vital};
+use ottla_broker::BrokerHandle;
 use ottla_metadata::codec::{decode, encode};
 use ottla_rpc::peer::call::Body;
+use ottla_tasks::Task;
 use ottla_types::BrokerId;
 
 use super::{
@@ -43,10 +44,14 @@ impl ShareHandle {
 
 impl ShareHost for TokioHost {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        let stop = self.peers.stop.clone();
-        self.peers
-            .tasks
-            .spawn(stop.run_until_cancelled_owned(vital("share group", task)));
+        let PeerStreams {
+            broker,
+            tasks,
+            stop,
+            ..
+        } = &*self.peers;
+        let task = Task::vital_until_done("share_group", task);
+        tasks.spawn(broker.supervisor().run(task, stop.clone()));
     }
 
     fn call(&self, broker: BrokerId, request: PeerRequest) -> BoxFuture<'_, Option<PeerReply>> {

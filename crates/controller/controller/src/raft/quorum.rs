@@ -15,9 +15,10 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 use ottla_metadata::{Command, Outcome};
+use ottla_tasks::{Task, TaskGroup};
 use ottla_types::{BrokerId, Level};
 
 use super::disk::Disk;
@@ -113,7 +114,7 @@ impl Quorum {
         disk: Disk,
         peers: Arc<Peers>,
         cluster: Arc<Cluster>,
-        tasks: &TaskTracker,
+        tasks: &TaskGroup,
         shutdown: CancellationToken,
     ) -> Result<Quorum, QuorumStartError> {
         let settings = raft_config(config).validate();
@@ -151,7 +152,8 @@ impl Quorum {
         publish_state(&raft, &publish);
         cluster.read(|image, _| shared.freshness.lock().apply_requests(&image.quorum));
         let (failures, failed) = mpsc::channel(1);
-        tasks.spawn(follow_metrics(raft.clone(), publish, failed, shutdown));
+        let following = follow_metrics(raft.clone(), publish, failed, shutdown);
+        tasks.spawn(Task::vital_until_done("raft_state", following).stops_itself());
         Ok(Quorum {
             raft,
             disk,

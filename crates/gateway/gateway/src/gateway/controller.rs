@@ -75,7 +75,7 @@ impl ControllerGateway {
         let acceptor = self.acceptor.get_or_insert_with(|| {
             Acceptor::new(
                 &self.gateway.shared,
-                &self.gateway.shutdown.child_token(),
+                &self.gateway.tasks.token().child_token(),
                 self.security.name().to_owned(),
                 Arc::clone(&self.security),
                 None,

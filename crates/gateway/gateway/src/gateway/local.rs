@@ -9,6 +9,7 @@ use std::{
 use tokio::{net::TcpStream, sync::mpsc};
 
 use ottla_security::{ListenerSecurity, Principal, Stream};
+use ottla_tasks::Task;
 
 use super::{Gateway, acceptor::connection};
 use crate::{handlers::Handlers, peer::Peer};
@@ -17,7 +18,7 @@ impl Gateway {
     /// Serves non-blocking sockets from this process once the broker is live. They need no login,
     /// have the node's authority, and get the broker addresses of the inter-broker listener.
     pub fn serve_local(&self, mut sockets: mpsc::Receiver<UnixStream>) {
-        let (shared, shutdown) = (Arc::clone(&self.shared), self.shutdown.clone());
+        let (shared, shutdown) = (Arc::clone(&self.shared), self.tasks.token().clone());
         let listener = shared.config.server.listeners.inter_broker.clone();
         let (address, principal) = (Ipv4Addr::LOCALHOST.into(), Principal::user("ottla-node"));
         let peer = Peer {
@@ -40,8 +41,7 @@ impl Gateway {
                 }
             }
         };
-        self.shared
-            .tasks
-            .spawn(self.shutdown.clone().run_until_cancelled_owned(serving));
+        self.tasks
+            .spawn(Task::vital_until_done("local_listener", serving));
     }
 }

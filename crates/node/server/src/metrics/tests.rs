@@ -47,6 +47,7 @@ fn page(api: &'static str) -> String {
         finalized_level: 1,
         supported_level_max: 1,
         budgets: vec![Default::default()],
+        tasks: [("scrubber", Default::default())].into(),
         events: Some(Default::default()),
         recent: Default::default(),
         named: Some(NamedMetrics {

@@ -43,7 +43,6 @@ impl Node {
             client: self.client.clone(),
             anonymous_full_access: self.config.console.anonymous_full_access,
             tasks: self.tasks.clone(),
-            shutdown: self.shutdown.clone(),
             is_loopback,
             allowed_hosts: self.allowed_hosts(),
         });

@@ -12,8 +12,9 @@ use tracing::warn;
 use ottla_admin::Loggers;
 use ottla_broker::ControllerLink;
 use ottla_controller::ControllerHandle;
-use ottla_gateway::{ControllerGateway, GatewayConfig};
+use ottla_gateway::ControllerGateway;
 use ottla_security::{Principal, Stream};
+use ottla_tasks::Task;
 
 use super::Node;
 use crate::wiring;
@@ -38,11 +39,11 @@ impl Node {
         let mut gateway = ControllerGateway::start(
             Arc::clone(&link),
             Box::new(self.state.admin(loggers)),
-            GatewayConfig::new(Arc::clone(server)),
+            self.gateway_config(),
             self.state.security.listener(&server.listeners.controller.0),
         );
-        let shutdown = self.shutdown.clone();
-        self.tasks.spawn(async move {
+        let shutdown = self.tasks.token().clone();
+        let serving = async move {
             let (mut changes, mut has_warned) = (controller.image_changes(), false);
             loop {
                 // The metadata is copied only while a tool is connected.
@@ -55,19 +56,24 @@ impl Node {
                 if !controller.is_current() || controller.cluster_id().is_none() {
                     gateway.disconnect();
                     if connection.is_some() && !std::mem::replace(&mut has_warned, true) {
-                        warn!("kafka clients are refused while this controller does not follow a quorum leader");
+                        warn!(
+                            "kafka clients are refused while this controller does not follow a quorum leader"
+                        );
                     }
                     continue;
                 }
                 has_warned = false;
                 let published = link.metadata.load().index;
-                let newer = controller.with_image(|image| (image.index != published).then(|| image.clone()));
+                let newer = controller
+                    .with_image(|image| (image.index != published).then(|| image.clone()));
                 link.metadata.publish(newer, drop);
                 if let Some((stream, principal)) = connection {
                     gateway.serve(stream, principal);
                 }
             }
             gateway.stop().await;
-        });
+        };
+        self.tasks
+            .spawn(Task::vital("controller_gateway", serving).stops_itself());
     }
 }

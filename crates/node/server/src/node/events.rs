@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{error, warn};
 
 use ottla_events::EventFile;
+use ottla_tasks::Task;
 
 use super::Node;
 
@@ -33,14 +34,15 @@ impl Node {
     /// Saves events until the node stops. Call this once the broker has locked the log directory.
     pub(super) fn save_events(&self, file: Option<EventFile>, control: &Handle) {
         let Some(file) = file else { return };
-        let stop = self.shutdown.clone();
+        let stop = self.tasks.token().clone();
         let saving = async move {
             tokio::select! {
                 () = save_until(file, &stop) => {}
                 () = async { stop.cancelled().await; sleep(LAST_SAVE_TIMEOUT).await } => {}
             }
         };
-        self.tasks.spawn_on(saving, control);
+        let task = Task::vital_until_done("event_history", saving).stops_itself();
+        self.tasks.spawn_on(task, control);
     }
 }
 
@@ -49,6 +51,7 @@ async fn save_until(mut file: EventFile, stop: &CancellationToken) {
     loop {
         let is_last = stop.is_cancelled();
         let Ok((saved, returned)) = spawn_blocking(move || (file.save(), file)).await else {
+            error!("saving the history of events panicked, so it stays in memory");
             return;
         };
         if let (Err(error), false) = (&saved, has_failed) {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::middleware::from_fn_with_state;
 use tokio::{net::TcpListener, runtime::Handle};
 
+use ottla_tasks::Task;
+
 use super::{Node, format_address};
 use crate::{
     exit::ExitReason,
@@ -39,11 +41,12 @@ impl Node {
             Arc::clone(&auth.listener),
             router,
             Arc::clone(&connections),
-            self.tasks.clone(),
-            self.shutdown.clone(),
+            self.tasks.tracker().clone(),
+            self.tasks.token().clone(),
         );
         (self.state).report(move || vec![connections.lock().usage(), pages.0.usage()]);
-        self.tasks.spawn_on(serve, control);
+        let task = Task::vital("http_listener", serve).stops_itself();
+        self.tasks.spawn_on(task, control);
         Ok(())
     }
 }

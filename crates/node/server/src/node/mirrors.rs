@@ -9,6 +9,7 @@ use ottla_coordinator_runtime::{
     ServeEncoded, groups::GroupsHandle, transactions::TransactionsHandle,
 };
 use ottla_mirror::Mirrors;
+use ottla_tasks::Task;
 
 use super::Node;
 
@@ -21,11 +22,15 @@ impl Node {
         transactions: TransactionsHandle,
     ) -> ServeEncoded {
         let mirrors = Mirrors::new(broker, Arc::clone(&self.config), groups, transactions);
-        let (own, stop) = (mirrors.clone(), self.stop_services.clone());
-        self.tasks.spawn(async move {
+        let (own, services) = (mirrors.clone(), self.services.clone());
+        self.services.spawn(Task::restarted("mirrors", move || {
+            let (own, services) = (own.clone(), services.clone());
             // The runtime starts its threads on first use.
-            stop.run_until_cancelled(own.run(ottla_bucket::runtime))
-                .await;
+            async move { own.run(&services, ottla_bucket::runtime).await }
+        }));
+        let (own, stopped) = (mirrors.clone(), self.services.token().clone());
+        self.services.tracker().spawn(async move {
+            stopped.cancelled().await;
             own.stop().await;
         });
         self.state.mirrors.lock().replace(mirrors.clone());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_broker::BrokerHandle;
 use ottla_registry::Registry;
+use ottla_tasks::Task;
 use socket2::SockRef;
 use tokio::{net::TcpListener, time::Instant};
 
@@ -30,8 +31,7 @@ impl Node {
             started: Instant::now(),
         };
         let (registry, task) = Registry::new(topic, client, Arc::new(host));
-        self.tasks
-            .spawn(self.stop_services.clone().run_until_cancelled_owned(task));
+        self.services.spawn(task);
         self.state.registry.lock().replace(registry);
     }
 
@@ -64,14 +64,16 @@ impl Node {
             .is_ok_and(|address| address.ip().is_loopback());
         let allowed_hosts = is_loopback.then(|| Arc::new(self.allowed_hosts()));
         let connections = http::Connections::new("registry_connections", CONNECTIONS_MAX);
-        self.tasks.spawn(http::serve(
+        let serving = http::serve(
             listener,
             Arc::clone(&auth.listener),
             registry::router(registry, auth, allowed_hosts),
             Arc::clone(&connections),
-            self.tasks.clone(),
-            self.stop_services.clone(),
-        ));
+            self.services.tracker().clone(),
+            self.services.token().clone(),
+        );
+        self.services
+            .spawn(Task::vital("registry_listener", serving).stops_itself());
         self.state.report(move || vec![connections.lock().usage()]);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::{BrokerHandle, vital};
+use ottla_broker::BrokerHandle;
 use ottla_coordinator_runtime::{PeerStreams, transactions::TransactionsHandle};
 use ottla_remote::Remote;
 
@@ -23,12 +23,10 @@ impl Node {
         });
         let remote = Remote::new(broker, bucket, Arc::clone(&self.config), peers)?;
         for task in remote.tasks() {
-            let task = self.stop_services.clone().run_until_cancelled_owned(task);
-            let task = vital("remote", async { task.await.unwrap_or_default() });
-            self.tasks.spawn_on(task, ottla_bucket::runtime());
+            self.services.spawn_on(task, ottla_bucket::runtime());
         }
-        let stopped = self.stop_services.clone().cancelled_owned();
-        self.tasks.spawn(async move {
+        let stopped = self.services.token().clone().cancelled_owned();
+        self.services.tracker().spawn(async move {
             stopped.await;
             streams.stop().await;
         });

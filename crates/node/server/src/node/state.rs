@@ -23,6 +23,7 @@ use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
 use ottla_remote::Remote;
+use ottla_tasks::Supervisor;
 use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};
@@ -43,6 +44,7 @@ pub(super) struct NodeState {
     contact: QuorumContact,
     pub(super) security: Arc<NodeSecurity>,
     pub(super) events: Events,
+    pub(super) supervisor: Supervisor,
     started_at_seconds: f64,
     supported_level_max: Level,
     metrics_config: MetricsConfig,
@@ -80,6 +82,7 @@ impl NodeState {
             } else {
                 Events::default()
             },
+            supervisor: Supervisor::default(),
             started_at_seconds: now
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -274,6 +277,7 @@ impl NodeStatus for NodeState {
             finalized_level: on_controller.max(on_broker).unwrap_or(0),
             supported_level_max: self.supported_level_max.0,
             budgets,
+            tasks: self.supervisor.statuses(),
             events: self.has_broker.then(|| self.events.counts()),
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
             named: self.monitored_broker().map(|(broker, monitor)| {

@@ -37,7 +37,7 @@ pub(super) async fn matches(
         .await?;
     scan.require_complete()?;
     let (sender, chunks) = mpsc::channel(2);
-    cx.console.tasks.spawn_blocking(move || {
+    cx.console.tasks.tracker().spawn_blocking(move || {
         let _lease = lease;
         while scan.unread() > 0 && sender.blocking_send(next_chunk(&mut scan)).is_ok() {}
     });

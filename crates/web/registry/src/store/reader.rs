@@ -41,7 +41,7 @@ impl Reader {
     /// Answers each waiter after a refresh that began after it arrived.
     pub(super) async fn run(
         self: Arc<Self>,
-        mut waiting: mpsc::Receiver<oneshot::Sender<Result<()>>>,
+        waiting: &mut mpsc::Receiver<oneshot::Sender<Result<()>>>,
     ) {
         let mut waiters = Vec::new();
         while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {

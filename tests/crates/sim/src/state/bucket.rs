@@ -94,7 +94,7 @@ impl SimRemote {
     ) -> Option<SimRemote> {
         let remote = Remote::new(broker, bucket, Arc::new(server), Box::new(client.clone()))?;
         for task in remote.tasks() {
-            client.send(Work::Task(task));
+            client.send(Work::Task(task.unsupervised()));
         }
         Some(SimRemote {
             remote,

@@ -83,6 +83,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-coordinator-runtime",
         &[
+            "tasks",
             "events",
             "budget",
             "types",
@@ -127,7 +128,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "ottla-controller",
-        &["types", "format", "mutants", "metadata", "rpc", "config"],
+        &[
+            "tasks", "types", "format", "mutants", "metadata", "rpc", "config",
+        ],
     ),
     (
         "ottla-model",
@@ -152,6 +155,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-mirror",
         &[
+            "tasks",
             "types",
             "access",
             "records",
@@ -166,12 +170,15 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("ottla-bench", &["client"]),
     ("ottla-schema", &["types"]),
-    ("ottla-registry", &["budget", "access", "schema", "client"]),
+    (
+        "ottla-registry",
+        &["tasks", "budget", "access", "schema", "client"],
+    ),
     (
         "ottla-console",
         &[
-            "budget", "access", "schema", "client", "registry", "metadata", "records", "security",
-            "stats",
+            "tasks", "budget", "access", "schema", "client", "registry", "metadata", "records",
+            "security", "stats",
         ],
     ),
     // Checks operation histories independently of the implementation.
@@ -206,6 +213,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-gateway",
         &[
+            "tasks",
             "budget",
             "types",
             "security",
@@ -241,6 +249,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-server",
         &[
+            "tasks",
             "events",
             "budget",
             "types",

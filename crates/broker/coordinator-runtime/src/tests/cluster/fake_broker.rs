@@ -111,6 +111,10 @@ impl BrokerAccess for FakeBroker {
         self.broker_id
     }
 
+    fn supervisor(&self) -> ottla_tasks::Supervisor {
+        Default::default()
+    }
+
     fn time(&self) -> ottla_types::ClusterTime {
         let timestamp = ottla_types::WallClockMs(1_700_000_000_000);
         ottla_types::ClusterTime {
