@@ -13,8 +13,11 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .thread_name("ottla-background")
         .thread_stack_size(STACK_BYTES)
-        // On Linux the nice value belongs to the calling thread. Failure only costs latency.
-        .on_thread_start(|| _ = rustix::process::nice(10))
+        .on_thread_start(|| {
+            // On Linux the nice value belongs to the calling thread. Failure only costs latency.
+            _ = rustix::process::nice(10);
+            ottla_tasks::catch_panics_on_this_thread();
+        })
         .build()
         .expect("a runtime without drivers opens nothing")
 });
@@ -32,6 +35,12 @@ mod tests {
         let use_stack = || std::hint::black_box(&mut [1_u8; 6 << 20])[0];
         let job = super::background().spawn_blocking(use_stack);
         assert_eq!(job.await.unwrap(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_panic_of_background_work_does_not_abort() {
+        let job = super::background().spawn_blocking(ottla_tasks::panics_are_caught);
+        assert!(job.await.unwrap());
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-access", &[]),
     ("ottla-stats", &[]),
     ("ottla-tasks", &[]),
-    ("ottla-budget", &[]),
+    ("ottla-budget", &["tasks"]),
     // Injected bugs for mutation tests, behind a feature that shipped binaries never enable.
     ("ottla-mutants", &[]),
     ("ottla-golden", &["types"]),
