@@ -14,6 +14,7 @@ mod usage;
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -26,7 +27,7 @@ use ottla_controller::Controller;
 use ottla_coordinator_runtime::{
     groups::{Groups, GroupsConfig, GroupsHandle},
     peer_routes,
-    transactions::{Transactions, TransactionsHandle},
+    transactions::Transactions,
 };
 use ottla_gateway::{Gateway, GatewayConfig, GatewayListener};
 use ottla_monitor::Monitor;
@@ -49,7 +50,7 @@ use crate::{
     wiring,
 };
 
-use state::NodeState;
+use state::{BrokerRole, NodeState};
 
 const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for stopping the roles that are already running after another role fails to start.
@@ -243,7 +244,7 @@ impl Node {
         self.peers
             .controller
             .attach(Role::Controller(controller.handle()));
-        self.state.controller.lock().replace(controller.handle());
+        self.state.controller.get_or_init(|| controller.handle());
         let (preflight, handle) = (preflight.clone(), controller.handle());
         let label = move || preflight.clone().label_formed_store(handle.clone());
         self.tasks.spawn(Task::restarted("store_label", label));
@@ -270,7 +271,25 @@ impl Node {
         let report = move || usage::run(broker.clone(), prober.clone(), Arc::clone(&config));
         self.tasks
             .spawn_on(Task::restarted("usage_reports", report), control);
-        self.state.monitor.lock().insert(monitor).clone()
+        monitor
+    }
+
+    /// Starts the tasks that apply the broker's metadata to the node's files and listeners.
+    fn start_metadata_watchers(&self, broker: &Broker, control: &Handle) {
+        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let record = move || crate::log_dirs::record_layout(Arc::clone(&server), handle.clone());
+        self.tasks.spawn(Task::restarted("log_dir_layout", record));
+        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let security = Arc::clone(&self.state.security);
+        let follow = move || {
+            crate::dynamic_configs::follow(
+                Arc::clone(&server),
+                Arc::clone(&security),
+                handle.clone(),
+            )
+        };
+        self.tasks
+            .spawn_on(Task::restarted("dynamic_configs", follow), control);
     }
 
     /// Starts the broker, the coordinators on top of it, and the gateway in front of both.
@@ -288,20 +307,7 @@ impl Node {
         self.state.report(gate.usage());
         let started = Broker::start(config).await;
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
-        let (server, handle) = (Arc::clone(&self.config), broker.handle());
-        let record = move || crate::log_dirs::record_layout(Arc::clone(&server), handle.clone());
-        self.tasks.spawn(Task::restarted("log_dir_layout", record));
-        let (server, handle) = (Arc::clone(&self.config), broker.handle());
-        let security = Arc::clone(&self.state.security);
-        let follow = move || {
-            crate::dynamic_configs::follow(
-                Arc::clone(&server),
-                Arc::clone(&security),
-                handle.clone(),
-            )
-        };
-        self.tasks
-            .spawn_on(Task::restarted("dynamic_configs", follow), control);
+        self.start_metadata_watchers(&broker, control);
         let groups = Groups::start(
             Arc::new(broker.handle()),
             GroupsConfig {
@@ -315,7 +321,9 @@ impl Node {
         self.peers.broker.attach(Role::Broker(broker.handle()));
         let monitor = self.start_monitor(broker.handle(), groups.handle(), control);
         let remote = self.start_remote(broker.handle(), transactions.handle());
-        let backup = remote.map(crate::remote::server);
+        let backup = remote.clone().map(crate::remote::server);
+        let mirrors = self.start_mirrors(broker.handle(), groups.handle(), transactions.handle());
+        let served = mirrors.clone();
         broker.serve_peers(
             gate.accept_shared(Box::pin(followers)),
             peer_routes(
@@ -323,27 +331,40 @@ impl Node {
                 transactions.handle(),
                 monitor.server(),
                 backup,
-                self.start_mirrors(broker.handle(), groups.handle(), transactions.handle()),
+                Arc::new(move |call| served.clone().serve(call).boxed()),
             ),
         );
-        self.start_registry(broker.handle());
-        let gateway = self.start_gateway(
+        let registry = self.start_registry(broker.handle());
+        let mut admin = self.state.admin(loggers);
+        admin.remote.clone_from(&remote);
+        admin.mirrors = Some(mirrors.clone());
+        let mut gateway_config = self.gateway_config();
+        if let Some(registry) = registry.clone() {
+            gateway_config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
+        }
+        let gateway = Gateway::start(
             broker.handle(),
             groups.handle(),
             transactions.handle(),
-            clients,
-            &replication,
-            loggers,
+            Box::new(admin),
+            gateway_config,
+            self.gateway_listeners(clients, &replication),
+            CancellationToken::new(),
         );
-        self.state.groups.lock().replace(groups.handle());
-        self.state
-            .transactions
-            .lock()
-            .replace(transactions.handle());
-        self.state.broker.lock().replace(broker.handle());
-        self.state.gateway.lock().replace(gateway.metrics());
-        self.state.clients.lock().replace(gateway.clients());
-        self.state.shares.lock().replace(gateway.shares());
+        let (clients, clients_clock) = gateway.clients();
+        self.state.broker_role.get_or_init(|| BrokerRole {
+            broker: broker.handle(),
+            monitor,
+            groups: groups.handle(),
+            transactions: transactions.handle(),
+            shares: gateway.shares(),
+            registry,
+            remote,
+            mirrors,
+            gateway: gateway.metrics(),
+            clients,
+            clients_clock,
+        });
         self.broker = Some(broker);
         self.groups = Some(groups);
         self.transactions = Some(transactions);
@@ -358,15 +379,11 @@ impl Node {
         }
     }
 
-    fn start_gateway(
+    fn gateway_listeners(
         &self,
-        broker: BrokerHandle,
-        groups: GroupsHandle,
-        transactions: TransactionsHandle,
         clients: Vec<Bound>,
         replication: &mpsc::Sender<(Stream, Principal)>,
-        loggers: Arc<dyn Loggers>,
-    ) -> Gateway {
+    ) -> Vec<GatewayListener> {
         let mut listeners = Vec::with_capacity(clients.len());
         for bound in clients {
             let address = format_address(bound.socket.local_addr());
@@ -382,19 +399,7 @@ impl Node {
                 replication: is_inter_broker.then(|| replication.clone()),
             });
         }
-        let mut config = self.gateway_config();
-        if let Some(registry) = self.state.registry.lock().clone() {
-            config.schemas = Some(Arc::new(crate::registry::Validation(registry)));
-        }
-        Gateway::start(
-            broker,
-            groups,
-            transactions,
-            Box::new(self.state.admin(loggers)),
-            config,
-            listeners,
-            CancellationToken::new(),
-        )
+        listeners
     }
 
     /// Waits until the node serves requests. Polls, because that depends on state in three crates.

@@ -58,7 +58,7 @@ struct ConsoleNode {
 
 impl ottla_console::Node for ConsoleNode {
     fn image(&self) -> Result<Arc<Image>, String> {
-        let broker = self.state.broker.lock().clone();
+        let broker = self.state.broker();
         if let Some(broker) = broker.filter(|_| self.auth.access.is_loaded()) {
             return Ok(broker.image());
         }
@@ -71,19 +71,19 @@ impl ottla_console::Node for ConsoleNode {
     }
 
     fn staleness(&self) -> Option<String> {
-        Some(self.state.broker.lock().as_ref()?.staleness()?.to_string())
+        Some(self.state.broker()?.staleness()?.to_string())
     }
 
     fn stats(&self) -> Option<Box<dyn ottla_stats::ClusterStats>> {
-        Some(Box::new(self.state.monitor.lock().clone()?))
+        Some(Box::new(self.state.broker_role.get()?.monitor.clone()))
     }
 
     fn registry(&self) -> Option<Registry> {
-        self.state.registry.lock().clone()
+        self.state.broker_role.get()?.registry.clone()
     }
 
     fn bucket(&self) -> Option<BucketState> {
-        let remote = self.state.remote.lock().clone()?;
+        let remote = self.state.broker_role.get()?.remote.as_ref()?;
         let (status, age) = (remote.brief_status(), remote.backup_age());
         Some(BucketState {
             problems: status.problems,

@@ -2,25 +2,20 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt as _;
-
 use ottla_broker::BrokerHandle;
-use ottla_coordinator_runtime::{
-    ServeEncoded, groups::GroupsHandle, transactions::TransactionsHandle,
-};
+use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
 use ottla_mirror::Mirrors;
 use ottla_tasks::Task;
 
 use super::Node;
 
 impl Node {
-    /// Returns what serves the calls of other brokers.
     pub(super) fn start_mirrors(
         &self,
         broker: BrokerHandle,
         groups: GroupsHandle,
         transactions: TransactionsHandle,
-    ) -> ServeEncoded {
+    ) -> Mirrors {
         let mirrors = Mirrors::new(broker, Arc::clone(&self.config), groups, transactions);
         let (own, services) = (mirrors.clone(), self.services.clone());
         self.services.spawn(Task::restarted("mirrors", move || {
@@ -33,7 +28,6 @@ impl Node {
             stopped.cancelled().await;
             own.stop().await;
         });
-        self.state.mirrors.lock().replace(mirrors.clone());
-        Arc::new(move |call| mirrors.clone().serve(call).boxed())
+        mirrors
     }
 }

@@ -20,11 +20,9 @@ const CONNECTIONS_MAX: usize = 1024;
 
 impl Node {
     /// Starts the registry's store. Every broker has one, because any topic may validate schemas.
-    pub(super) fn start_registry(&self, broker: BrokerHandle) {
+    pub(super) fn start_registry(&self, broker: BrokerHandle) -> Option<Registry> {
         let topic = self.config.statics().value("ottla.schema.registry.topic");
-        let Some((topic, client)) = topic.zip(self.client.clone()) else {
-            return;
-        };
+        let (topic, client) = topic.zip(self.client.clone())?;
         let host = BrokerHost {
             broker,
             config: Arc::clone(&self.config),
@@ -32,7 +30,7 @@ impl Node {
         };
         let (registry, task) = Registry::new(topic, client, Arc::new(host));
         self.services.spawn(task);
-        self.state.registry.lock().replace(registry);
+        Some(registry)
     }
 
     /// Opens the bound socket. Until now it refused connections, so clients tried another node.
@@ -41,7 +39,8 @@ impl Node {
         socket: std::net::TcpListener,
         auth: Arc<HttpAuth>,
     ) -> Result<(), ExitReason> {
-        let Some(registry) = self.state.registry.lock().clone() else {
+        let role = self.state.broker_role.get();
+        let Some(registry) = role.and_then(|role| role.registry.clone()) else {
             return Ok(());
         };
         // Connections inherit SO_REUSEADDR. Without it, they block the port after a restart.

@@ -30,7 +30,6 @@ impl Node {
             stopped.await;
             streams.stop().await;
         });
-        self.state.remote.lock().replace(remote.clone());
         Some(remote)
     }
 }

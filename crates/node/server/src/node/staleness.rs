@@ -26,8 +26,6 @@ pub(super) struct QuorumContact {
     controller_at: Mutex<Instant>,
 }
 
-type Roles = (Option<BrokerHandle>, Option<ControllerHandle>);
-
 impl QuorumContact {
     pub(super) fn new(config: &ServerConfig) -> QuorumContact {
         QuorumContact {
@@ -38,13 +36,17 @@ impl QuorumContact {
 
     /// Returns the staleness of the broker, or on a node without one that of the controller, unless
     /// an election may explain it.
-    pub(super) fn staleness(&self, (broker, controller): &Roles) -> Option<Staleness> {
+    pub(super) fn staleness(
+        &self,
+        broker: Option<&BrokerHandle>,
+        controller: Option<&ControllerHandle>,
+    ) -> Option<Staleness> {
         if let Some(broker) = broker {
             let is_stale =
                 |staleness: &Staleness| staleness.age >= ELECTION_GRACE || !broker.is_ready();
             return broker.staleness().filter(is_stale);
         }
-        let contact = controller.as_ref().and_then(ControllerHandle::last_contact);
+        let contact = controller.and_then(ControllerHandle::last_contact);
         let mut at = self.controller_at.lock();
         *at = contact.map_or(*at, |contact| contact.max(*at));
         let has_quorum = contact.is_some() && at.elapsed() < ELECTION_GRACE;
@@ -60,7 +62,7 @@ pub(super) async fn log_changes(state: Arc<super::NodeState>) {
     let (mut grace, mut warned) = (START_GRACE, None::<(Instant, Duration)>);
     loop {
         sleep(POLL_INTERVAL).await;
-        let broker = state.broker.lock().as_ref().map(BrokerHandle::state);
+        let broker = state.broker().map(BrokerHandle::state);
         if broker == Some(BrokerState::ShuttingDown) {
             return;
         }

@@ -1,7 +1,7 @@
 //! The readiness and metrics of a node, for the HTTP endpoints.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -35,7 +35,38 @@ use crate::{
 
 type ReadUsage = Box<dyn Fn() -> Vec<Usage> + Send>;
 
-/// Handles used by the HTTP endpoints, set as each role starts.
+/// The handles of a started broker role.
+pub(super) struct BrokerRole {
+    pub(super) broker: BrokerHandle,
+    pub(super) monitor: Monitor,
+    pub(super) groups: GroupsHandle,
+    pub(super) transactions: TransactionsHandle,
+    pub(super) shares: ShareHandle,
+    pub(super) registry: Option<Registry>,
+    /// `None` without a bucket.
+    pub(super) remote: Option<Remote>,
+    pub(super) mirrors: Mirrors,
+    pub(super) gateway: Arc<GatewayMetrics>,
+    pub(super) clients: Arc<Clients>,
+    /// The clock of the times in `clients`.
+    pub(super) clients_clock: Clock,
+}
+
+impl BrokerRole {
+    /// Returns the usage of the limits on groups, transactions and producers.
+    fn state_usage(&self) -> impl Iterator<Item = Usage> {
+        let image = self.broker.image();
+        let pairs = [
+            self.groups.usage(),
+            self.transactions.coordinator().usage(),
+            self.broker.log_usage(),
+            [image.group_config_ledger(), image.partition_ledger()].map(|ledger| ledger.usage()),
+        ];
+        pairs.into_iter().flatten()
+    }
+}
+
+/// What the HTTP endpoints know of the node. Each role is absent until it has started as a whole.
 pub(super) struct NodeState {
     has_broker: bool,
     /// Whether `/readyz`, which needs no login, must not reveal topic names.
@@ -51,17 +82,8 @@ pub(super) struct NodeState {
     recent: Recent,
     /// The budgets of the HTTP ports and the gates, which start at different times.
     port_budgets: Mutex<Vec<ReadUsage>>,
-    pub(super) monitor: Mutex<Option<Monitor>>,
-    pub(super) controller: Mutex<Option<ControllerHandle>>,
-    pub(super) broker: Mutex<Option<BrokerHandle>>,
-    pub(super) groups: Mutex<Option<GroupsHandle>>,
-    pub(super) transactions: Mutex<Option<TransactionsHandle>>,
-    pub(super) shares: Mutex<Option<ShareHandle>>,
-    pub(super) registry: Mutex<Option<Registry>>,
-    pub(super) remote: Mutex<Option<Remote>>,
-    pub(super) mirrors: Mutex<Option<Mirrors>>,
-    pub(super) clients: Mutex<Option<(Arc<Clients>, Clock)>>,
-    pub(super) gateway: Mutex<Option<Arc<GatewayMetrics>>>,
+    pub(super) controller: OnceLock<ControllerHandle>,
+    pub(super) broker_role: OnceLock<BrokerRole>,
 }
 
 impl NodeState {
@@ -91,26 +113,15 @@ impl NodeState {
             metrics_config: config.metrics.clone(),
             recent: Recent::new(tokio::runtime::Handle::current()),
             port_budgets: Mutex::default(),
-            monitor: Mutex::new(None),
-            controller: Mutex::new(None),
-            broker: Mutex::new(None),
-            groups: Mutex::new(None),
-            transactions: Mutex::new(None),
-            shares: Mutex::new(None),
-            registry: Mutex::new(None),
-            remote: Mutex::new(None),
-            mirrors: Mutex::new(None),
-            clients: Mutex::new(None),
-            gateway: Mutex::new(None),
+            controller: OnceLock::new(),
+            broker_role: OnceLock::new(),
         }
     }
 
-    /// Returns the handlers of the administrative APIs, with the roles that have started.
+    /// Returns the handlers of the administrative APIs, without the bucket and the mirrors.
     pub(super) fn admin(&self, loggers: Arc<dyn Loggers>) -> Admin {
         let mut admin = Admin::new(loggers);
         admin.events = self.events.clone();
-        admin.remote = self.remote.lock().clone();
-        admin.mirrors = self.mirrors.lock().clone();
         admin.initial_users = self.security.initial_users.clone();
         admin.own_credentials = [&self.security.controller, &self.security.inter_broker]
             .into_iter()
@@ -140,26 +151,24 @@ impl NodeState {
         sums
     }
 
-    pub(super) fn staleness(&self) -> Option<Staleness> {
-        let broker = self.broker.lock().clone();
-        let controller = self.controller.lock().clone();
-        self.contact.staleness(&(broker, controller))
+    pub(super) fn broker(&self) -> Option<&BrokerHandle> {
+        self.broker_role.get().map(|role| &role.broker)
     }
 
-    fn monitored_broker(&self) -> Option<(BrokerHandle, Monitor)> {
-        let broker = self.broker.lock().clone();
-        broker.zip(self.monitor.lock().clone())
+    pub(super) fn staleness(&self) -> Option<Staleness> {
+        self.contact.staleness(self.broker(), self.controller.get())
     }
 
     fn broker_not_serving_reason(&self) -> Option<String> {
-        let Some(broker) = self.broker.lock().clone() else {
+        let Some(BrokerRole {
+            broker, gateway, ..
+        }) = self.broker_role.get()
+        else {
             return Some("broker is starting and looking for the controller quorum".to_owned());
         };
         let stale = self.staleness();
         if broker.is_ready() && stale.is_none() {
-            let gateway = self.gateway.lock();
-            let open = gateway.as_ref().is_some_and(|gateway| gateway.is_open());
-            return (!open).then(|| "client listeners are not open yet".to_owned());
+            return (!gateway.is_open()).then(|| "client listeners are not open yet".to_owned());
         }
         Some(match broker.state() {
             BrokerState::Starting => "broker is looking for the controller quorum".to_owned(),
@@ -185,7 +194,7 @@ impl NodeState {
 
     /// Describes the replicas that a serving broker has yet to catch up on (P-36).
     fn broker_backlog(&self) -> Option<String> {
-        let broker = self.broker.lock().clone()?;
+        let broker = self.broker()?;
         let (image, broker_id) = (broker.image(), broker.broker_id());
         // An earlier image still shows the ISR memberships of the previous registration.
         let own = image.broker(broker_id);
@@ -208,7 +217,7 @@ impl NodeState {
     }
 
     fn controller_not_serving_reason(&self) -> Option<String> {
-        let Some(controller) = self.controller.lock().clone() else {
+        let Some(controller) = self.controller.get() else {
             return Some("controller is starting".to_owned());
         };
         let formed = controller.cluster_id().is_some() && controller.leader().is_some();
@@ -220,59 +229,34 @@ impl NodeState {
     }
 }
 
-impl NodeState {
-    /// Returns the usage of the limits on groups, transactions and producers.
-    fn state_usage(&self) -> Vec<Usage> {
-        let broker = self.broker.lock().clone();
-        let of_image = |broker: &BrokerHandle| {
-            let image = broker.image();
-            [image.group_config_ledger(), image.partition_ledger()].map(|ledger| ledger.usage())
-        };
-        let pairs = [
-            self.groups.lock().as_ref().map(GroupsHandle::usage),
-            (self.transactions.lock().as_ref()).map(|handle| handle.coordinator().usage()),
-            broker.as_ref().map(BrokerHandle::log_usage),
-            broker.as_ref().map(of_image),
-        ];
-        pairs.into_iter().flatten().flatten().collect()
-    }
-}
-
 impl NodeStatus for NodeState {
     fn metrics(&self) -> NodeMetrics {
-        let gateway = self.gateway.lock().as_deref().map(GatewayMetrics::snapshot);
-        let controller = self
-            .controller
-            .lock()
-            .as_ref()
-            .map(ControllerHandle::metrics);
-        let broker = self.broker.lock().clone();
+        let (role, broker) = (self.broker_role.get(), self.broker());
+        let gateway = role.map(|role| role.gateway.snapshot());
+        let controller = self.controller.get().map(ControllerHandle::metrics);
+        let registry = role.and_then(|role| role.registry.as_ref());
+        let remote = role.and_then(|role| role.remote.as_ref());
         let mut budgets = self.port_budgets();
-        budgets.extend(self.state_usage());
+        budgets.extend(role.into_iter().flat_map(BrokerRole::state_usage));
         budgets.extend(self.events.usage());
-        budgets.extend(
-            self.gateway
-                .lock()
-                .iter()
-                .flat_map(|gateway| gateway.budgets()),
-        );
-        budgets.extend(self.registry.lock().iter().flat_map(Registry::budgets));
-        let remote = self.remote.lock().clone();
-        budgets.extend(remote.iter().flat_map(Remote::usage));
+        budgets.extend(role.into_iter().flat_map(|role| role.gateway.budgets()));
+        budgets.extend(registry.into_iter().flat_map(Registry::budgets));
+        budgets.extend(remote.into_iter().flat_map(Remote::usage));
         let finalized = |image: &Image| image.features.get(Level::FEATURE).copied();
         let on_controller = self
             .controller
-            .lock()
-            .as_ref()
+            .get()
             .and_then(|controller| controller.with_image(finalized));
-        let on_broker = broker
-            .as_ref()
-            .and_then(|broker| finalized(&broker.image()));
+        let on_broker = broker.and_then(|broker| finalized(&broker.image()));
         let stale_for = self.staleness().map(|stale| stale.age);
         NodeMetrics {
             stale_for,
-            clients: (self.clients.lock().clone()).map(|(clients, clock)| {
-                ClientMetrics::read(&clients, clock.now(), &self.metrics_config)
+            clients: role.map(|role| {
+                ClientMetrics::read(
+                    &role.clients,
+                    role.clients_clock.now(),
+                    &self.metrics_config,
+                )
             }),
             finalized_level: on_controller.max(on_broker).unwrap_or(0),
             supported_level_max: self.supported_level_max.0,
@@ -280,30 +264,24 @@ impl NodeStatus for NodeState {
             tasks: self.supervisor.statuses(),
             events: self.has_broker.then(|| self.events.counts()),
             recent: self.recent.window(gateway.as_ref(), controller.as_ref()),
-            named: self.monitored_broker().map(|(broker, monitor)| {
+            named: role.map(|role| {
                 NamedMetrics::local(
                     self.metrics_config.clone(),
-                    &broker,
-                    &monitor,
+                    &role.broker,
+                    &role.monitor,
                     stale_for.is_some(),
                 )
             }),
-            health: broker
-                .as_ref()
-                .map(|broker| (broker.state(), broker.log_dirs())),
+            health: broker.map(|broker| (broker.state(), broker.log_dirs())),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
-            registry: self.registry.lock().as_ref().map(Registry::metrics),
-            remote: remote.as_ref().map(RemoteMetrics::of),
-            mirrors: MirrorMetrics::of(self.mirrors.lock().as_ref(), broker.as_ref()),
-            broker: broker.as_ref().map(BrokerHandle::metrics_snapshot),
-            groups: self.groups.lock().as_ref().map(GroupsHandle::metrics),
-            shares: self.shares.lock().as_ref().map(ShareHandle::metrics),
-            transactions: self
-                .transactions
-                .lock()
-                .as_ref()
-                .map(|handle| handle.coordinator().metrics()),
+            registry: registry.map(Registry::metrics),
+            remote: remote.map(RemoteMetrics::of),
+            mirrors: MirrorMetrics::of(role.map(|role| &role.mirrors), broker),
+            broker: broker.map(BrokerHandle::metrics_snapshot),
+            groups: role.map(|role| role.groups.metrics()),
+            shares: role.map(|role| role.shares.metrics()),
+            transactions: role.map(|role| role.transactions.coordinator().metrics()),
             gateway,
             controller,
         }
@@ -314,14 +292,15 @@ impl NodeStatus for NodeState {
             if let Some(reason) = self.not_serving_reason() {
                 return Err(reason);
             }
-            let (broker, monitor) = self.monitored_broker().ok_or("this node is not a broker")?;
+            let role = self.broker_role.get().ok_or("this node is not a broker")?;
+            let (broker, monitor) = (role.broker.clone(), role.monitor.clone());
             NamedMetrics::cluster(self.metrics_config.clone(), broker, monitor).await
         })
     }
 
     fn not_ready_reason(&self) -> Option<String> {
         let controller = || {
-            let controller = self.controller.lock().clone()?;
+            let controller = self.controller.get()?;
             controller.not_ready_reason().map(str::to_owned)
         };
         self.not_serving_reason()
@@ -334,12 +313,9 @@ impl NodeStatus for NodeState {
         // controller role of the same node.
         if self.has_broker {
             let reason = self.broker_not_serving_reason()?;
-            let controller = self.controller.lock().clone();
+            let controller = self.controller.get();
             Some(
-                match controller
-                    .as_ref()
-                    .and_then(ControllerHandle::not_ready_reason)
-                {
+                match controller.and_then(ControllerHandle::not_ready_reason) {
                     Some(cause) => format!("{reason}; {cause}"),
                     None => reason,
                 },
