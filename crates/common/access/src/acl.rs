@@ -44,12 +44,12 @@ macro_rules! coded_enum {
 
         /// Parses a name, ignoring case, dashes and underscores.
         impl FromStr for $name {
-            type Err = String;
+            type Err = UnknownName;
 
-            fn from_str(text: &str) -> Result<$name, String> {
+            fn from_str(text: &str) -> Result<$name, UnknownName> {
                 let plain = |text: &str| text.replace(['-', '_'], "").to_ascii_uppercase();
                 let found = $name::ALL.iter().find(|value| plain(value.name()) == plain(text));
-                found.copied().ok_or_else(|| format!("expected one of {}", [$($text),*].join(", ")))
+                found.copied().ok_or(UnknownName { expected: &[$($text),*] })
             }
         }
     };
@@ -190,17 +190,17 @@ impl Acl {
     ///
     /// # Errors
     /// The resource name or the principal is malformed.
-    pub fn validate(&self) -> Result<(), &'static str> {
+    pub fn validate(&self) -> Result<(), AclError> {
         if self.resource_name.is_empty() {
-            return Err("the resource name is empty");
+            return Err(AclError::EmptyResourceName);
         }
         if self.resource_type == ResourceType::Cluster
             && self.resource_name != Resource::CLUSTER.name
         {
-            return Err("the only valid name for the CLUSTER resource is kafka-cluster");
+            return Err(AclError::WrongClusterName);
         }
         if !self.principal.contains(':') {
-            return Err("the principal must have the form type:name, such as User:alice");
+            return Err(AclError::MalformedPrincipal);
         }
         Ok(())
     }
@@ -209,13 +209,13 @@ impl Acl {
     ///
     /// # Errors
     /// The host is empty, or a malformed range.
-    pub fn check_host(&self) -> Result<bool, &'static str> {
+    pub fn check_host(&self) -> Result<bool, AclError> {
         let is_range = self.host.contains('/');
         if self.host.is_empty() {
-            return Err("the host is empty");
+            return Err(AclError::EmptyHost);
         }
         if is_range && self.host.parse::<IpNet>().is_err() {
-            return Err("the host is not an address range such as 10.0.0.0/8");
+            return Err(AclError::MalformedRange);
         }
         Ok(is_range)
     }
@@ -256,4 +256,26 @@ impl fmt::Display for Acl {
             self.host
         )
     }
+}
+
+/// Why an ACL may not be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AclError {
+    #[error("the resource name is empty")]
+    EmptyResourceName,
+    #[error("the only valid name for the CLUSTER resource is kafka-cluster")]
+    WrongClusterName,
+    #[error("the principal must have the form type:name, such as User:alice")]
+    MalformedPrincipal,
+    #[error("the host is empty")]
+    EmptyHost,
+    #[error("the host is not an address range such as 10.0.0.0/8")]
+    MalformedRange,
+}
+
+/// A text that names no resource type, pattern type, operation or permission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected one of {}", .expected.join(", "))]
+pub struct UnknownName {
+    expected: &'static [&'static str],
 }

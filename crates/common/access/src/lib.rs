@@ -14,9 +14,11 @@ mod filter;
 mod meter;
 mod quotas;
 
-pub use acl::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
+pub use acl::{
+    Acl, AclError, Operation, PatternType, Permission, Resource, ResourceType, UnknownName,
+};
 pub use acls::Acls;
 pub use authorizer::{Authorizer, Decision, MIRROR_TOPIC_PREFIX, Subject};
 pub use filter::{AclFilter, PatternFilter};
 pub use meter::{Burst, RateMeter};
-pub use quotas::{ClientQuota, EntityName, QuotaEntity, QuotaKind, QuotaValue, Quotas};
+pub use quotas::{ClientQuota, EntityName, QuotaEntity, QuotaError, QuotaKind, QuotaValue, Quotas};

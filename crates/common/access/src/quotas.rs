@@ -44,34 +44,30 @@ impl QuotaKind {
     ///
     /// # Errors
     /// The value is not positive, is too large, or is a fraction where an integer is required.
-    pub fn value(self, value: f64) -> Result<QuotaValue, String> {
+    pub fn value(self, value: f64) -> Result<QuotaValue, QuotaError> {
         let (is_integer, max) = match self {
             QuotaKind::Produce | QuotaKind::Fetch => (true, 2_f64.powi(63)),
             QuotaKind::Request | QuotaKind::ControllerMutation => (false, f64::MAX),
             QuotaKind::ConnectionCreation => (true, f64::from(i32::MAX)),
         };
-        let problem = if value.is_nan() || value <= 0.0 {
-            "must be greater than 0"
+        if value.is_nan() || value <= 0.0 {
+            Err(QuotaError::NotPositive(self))
         } else if value > max {
-            "is too large"
+            Err(QuotaError::TooLarge(self))
         } else if is_integer && value.fract() > 0.0 {
-            "must be an integer"
+            Err(QuotaError::NotInteger(self))
         } else {
-            return Ok(QuotaValue(value.to_bits()));
-        };
-        Err(format!("{} {problem}", self.name()))
+            Ok(QuotaValue(value.to_bits()))
+        }
     }
 }
 
 impl FromStr for QuotaKind {
-    type Err = String;
+    type Err = QuotaError;
 
-    fn from_str(key: &str) -> Result<QuotaKind, String> {
+    fn from_str(key: &str) -> Result<QuotaKind, QuotaError> {
         let found = QuotaKind::ALL.into_iter().find(|kind| kind.name() == key);
-        found.ok_or_else(|| {
-            let known = QuotaKind::ALL.map(QuotaKind::name).join(", ");
-            format!("unknown quota key: expected one of {known}")
-        })
+        found.ok_or(QuotaError::UnknownKey)
     }
 }
 
@@ -114,10 +110,10 @@ impl QuotaEntity {
     /// The inverse of [`QuotaEntity::components`].
     ///
     /// # Errors
-    /// Why these parts name no entity.
-    pub fn from_components(parts: &[(&str, Option<&str>)]) -> Result<QuotaEntity, &'static str> {
+    /// The parts name no entity.
+    pub fn from_components(parts: &[(&str, Option<&str>)]) -> Result<QuotaEntity, QuotaError> {
         if parts.is_empty() {
-            return Err("the entity is empty");
+            return Err(QuotaError::EmptyEntity);
         }
         let (mut user, mut client_id) = (EntityName::Absent, EntityName::Absent);
         for &(kind, name) in parts {
@@ -126,19 +122,19 @@ impl QuotaEntity {
                 "client-id" => &mut client_id,
                 "ip" if parts.len() == 1 => {
                     let address = name.map(str::parse::<IpAddr>).transpose();
-                    let address = address.map_err(|_| "the entity name is not an IP address")?;
+                    let address = address.map_err(|_| QuotaError::NotAnAddress)?;
                     return Ok(QuotaEntity::Ip(
                         address.map(|address| address.to_canonical()),
                     ));
                 }
-                _ => return Err("the entity must be a user, a client-id, both, or an ip"),
+                _ => return Err(QuotaError::UnknownEntityType),
             };
             if *slot != EntityName::Absent {
-                return Err("duplicate entity type");
+                return Err(QuotaError::DuplicateEntityType);
             }
             *slot = match name {
                 None => EntityName::Default,
-                Some("") => return Err("the entity name is empty"),
+                Some("") => return Err(QuotaError::EmptyEntityName),
                 Some(name) => EntityName::Named(name.into()),
             };
         }
@@ -249,6 +245,33 @@ impl Quotas {
         let values = get(Some(address)).or_else(|| get(None))?;
         values.get(&QuotaKind::ConnectionCreation).copied()
     }
+}
+
+/// Why the entity, key or value of a client quota is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuotaError {
+    #[error("the entity is empty")]
+    EmptyEntity,
+    #[error("the entity name is empty")]
+    EmptyEntityName,
+    #[error("the entity name is not an IP address")]
+    NotAnAddress,
+    #[error("the entity must be a user, a client-id, both, or an ip")]
+    UnknownEntityType,
+    #[error("duplicate entity type")]
+    DuplicateEntityType,
+    #[error("unknown quota key: expected one of {}", QuotaKind::ALL.map(QuotaKind::name).join(", "))]
+    UnknownKey,
+    #[error("duplicate quota key {}", .0.name())]
+    DuplicateKey(QuotaKind),
+    #[error("{} does not apply to this entity type", .0.name())]
+    WrongEntityType(QuotaKind),
+    #[error("{} must be greater than 0", .0.name())]
+    NotPositive(QuotaKind),
+    #[error("{} is too large", .0.name())]
+    TooLarge(QuotaKind),
+    #[error("{} must be an integer", .0.name())]
+    NotInteger(QuotaKind),
 }
 
 #[cfg(test)]

@@ -109,9 +109,8 @@ pub fn check_broker_config(
     }
     key.check(value).map_err(InvalidRequest)?;
     match name {
-        "max.connections.per.ip.overrides" => {
-            parse_overrides_per_ip(value).map_or_else(|reason| reject(&reason), |_| Ok(()))
-        }
+        "max.connections.per.ip.overrides" => parse_overrides_per_ip(value)
+            .map_or_else(|reason| reject(&reason.to_string()), |_| Ok(())),
         _ if scope == BrokerScope::One
             && (name == "ottla.partitions.max" || name.starts_with("ottla.balancer.")) =>
         {

@@ -20,18 +20,18 @@ pub struct ConfigError {
 
 impl ConfigError {
     /// Creates an error that shows up to 256 characters of `value`.
-    pub(crate) fn new(key: &str, value: &str, reason: impl Into<String>) -> ConfigError {
+    pub(crate) fn new(key: &str, value: &str, reason: impl ToString) -> ConfigError {
         ConfigError {
             key: key.to_owned(),
             value: Some(value.chars().take(256).collect()),
             origin: None,
-            reason: reason.into(),
+            reason: reason.to_string(),
             accepted: None,
             nearest: None,
         }
     }
 
-    pub(crate) fn without_value(key: &str, reason: impl Into<String>) -> ConfigError {
+    pub(crate) fn without_value(key: &str, reason: impl ToString) -> ConfigError {
         ConfigError {
             value: None,
             ..ConfigError::new(key, "", reason)

@@ -121,16 +121,18 @@ pub fn check_group_config(
     };
     key.check(value)?;
     let value = value.trim();
-    let problem = match name {
+    match name {
         DEAD_LETTER_PAIRS => {
-            Some("replaced by errors.deadletterqueue.topic.name, from ottla.version 2")
+            let reason = "replaced by errors.deadletterqueue.topic.name, from ottla.version 2";
+            return Err(key.reject(value, reason));
         }
-        DEAD_LETTER_TOPIC if value.starts_with("__") => Some("the name must not start with __"),
-        DEAD_LETTER_TOPIC if !value.is_empty() => ottla_types::validate_topic_name(value).err(),
-        _ => None,
-    };
-    if let Some(problem) = problem {
-        return Err(key.reject(value, problem.to_owned()));
+        DEAD_LETTER_TOPIC if value.starts_with("__") => {
+            return Err(key.reject(value, "the name must not start with __"));
+        }
+        DEAD_LETTER_TOPIC if !value.is_empty() => {
+            ottla_types::validate_topic_name(value).map_err(|error| key.reject(value, error))?;
+        }
+        _ => {}
     }
     check_bounds(server.statics(), name, value).map_err(|reason| key.reject(value, reason))
 }
@@ -147,11 +149,26 @@ pub(crate) fn check_defaults(statics: &StaticConfig) -> Result<(), ConfigError> 
     Ok(())
 }
 
-fn check_bounds(statics: &StaticConfig, name: &str, value: &str) -> Result<(), String> {
+/// A group config lies outside the bound that the broker config `key` sets.
+#[derive(Debug, thiserror::Error)]
+enum BoundError {
+    #[error("less than {key}={min}")]
+    Below { key: String, min: u64 },
+    #[error("more than {key}={max}")]
+    Above { key: String, max: u64 },
+}
+
+fn check_bounds(statics: &StaticConfig, name: &str, value: &str) -> Result<(), BoundError> {
     let (min, max) = bounds(statics, name).into_inner();
     match value.trim().parse::<u64>() {
-        Ok(number) if number < min => Err(format!("less than {}={min}", bound_key(name, "min"))),
-        Ok(number) if number > max => Err(format!("more than {}={max}", bound_key(name, "max"))),
+        Ok(number) if number < min => Err(BoundError::Below {
+            key: bound_key(name, "min"),
+            min,
+        }),
+        Ok(number) if number > max => Err(BoundError::Above {
+            key: bound_key(name, "max"),
+            max,
+        }),
         Ok(_) | Err(_) => Ok(()),
     }
 }

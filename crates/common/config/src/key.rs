@@ -3,7 +3,7 @@
 use crate::{
     error::ConfigError,
     text::{parse_bool, split_list},
-    valid::Valid,
+    valid::{Valid, ValueError},
 };
 
 /// The type of a config value, as in Kafka's `ConfigDef.Type`.
@@ -163,7 +163,7 @@ impl ConfigKey {
     }
 
     /// Creates an error for this key, omitting the value if it is sensitive.
-    pub(crate) fn reject(&self, value: &str, reason: String) -> ConfigError {
+    pub(crate) fn reject(&self, value: &str, reason: impl ToString) -> ConfigError {
         if self.is_sensitive() {
             ConfigError::without_value(self.name, reason)
         } else {
@@ -189,7 +189,7 @@ impl ConfigKey {
         }
     }
 
-    fn check_kind(&self, value: &str) -> Result<(), String> {
+    fn check_kind(&self, value: &str) -> Result<(), ValueError> {
         let well_formed = match self.kind {
             Kind::Boolean => parse_bool(value).is_some(),
             Kind::Int => value.parse::<i32>().is_ok(),
@@ -201,7 +201,9 @@ impl ConfigKey {
         if well_formed {
             Ok(())
         } else {
-            Err(format!("not of type {}", self.kind.name()))
+            Err(ValueError::WrongType {
+                expected: self.kind.name(),
+            })
         }
     }
 }

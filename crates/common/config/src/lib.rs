@@ -78,9 +78,9 @@ pub use load::{ConfigFile, Loaded, Sources};
 pub use metrics::{MetricsConfig, NamePattern};
 pub use offset_reset::OffsetReset;
 pub use properties::{Property, parse_properties};
-pub use providers::client_properties;
+pub use providers::{ClientPropertiesError, ProviderError, client_properties};
 pub use quorum::QuorumConfig;
-pub use remote::{BACKUP_RETENTION_MS, RemoteConfig, RestoreConfig, parse_time};
+pub use remote::{BACKUP_RETENTION_MS, ParseTimeError, RemoteConfig, RestoreConfig, parse_time};
 pub use roles::Roles;
 pub use safety::SafetyKey;
 pub use server::{

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_security::SecurityProtocol;
+use ottla_security::{SecurityProtocol, UnknownProtocol};
 
 use crate::{
     error::ConfigError,
@@ -121,7 +121,7 @@ impl Keys<'_> {
         self.statics.value(key).filter(|value| !value.is_empty())
     }
 
-    fn error(&self, key: &str, reason: impl Into<String>) -> ConfigError {
+    fn error(&self, key: &str, reason: impl ToString) -> ConfigError {
         self.statics.error(key, reason)
     }
 
@@ -209,7 +209,7 @@ impl Keys<'_> {
             };
             let protocol = protocol
                 .parse()
-                .map_err(|reason: String| self.error(KEY, reason))?;
+                .map_err(|reason: UnknownProtocol| self.error(KEY, reason))?;
             let name = name.to_ascii_uppercase();
             if protocols.insert(name.clone(), protocol).is_some() {
                 return Err(self.error(KEY, format!("listener {name} occurs twice")));
@@ -352,14 +352,36 @@ fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 
+/// Why a listener or a `host:port` is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AddressError {
+    #[error("missing :// after the listener name")]
+    MissingListenerName,
+    #[error("a listener name may only contain letters, digits, - . and _")]
+    IllegalListenerName,
+    #[error("missing :port")]
+    MissingPort,
+    #[error("the port is not a number from 0 to 65535")]
+    IllegalPort,
+    #[error("missing closing ]")]
+    UnclosedBracket,
+    #[error("an IPv6 address must be in [ ]")]
+    MissingBrackets,
+    #[error("not a host name or address")]
+    IllegalHost,
+    /// An address to connect to has an empty host, or port 0.
+    #[error("needs a host and a port")]
+    Incomplete,
+}
+
 /// Parses `NAME://host:port`. The host may be empty, and an IPv6 address must be in brackets.
-pub(crate) fn parse_listener(text: &str) -> Result<Bound, &'static str> {
+pub(crate) fn parse_listener(text: &str) -> Result<Bound, AddressError> {
     let (name, address) = text
         .split_once("://")
-        .ok_or("missing :// after the listener name")?;
+        .ok_or(AddressError::MissingListenerName)?;
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     if name.is_empty() || !name.chars().all(legal) {
-        return Err("a listener name may only contain letters, digits, - . and _");
+        return Err(AddressError::IllegalListenerName);
     }
     let (host, port) = parse_address(address)?;
     Ok((name.to_ascii_uppercase(), host, port))
@@ -375,19 +397,22 @@ pub fn address(host: &str, port: u16) -> String {
 }
 
 /// Parses `host:port`. The host may be empty.
-pub(crate) fn parse_address(text: &str) -> Result<(String, u16), &'static str> {
-    let (host, port) = text.trim().rsplit_once(':').ok_or("missing :port")?;
-    let port = port
-        .parse()
-        .map_err(|_| "the port is not a number from 0 to 65535")?;
+pub(crate) fn parse_address(text: &str) -> Result<(String, u16), AddressError> {
+    let (host, port) = text
+        .trim()
+        .rsplit_once(':')
+        .ok_or(AddressError::MissingPort)?;
+    let port = port.parse().map_err(|_| AddressError::IllegalPort)?;
     let host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').ok_or("missing closing ]")?,
-        None if host.contains(':') => return Err("an IPv6 address must be in [ ]"),
+        Some(rest) => rest
+            .strip_suffix(']')
+            .ok_or(AddressError::UnclosedBracket)?,
+        None if host.contains(':') => return Err(AddressError::MissingBrackets),
         None => host,
     };
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':' | '%');
     if !host.chars().all(legal) {
-        return Err("not a host name or address");
+        return Err(AddressError::IllegalHost);
     }
     Ok((host.to_owned(), port))
 }

@@ -3,7 +3,13 @@
 //!
 //! Only static configs are resolved. Resolving dynamic ones would let clients read local files.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
+
+use java_properties::PropertiesError;
 
 use crate::{
     error::ConfigError, properties::parse_properties, statics::StaticConfig, text::split_list,
@@ -18,19 +24,49 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 pub fn client_properties(
     text: &str,
     environment: &[(String, String)],
-) -> Result<ottla_security::Properties, String> {
+) -> Result<ottla_security::Properties, ClientPropertiesError> {
     let mut file = StaticConfig::default();
-    for property in parse_properties(text).map_err(|error| error.to_string())? {
+    for property in parse_properties(text)? {
         file.imply(&property.key, property.value.trim());
     }
-    let providers = Providers::new(&file, environment).map_err(|error| error.to_string())?;
+    let providers = Providers::new(&file, environment)?;
     let resolved = file
         .iter()
         .map(|(key, setting)| match providers.resolve(&setting.value) {
             Ok(value) => Ok((key, value)),
-            Err(reason) => Err(format!("{key}: {reason}")),
+            Err(error) => Err(ClientPropertiesError::Unresolved {
+                key: key.to_string(),
+                error,
+            }),
         });
     resolved.collect()
+}
+
+/// Why a client's properties file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientPropertiesError {
+    #[error(transparent)]
+    Malformed(#[from] PropertiesError),
+    /// An entry of `config.providers` is invalid.
+    #[error(transparent)]
+    Provider(#[from] ConfigError),
+    #[error("{key}: {error}")]
+    Unresolved { key: String, error: ProviderError },
+}
+
+/// Why a reference to a config provider cannot be resolved. It holds nothing that was read.
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error("refers to a provider that is not in config.providers")]
+    UnknownProvider,
+    #[error("read {}: {error}", .path.display())]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{path} is not a properties file")]
+    NotProperties { path: String },
+    #[error("{path} has no key {key}")]
+    MissingKey { path: String, key: String },
+    #[error("environment variable {name} is not set")]
+    MissingVariable { name: String },
 }
 
 enum Provider {
@@ -77,7 +113,7 @@ impl<'a> Providers<'a> {
 
     /// Replaces the references in a value. Kafka keeps an unresolved reference as text, which can
     /// turn it into a guessable password; here it is an error.
-    pub(crate) fn resolve(&self, mut text: &str) -> Result<String, String> {
+    pub(crate) fn resolve(&self, mut text: &str) -> Result<String, ProviderError> {
         let mut resolved = String::new();
         while let Some((before, rest)) = text.split_once("${")
             && let Some((reference, after)) = rest.split_once('}')
@@ -92,33 +128,43 @@ impl<'a> Providers<'a> {
         Ok(resolved + text)
     }
 
-    fn lookup(&self, name: &str, location: &str) -> Result<String, String> {
+    fn lookup(&self, name: &str, location: &str) -> Result<String, ProviderError> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
         let read = |path: &Path| {
-            std::fs::read_to_string(path)
-                .map_err(|error| format!("read {}: {error}", path.display()))
+            std::fs::read_to_string(path).map_err(|error| ProviderError::Read {
+                path: path.to_owned(),
+                error,
+            })
         };
         match self
             .by_name
             .get(name)
-            .ok_or("refers to a provider that is not in config.providers")?
+            .ok_or(ProviderError::UnknownProvider)?
         {
             Provider::File => {
-                let properties = parse_properties(&read(Path::new(path))?)
-                    .map_err(|_| format!("{path} is not a properties file"))?;
+                let properties = parse_properties(&read(Path::new(path))?).map_err(|_| {
+                    ProviderError::NotProperties {
+                        path: path.to_owned(),
+                    }
+                })?;
                 let found = properties.into_iter().rfind(|property| property.key == key);
                 found
                     .map(|property| property.value)
-                    .ok_or_else(|| format!("{path} has no key {key}"))
+                    .ok_or_else(|| ProviderError::MissingKey {
+                        path: path.to_owned(),
+                        key: key.to_owned(),
+                    })
             }
             Provider::Directory => Ok(read(&Path::new(path).join(key))?
                 .trim_end_matches(['\r', '\n'])
                 .to_owned()),
             Provider::Environment => {
                 let found = self.environment.iter().find(|(name, _)| name == key);
-                found
-                    .map(|(_, value)| value.clone())
-                    .ok_or_else(|| format!("environment variable {key} is not set"))
+                found.map(|(_, value)| value.clone()).ok_or_else(|| {
+                    ProviderError::MissingVariable {
+                        name: key.to_owned(),
+                    }
+                })
             }
         }
     }

@@ -4,7 +4,7 @@ use ottla_types::BrokerId;
 
 use crate::{
     error::ConfigError,
-    listeners::parse_address,
+    listeners::{AddressError, parse_address},
     roles::Roles,
     statics::StaticConfig,
     text::split_list,
@@ -66,7 +66,7 @@ fn bootstrap_servers(statics: &StaticConfig) -> Result<Vec<(String, u16)>, Confi
         // Kafka skips a `NAME://` prefix.
         let address = item.split_once("://").map_or(item, |(_, address)| address);
         let server = match parse_address(address) {
-            Ok((host, port)) if host.is_empty() || port == 0 => Err("needs a host and a port"),
+            Ok((host, port)) if host.is_empty() || port == 0 => Err(AddressError::Incomplete),
             parsed => parsed,
         };
         let server = server.map_err(|reason| {

@@ -138,16 +138,20 @@ fn broker_ids(statics: &StaticConfig) -> Result<BTreeSet<BrokerId>, ConfigError>
         .ok_or_else(|| statics.error(KEY, "must be a list of node ids"))
 }
 
+/// A text that [`parse_time`] does not accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("must be a time such as 2026-03-01T12:00:00Z, or milliseconds since the epoch")]
+pub struct ParseTimeError;
+
 /// Parses a time in RFC 3339, or in milliseconds since the epoch.
 ///
 /// # Errors
-/// The text is in neither form. The error is a reason to show to the user.
-pub fn parse_time(text: &str) -> Result<WallClockMs, &'static str> {
+/// The text is in neither form.
+pub fn parse_time(text: &str) -> Result<WallClockMs, ParseTimeError> {
     let dated =
         || chrono::DateTime::parse_from_rfc3339(text.trim()).map(|time| time.timestamp_millis());
     let ms = text.trim().parse().or_else(|_| dated());
-    ms.map(WallClockMs)
-        .map_err(|_| "must be a time such as 2026-03-01T12:00:00Z, or milliseconds since the epoch")
+    ms.map(WallClockMs).map_err(|_| ParseTimeError)
 }
 
 impl fmt::Debug for RemoteConfig {

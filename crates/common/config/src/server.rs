@@ -340,11 +340,22 @@ impl ConnectionLimits {
     }
 }
 
+/// An item of `max.connections.per.ip.overrides` that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("{item:?} is not address:count")]
+pub(crate) struct MalformedOverride {
+    item: String,
+}
+
 /// Parses `max.connections.per.ip.overrides`, a comma-separated list of `address:count`.
-pub(crate) fn parse_overrides_per_ip(text: &str) -> Result<BTreeMap<IpAddr, usize>, String> {
+pub(crate) fn parse_overrides_per_ip(
+    text: &str,
+) -> Result<BTreeMap<IpAddr, usize>, MalformedOverride> {
     split_list(text)
         .map(|item| {
-            let error = || format!("{item:?} is not address:count");
+            let error = || MalformedOverride {
+                item: item.to_owned(),
+            };
             let (address, count) = item.rsplit_once(':').ok_or_else(error)?;
             let address = address
                 .trim_matches(['[', ']'])

@@ -86,7 +86,7 @@ impl StaticConfig {
     }
 
     /// Creates an error for `key` that includes its value and origin.
-    pub(crate) fn error(&self, key: &str, reason: impl Into<String>) -> ConfigError {
+    pub(crate) fn error(&self, key: &str, reason: impl ToString) -> ConfigError {
         match self.settings.get(key) {
             Some(setting) => ConfigError::new(key, &setting.value, reason).at(&setting.origin),
             None => ConfigError::without_value(key, reason),

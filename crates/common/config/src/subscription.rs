@@ -67,21 +67,29 @@ impl Subscription {
     }
 }
 
-fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, String> {
+/// Why the value of `match` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum MatchError {
+    #[error("expected SELECTOR=PATTERN")]
+    NotAPair,
+    #[error("the selectors are {}", SELECTORS.join(", "))]
+    UnknownSelector,
+    #[error(transparent)]
+    Pattern(#[from] regex::Error),
+}
+
+fn patterns(value: &str) -> Result<BTreeMap<usize, NamePattern>, MatchError> {
     let mut texts = BTreeMap::new();
     for item in split_list(value) {
         let pair = item
             .split_once('=')
             .filter(|(_, pattern)| !pattern.is_empty());
-        let (selector, pattern) = pair.ok_or("expected SELECTOR=PATTERN")?;
+        let (selector, pattern) = pair.ok_or(MatchError::NotAPair)?;
         let at = SELECTORS.iter().position(|known| *known == selector.trim());
-        let unknown = || format!("the selectors are {}", SELECTORS.join(", "));
-        texts.insert(at.ok_or_else(unknown)?, pattern.trim());
+
+        texts.insert(at.ok_or(MatchError::UnknownSelector)?, pattern.trim());
     }
-    let compile = |(at, text)| match NamePattern::new(text, PATTERN_BYTES_MAX) {
-        Ok(pattern) => Ok((at, pattern)),
-        Err(error) => Err(error.to_string()),
-    };
+    let compile = |(at, text)| Ok((at, NamePattern::new(text, PATTERN_BYTES_MAX)?));
     texts.into_iter().map(compile).collect()
 }
 

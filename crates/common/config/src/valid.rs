@@ -25,6 +25,27 @@ pub(crate) enum Valid {
     OffsetReset,
 }
 
+/// Why a value does not have its key's type, or violates its constraint.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error("not of type {expected}")]
+    WrongType { expected: &'static str },
+    #[error("not a number")]
+    NotANumber,
+    #[error("less than {min}")]
+    TooSmall { min: f64 },
+    #[error("more than {max}")]
+    TooLarge { max: f64 },
+    #[error("not a known value")]
+    Unknown,
+    #[error("{0:?} is not a known value")]
+    UnknownItem(String),
+    #[error("must not be empty")]
+    Empty,
+    #[error("expected * or a list of partition:broker")]
+    MalformedReplicas,
+}
+
 impl Valid {
     /// Parses a constraint such as `1..17`, `1..9 or -1`, `one of: a|b`, `some of: a|b` or `not
     /// empty`.
@@ -73,20 +94,20 @@ impl Valid {
         })
     }
 
-    /// Checks a value; the error says what is wrong with it.
-    pub(crate) fn check(&self, value: &str) -> Result<(), String> {
+    /// Checks a value against the constraint.
+    pub(crate) fn check(&self, value: &str) -> Result<(), ValueError> {
         match self {
             Valid::Any => Ok(()),
             Valid::Range { min, max, or } => {
                 // Comparing as floats is safe: all range bounds are small enough to be exact, so
                 // rounding a value near 2^63 cannot move it across a bound.
-                let number: f64 = value.parse().map_err(|_| "not a number".to_owned())?;
+                let number: f64 = value.parse().map_err(|_| ValueError::NotANumber)?;
                 if *or == Some(number) {
                     Ok(())
                 } else if number < *min {
-                    Err(format!("less than {min}"))
-                } else if max.is_some_and(|max| number > max) {
-                    Err(format!("more than {}", max.unwrap_or_default()))
+                    Err(ValueError::TooSmall { min: *min })
+                } else if let Some(max) = max.filter(|max| number > *max) {
+                    Err(ValueError::TooLarge { max })
                 } else {
                     Ok(())
                 }
@@ -98,18 +119,18 @@ impl Valid {
                 if found {
                     Ok(())
                 } else {
-                    Err("not a known value".to_owned())
+                    Err(ValueError::Unknown)
                 }
             }
             Valid::SomeOf(items) => match split_list(value).find(|item| !items.contains(item)) {
-                Some(item) => Err(format!("{item:?} is not a known value")),
+                Some(item) => Err(ValueError::UnknownItem(item.to_owned())),
                 None => Ok(()),
             },
-            Valid::NotEmpty if value.is_empty() => Err("must not be empty".to_owned()),
+            Valid::NotEmpty if value.is_empty() => Err(ValueError::Empty),
             Valid::NotEmpty => Ok(()),
             Valid::OffsetReset => OffsetReset::parse(value)
                 .map(drop)
-                .ok_or_else(|| "not a known value".to_owned()),
+                .ok_or(ValueError::Unknown),
             Valid::ThrottledReplicas => {
                 let number = |text: &str| text.parse::<u32>().is_ok();
                 let pair = |item: &str| {
@@ -119,7 +140,7 @@ impl Valid {
                 if value == "*" || split_list(value).all(pair) {
                     Ok(())
                 } else {
-                    Err("expected * or a list of partition:broker".to_owned())
+                    Err(ValueError::MalformedReplicas)
                 }
             }
         }
@@ -148,7 +169,13 @@ mod tests {
     fn lists_name_the_element_that_is_wrong() {
         let valid = Valid::parse("some of: compact|delete").unwrap();
         assert_eq!(valid.check("compact, delete"), Ok(()));
-        assert!(valid.check("compact,purge").unwrap_err().contains("purge"));
+        assert!(
+            valid
+                .check("compact,purge")
+                .unwrap_err()
+                .to_string()
+                .contains("purge")
+        );
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub fn parse_voters(text: &str) -> Result<Vec<Voter>, ConfigError> {
             Some((address, directory_id)) if directory_id.len() >= 22 => address,
             _ => address,
         };
-        let (host, port) = parse_address(address).map_err(|reason| error(reason.to_owned()))?;
+        let (host, port) = parse_address(address).map_err(|reason| error(reason.to_string()))?;
         if host.is_empty() || host == "0.0.0.0" || host == "::" {
             return Err(error("other nodes cannot connect to this host".to_owned()));
         }

@@ -61,7 +61,10 @@ impl<'a> OpenBatch<'a> {
             Some(records.next_raw()?.and_then(|(index, raw)| {
                 let (offset, _) =
                     offset_and_timestamp(&self.header, raw.offset_delta, raw.timestamp_delta)
-                        .map_err(|reason| BatchError::Record { index, reason })?;
+                        .map_err(|fault| BatchError::Record {
+                            index,
+                            reason: fault.reason(),
+                        })?;
                 Ok(KeyedRecord {
                     offset,
                     key: raw.key,

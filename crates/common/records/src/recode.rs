@@ -13,7 +13,9 @@ use crate::budget::DecompressionBudget;
 use crate::compression::{Decoded, Encoder, with_source};
 use crate::decode::batch_body;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, Codec};
-use crate::record::{RawRecord, RecordSummary, check_attributes, offset_and_timestamp};
+use crate::record::{
+    MalformedRecord, RawRecord, RecordSummary, check_attributes, offset_and_timestamp,
+};
 use crate::rules::{BatchSummary, InvalidBatch, ProduceRules, RecordValidator};
 use crate::varint;
 
@@ -41,7 +43,7 @@ pub(crate) fn stream(
     let undecodable = |error: io::Error| InvalidBatch::undecodable(codec, &error);
     let is_shared = budget.is_shared();
     let to_error = |fault: StreamError| match fault {
-        StreamError::Malformed(reason) => InvalidBatch::Invalid(reason),
+        StreamError::Malformed(fault) => InvalidBatch::Invalid(fault.reason()),
         StreamError::TooLarge if is_shared => InvalidBatch::BudgetExceeded,
         StreamError::TooLarge => {
             InvalidBatch::Invalid("records decompress to more than is allowed")
@@ -92,9 +94,9 @@ pub fn first_record_since(
     let header = BatchHeader::parse(batch)?;
     let codec = header.attributes.codec()?;
     let to_error = |index: i32, fault| match fault {
-        StreamError::Malformed(reason) => BatchError::Record {
+        StreamError::Malformed(fault) => BatchError::Record {
             index: usize::try_from(index).unwrap_or(0),
-            reason,
+            reason: fault.reason(),
         },
         StreamError::TooLarge => BatchError::DecompressedTooLarge { max_bytes },
         StreamError::Codec(error) => BatchError::Decompress {
@@ -120,7 +122,7 @@ pub fn first_record_since(
 }
 
 enum StreamError {
-    Malformed(&'static str),
+    Malformed(MalformedRecord),
     TooLarge,
     Codec(io::Error),
 }
@@ -248,31 +250,29 @@ impl<'a> RecordStream<'a> {
     /// Slow path for a record that is only partly buffered, needs a new offset delta, or may be
     /// invalid.
     fn record_in_chunks(&mut self, index: i32) -> Result<RecordSummary, StreamError> {
-        let length = self.int("length is not a valid varint")?;
-        let length =
-            usize::try_from(length).map_err(|_| StreamError::Malformed("length is negative"))?;
+        let length = self.int(MalformedRecord::LengthNotVarint)?;
+        let length = usize::try_from(length)
+            .map_err(|_| StreamError::Malformed(MalformedRecord::NegativeLength))?;
         if length > self.record_bytes_max {
-            return Err(StreamError::Malformed(
-                "a record exceeds max.decompressed.message.bytes",
-            ));
+            return Err(StreamError::Malformed(MalformedRecord::TooLarge));
         }
         self.left = Some(length);
-        check_attributes(self.byte("record attributes are missing")?)
+        check_attributes(self.byte(MalformedRecord::MissingAttributes)?)
             .map_err(StreamError::Malformed)?;
-        let timestamp_delta = self.number(varint::read_i64, "timestamp is not a valid varint")?;
-        let offset_delta = self.int("offset is not a valid varint")?;
+        let timestamp_delta = self.number(varint::read_i64, MalformedRecord::TimestampNotVarint)?;
+        let offset_delta = self.int(MalformedRecord::OffsetNotVarint)?;
         if offset_delta != index {
             self.rewrite_prefix(timestamp_delta, index);
         }
-        let has_key = self.nullable("key is out of bounds", |_| {})?;
-        self.nullable("value is out of bounds", |_| {})?;
-        let headers = self.int("header count is not a valid varint")?;
+        let has_key = self.nullable(MalformedRecord::KeyOutOfBounds, |_| {})?;
+        self.nullable(MalformedRecord::ValueOutOfBounds, |_| {})?;
+        let headers = self.int(MalformedRecord::HeaderCountNotVarint)?;
         if headers < 0 {
-            return Err(StreamError::Malformed("header count is negative"));
+            return Err(StreamError::Malformed(MalformedRecord::NegativeHeaderCount));
         }
         let mut keys = Utf8Check::default();
         for _ in 0..headers {
-            let reason = "a header is out of bounds";
+            let reason = MalformedRecord::HeaderOutOfBounds;
             if !self.nullable(reason, |chunk| keys.push(chunk))? {
                 return Err(StreamError::Malformed(reason));
             }
@@ -287,7 +287,7 @@ impl<'a> RecordStream<'a> {
                 has_key,
                 header_keys_are_utf8: !keys.failed,
             }),
-            _ => Err(StreamError::Malformed("record has trailing bytes")),
+            _ => Err(StreamError::Malformed(MalformedRecord::TrailingBytes)),
         }
     }
 
@@ -313,7 +313,7 @@ impl<'a> RecordStream<'a> {
     /// field is null.
     fn nullable(
         &mut self,
-        reason: &'static str,
+        reason: MalformedRecord,
         mut inspect: impl FnMut(&[u8]),
     ) -> Result<bool, StreamError> {
         let length = self.int(reason)?;
@@ -327,9 +327,7 @@ impl<'a> RecordStream<'a> {
             let bytes = self.source.fill_buf()?;
             let bytes = bytes.get(..rest.min(CHUNK_BYTES)).unwrap_or(bytes);
             if bytes.is_empty() {
-                return Err(StreamError::Malformed(
-                    "length is beyond the end of the batch",
-                ));
+                return Err(StreamError::Malformed(MalformedRecord::Truncated));
             }
             inspect(bytes);
             self.output.write(bytes)?;
@@ -340,7 +338,7 @@ impl<'a> RecordStream<'a> {
         Ok(true)
     }
 
-    fn int(&mut self, reason: &'static str) -> Result<i32, StreamError> {
+    fn int(&mut self, reason: MalformedRecord) -> Result<i32, StreamError> {
         self.number(varint::read_i32, reason)
     }
 
@@ -348,7 +346,7 @@ impl<'a> RecordStream<'a> {
     fn number<T>(
         &mut self,
         parse: fn(&mut &[u8]) -> Option<T>,
-        reason: &'static str,
+        reason: MalformedRecord,
     ) -> Result<T, StreamError> {
         let start = self.pending.len();
         while self.byte(reason)? & 0x80 != 0 && self.pending.len() - start < VARINT_BYTES_MAX {}
@@ -356,19 +354,17 @@ impl<'a> RecordStream<'a> {
             .ok_or(StreamError::Malformed(reason))
     }
 
-    fn byte(&mut self, reason: &'static str) -> Result<u8, StreamError> {
+    fn byte(&mut self, reason: MalformedRecord) -> Result<u8, StreamError> {
         self.take(1, reason)?;
         let byte = self.source.fill_buf()?.first().copied();
-        let byte = byte.ok_or(StreamError::Malformed(
-            "length is beyond the end of the batch",
-        ))?;
+        let byte = byte.ok_or(StreamError::Malformed(MalformedRecord::Truncated))?;
         self.source.consume(1);
         self.pending.push(byte);
         Ok(byte)
     }
 
     /// Checks `count` bytes against the record length and the size limit before they are read.
-    fn take(&mut self, count: usize, reason: &'static str) -> Result<(), StreamError> {
+    fn take(&mut self, count: usize, reason: MalformedRecord) -> Result<(), StreamError> {
         if let Some(left) = &mut self.left {
             *left = left
                 .checked_sub(count)
@@ -391,9 +387,7 @@ impl<'a> RecordStream<'a> {
         if self.source.fill_buf()?.is_empty() {
             Ok(())
         } else {
-            Err(StreamError::Malformed(
-                "bytes are left over after the last record",
-            ))
+            Err(StreamError::Malformed(MalformedRecord::AfterLastRecord))
         }
     }
 }

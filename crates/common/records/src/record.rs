@@ -51,29 +51,32 @@ pub(crate) struct RawRecord<'a> {
 impl<'a> RawRecord<'a> {
     /// Parses one record and advances `bytes` past it.
     #[inline(always)]
-    pub(crate) fn read(bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
-        let length = read_i32(bytes).ok_or("length is not a valid varint")?;
-        let length = usize::try_from(length).map_err(|_| "length is negative")?;
+    pub(crate) fn read(bytes: &mut &'a [u8]) -> Result<RawRecord<'a>, MalformedRecord> {
+        let length = read_i32(bytes).ok_or(MalformedRecord::LengthNotVarint)?;
+        let length = usize::try_from(length).map_err(|_| MalformedRecord::NegativeLength)?;
         let (mut body, rest) = bytes
             .split_at_checked(length)
-            .ok_or("length is beyond the end of the batch")?;
+            .ok_or(MalformedRecord::Truncated)?;
         *bytes = rest;
         let body = &mut body;
-        let (attributes, after) = body.split_first().ok_or("record attributes are missing")?;
+        let (attributes, after) = body
+            .split_first()
+            .ok_or(MalformedRecord::MissingAttributes)?;
         *body = after;
         check_attributes(*attributes)?;
-        let timestamp_delta = read_i64(body).ok_or("timestamp is not a valid varint")?;
-        let offset_delta = read_i32(body).ok_or("offset is not a valid varint")?;
-        let key = read_nullable(body).ok_or("key is out of bounds")?;
-        let value = read_nullable(body).ok_or("value is out of bounds")?;
-        let header_count = read_i32(body).ok_or("header count is not a valid varint")?;
-        let header_count = usize::try_from(header_count).map_err(|_| "header count is negative")?;
+        let timestamp_delta = read_i64(body).ok_or(MalformedRecord::TimestampNotVarint)?;
+        let offset_delta = read_i32(body).ok_or(MalformedRecord::OffsetNotVarint)?;
+        let key = read_nullable(body).ok_or(MalformedRecord::KeyOutOfBounds)?;
+        let value = read_nullable(body).ok_or(MalformedRecord::ValueOutOfBounds)?;
+        let header_count = read_i32(body).ok_or(MalformedRecord::HeaderCountNotVarint)?;
+        let header_count =
+            usize::try_from(header_count).map_err(|_| MalformedRecord::NegativeHeaderCount)?;
         let header_bytes = *body;
         for _ in 0..header_count {
-            read_header(body).ok_or("a header is out of bounds")?;
+            read_header(body).ok_or(MalformedRecord::HeaderOutOfBounds)?;
         }
         if !body.is_empty() {
-            return Err("record has trailing bytes");
+            return Err(MalformedRecord::TrailingBytes);
         }
         Ok(RawRecord {
             timestamp_delta,
@@ -106,13 +109,58 @@ impl<'a> RawRecord<'a> {
     }
 }
 
+/// Why a record cannot be parsed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MalformedRecord {
+    LengthNotVarint,
+    NegativeLength,
+    Truncated,
+    TooLarge,
+    MissingAttributes,
+    AttributesOutOfRange,
+    TimestampNotVarint,
+    OffsetNotVarint,
+    OffsetOutOfRange,
+    KeyOutOfBounds,
+    ValueOutOfBounds,
+    HeaderCountNotVarint,
+    NegativeHeaderCount,
+    HeaderOutOfBounds,
+    TrailingBytes,
+    AfterLastRecord,
+}
+
+impl MalformedRecord {
+    /// Returns the text that the error of the batch shows.
+    pub(crate) const fn reason(self) -> &'static str {
+        match self {
+            Self::LengthNotVarint => "length is not a valid varint",
+            Self::NegativeLength => "length is negative",
+            Self::Truncated => "length is beyond the end of the batch",
+            Self::TooLarge => "a record exceeds max.decompressed.message.bytes",
+            Self::MissingAttributes => "record attributes are missing",
+            Self::AttributesOutOfRange => "record attributes are out of range",
+            Self::TimestampNotVarint => "timestamp is not a valid varint",
+            Self::OffsetNotVarint => "offset is not a valid varint",
+            Self::OffsetOutOfRange => "offset is outside the batch's offset range",
+            Self::KeyOutOfBounds => "key is out of bounds",
+            Self::ValueOutOfBounds => "value is out of bounds",
+            Self::HeaderCountNotVarint => "header count is not a valid varint",
+            Self::NegativeHeaderCount => "header count is negative",
+            Self::HeaderOutOfBounds => "a header is out of bounds",
+            Self::TrailingBytes => "record has trailing bytes",
+            Self::AfterLastRecord => "bytes are left over after the last record",
+        }
+    }
+}
+
 /// A record's attributes are unused and ignored, as in Kafka. Some clients parse the byte as a varint.
 #[inline]
-pub(crate) fn check_attributes(attributes: u8) -> Result<(), &'static str> {
+pub(crate) fn check_attributes(attributes: u8) -> Result<(), MalformedRecord> {
     if attributes < 0x80 {
         Ok(())
     } else {
-        Err("record attributes are out of range")
+        Err(MalformedRecord::AttributesOutOfRange)
     }
 }
 
@@ -138,9 +186,9 @@ pub(crate) fn offset_and_timestamp(
     header: &BatchHeader,
     offset_delta: i32,
     timestamp_delta: i64,
-) -> Result<(i64, i64), &'static str> {
+) -> Result<(i64, i64), MalformedRecord> {
     if !(0..=header.last_offset_delta).contains(&offset_delta) {
-        return Err("offset is outside the batch's offset range");
+        return Err(MalformedRecord::OffsetOutOfRange);
     }
     let offset = header.base_offset.saturating_add(i64::from(offset_delta));
     let timestamp = match header.attributes.timestamp_type() {
@@ -190,10 +238,13 @@ impl<'a> RecordIter<'a> {
         self.index += 1;
         match RawRecord::read(&mut self.rest) {
             Ok(record) => Some(Ok((index, record))),
-            Err(reason) => {
+            Err(fault) => {
                 self.rest = &[];
                 self.index = self.count;
-                Some(Err(BatchError::Record { index, reason }))
+                Some(Err(BatchError::Record {
+                    index,
+                    reason: fault.reason(),
+                }))
             }
         }
     }
@@ -210,10 +261,13 @@ impl<'a> Iterator for RecordIter<'a> {
         let resolved = offset_and_timestamp(&self.header, raw.offset_delta, raw.timestamp_delta);
         let (offset, timestamp) = match resolved {
             Ok(resolved) => resolved,
-            Err(reason) => {
+            Err(fault) => {
                 self.rest = &[];
                 self.index = self.count;
-                return Some(Err(BatchError::Record { index, reason }));
+                return Some(Err(BatchError::Record {
+                    index,
+                    reason: fault.reason(),
+                }));
             }
         };
         Some(Ok(Record {

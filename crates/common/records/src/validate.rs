@@ -125,7 +125,8 @@ fn check_records(
         ));
     }
     budget.begin_decoding(body.len())?;
-    let portable = is_portable(codec, body).map_err(InvalidBatch::Invalid)?;
+    let portable =
+        is_portable(codec, body).map_err(|error| InvalidBatch::Invalid(error.reason()))?;
     let streamed = stream(codec, body, header, rules, None, budget);
     let mut batch_summary = streamed
         .inspect_err(|_| budget.charge_failure())?

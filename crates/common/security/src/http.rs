@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    io,
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
@@ -10,7 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::{Response, Uri, http::request};
+use hyper::{
+    Response, StatusCode, Uri,
+    http::{request, uri::InvalidUri},
+};
 use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
@@ -18,12 +22,56 @@ use hyper_util::{
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 
-use crate::{error::SettingError, properties::Properties, stream::Stream, tls};
+use crate::{
+    error::{AuthError, SettingError},
+    properties::Properties,
+    stream::Stream,
+    tls,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) type HttpError = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Why an HTTP request has no usable response. It holds no header and no body.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    #[error("the URL has no host")]
+    NoHost,
+    #[error("the address has no port")]
+    NoPort,
+    #[error("the URL must start with http:// or https://")]
+    UnknownScheme,
+    /// The URL has no scheme, and the credentials would be sent in clear text.
+    #[error("write http:// to send the credentials without TLS")]
+    CredentialsWithoutTls,
+    #[error(transparent)]
+    Url(#[from] InvalidUri),
+    #[error(transparent)]
+    Request(#[from] hyper::http::Error),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    /// No token could be obtained.
+    #[error(transparent)]
+    Credentials(#[from] AuthError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Handshake(#[from] hyper::Error),
+    /// Connecting or reading the body failed.
+    #[error(transparent)]
+    Transport(#[from] BoxError),
+    /// The connection failed before the response began.
+    #[error("{cause}")]
+    Exchange { cause: String },
+    #[error("the response is not HTTP; does the server use https?")]
+    NotHttp,
+    #[error("HTTP status {0}")]
+    Status(StatusCode),
+    #[error("timed out")]
+    TimedOut,
+}
 
 /// Sends one request on a new connection. The caller sets the timeout.
 pub(crate) async fn send(
@@ -33,7 +81,7 @@ pub(crate) async fn send(
     body: String,
     response_bytes_max: usize,
 ) -> Result<Response<Bytes>, HttpError> {
-    let host = uri.host().ok_or("the URL has no host")?;
+    let host = uri.host().ok_or(HttpError::NoHost)?;
     let port = uri.port_u16().map(|port| format!(":{port}"));
     let authority = format!("{host}{}", port.unwrap_or_default());
     let query = uri.query().map(|query| format!("?{query}"));
@@ -49,8 +97,10 @@ pub(crate) async fn send(
     let response = async move {
         let response = sender.send_request(request).await;
         let response = response.map_err(|error| match error.source() {
-            Some(cause) => cause.to_string(),
-            None => "the response is not HTTP; does the server use https?".to_owned(),
+            Some(cause) => HttpError::Exchange {
+                cause: cause.to_string(),
+            },
+            None => HttpError::NotHttp,
         })?;
         let (head, body) = response.into_parts();
         let body = Limited::new(body, response_bytes_max).collect().await?;
@@ -59,8 +109,8 @@ pub(crate) async fn send(
     tokio::join!(response, connection).0
 }
 
-async fn connect(uri: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Stream, HttpError> {
-    let host = uri.host().ok_or("the URL has no host")?;
+async fn connect(uri: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Stream, BoxError> {
+    let host = uri.host().ok_or(HttpError::NoHost)?;
     let port = uri
         .port_u16()
         .unwrap_or(if tls.is_some() { 443 } else { 80 });
@@ -74,11 +124,11 @@ async fn connect(uri: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Stream, Ht
 
 /// Opens the connections of hyper's pooling client. `https:` trusts the system's authorities.
 #[derive(Clone, Debug, Default)]
-pub struct HttpConnector(Arc<OnceLock<Result<Arc<ClientConfig>, String>>>);
+pub struct HttpConnector(Arc<OnceLock<Result<Arc<ClientConfig>, SettingError>>>);
 
 impl tower_service::Service<Uri> for HttpConnector {
     type Response = TokioIo<Stream>;
-    type Error = Box<dyn Error + Send + Sync>;
+    type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
@@ -86,11 +136,7 @@ impl tower_service::Service<Uri> for HttpConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let load = || {
-            tls::client_config(&Properties::default())
-                .map(Arc::new)
-                .map_err(|error| error.to_string())
-        };
+        let load = || tls::client_config(&Properties::default()).map(Arc::new);
         let tls = (uri.scheme_str() == Some("https")).then(|| self.0.get_or_init(load).clone());
         Box::pin(async move {
             let stream = tokio::time::timeout(TIMEOUT, connect(&uri, tls.transpose()?)).await??;
@@ -103,6 +149,20 @@ impl Connection for Stream {
     fn connected(&self) -> Connected {
         Connected::new()
     }
+}
+
+/// Why an [`Endpoint`] cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("request timed out")]
+    TimedOut,
+    #[error("{}", with_causes(.0))]
+    Failed(HttpError),
+}
+
+fn with_causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
 }
 
 /// The location of a key set or a token.
@@ -144,17 +204,12 @@ impl Endpoint {
         &self,
         request: request::Builder,
         body: String,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, FetchError>> + Send + '_>> {
         Box::pin(async move {
             let result = tokio::time::timeout(TIMEOUT, self.read(request, body)).await;
-            result.map_err(|_| "request timed out")?.map_err(|error| {
-                let causes =
-                    std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
-                causes
-                    .map(ToString::to_string)
-                    .collect::<Vec<_>>()
-                    .join(": ")
-            })
+            result
+                .map_err(|_| FetchError::TimedOut)?
+                .map_err(FetchError::Failed)
         })
     }
 
@@ -166,7 +221,7 @@ impl Endpoint {
         let request = request.header("accept", "application/json");
         let response = send(uri, tls, request, body, DOCUMENT_BYTES_MAX).await?;
         if !response.status().is_success() {
-            return Err(format!("HTTP status {}", response.status()).into());
+            return Err(HttpError::Status(response.status()));
         }
         Ok(response.into_body())
     }

@@ -50,21 +50,60 @@ pub(crate) fn options(
     }
 }
 
-fn parse_config(text: &str) -> Result<Vec<Module>, String> {
+/// Why a JAAS config cannot be read. It quotes none of the text, which holds passwords.
+#[derive(Debug, thiserror::Error)]
+enum JaasError {
+    #[error(transparent)]
+    Inline(#[from] SyntaxError),
+    #[error("expected exactly one login module")]
+    SeveralModules,
+    #[error("read {path}: {error}")]
+    Read { path: String, error: std::io::Error },
+    #[error("{path} line {line}: {error}")]
+    File {
+        path: String,
+        line: usize,
+        error: SyntaxError,
+    },
+}
+
+/// The part of a JAAS text that is missing or malformed.
+#[derive(Debug, thiserror::Error)]
+enum SyntaxError {
+    #[error("expected a section name and {{")]
+    Section,
+    #[error("expected a login module class")]
+    Class,
+    #[error("expected a control flag such as `required` after the login module")]
+    ControlFlag,
+    #[error("a login module must end with a semicolon")]
+    Semicolon,
+    #[error("expected an option of the form name=\"value\"")]
+    Option,
+}
+
+fn parse_config(text: &str) -> Result<Vec<Module>, JaasError> {
     let mut parser = Parser(text);
     let module = parser.module()?;
     if !parser.at_end() {
-        return Err("expected exactly one login module".to_owned());
+        return Err(JaasError::SeveralModules);
     }
     Ok(vec![module])
 }
 
-fn read_section(path: &str, listener: Option<&str>) -> Result<Vec<Module>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("read {path}: {error}"))?;
+fn read_section(path: &str, listener: Option<&str>) -> Result<Vec<Module>, JaasError> {
+    let text = std::fs::read_to_string(path).map_err(|error| JaasError::Read {
+        path: path.to_owned(),
+        error,
+    })?;
     let mut parser = Parser(&text);
-    let sections = parser.sections().map_err(|reason| {
+    let sections = parser.sections().map_err(|error| {
         let line = text[..text.len() - parser.0.len()].split('\n').count();
-        format!("{path} line {line}: {reason}")
+        JaasError::File {
+            path: path.to_owned(),
+            line,
+            error,
+        }
     })?;
     let section = |wanted: &str| sections.iter().find(|(name, _)| name == wanted);
     let found = match listener {
@@ -80,13 +119,13 @@ fn read_section(path: &str, listener: Option<&str>) -> Result<Vec<Module>, Strin
 struct Parser<'a>(&'a str);
 
 impl Parser<'_> {
-    fn sections(&mut self) -> Result<Vec<(String, Vec<Module>)>, &'static str> {
+    fn sections(&mut self) -> Result<Vec<(String, Vec<Module>)>, SyntaxError> {
         let mut sections = Vec::new();
         while !self.at_end() {
             let name = self
                 .word()
                 .filter(|_| self.eat('{'))
-                .ok_or("expected a section name and {")?;
+                .ok_or(SyntaxError::Section)?;
             let mut modules = Vec::new();
             while !self.eat('}') {
                 modules.push(self.module()?);
@@ -97,21 +136,16 @@ impl Parser<'_> {
         Ok(sections)
     }
 
-    fn module(&mut self) -> Result<Module, &'static str> {
-        let class = self.word().ok_or("expected a login module class")?;
+    fn module(&mut self) -> Result<Module, SyntaxError> {
+        let class = self.word().ok_or(SyntaxError::Class)?;
         self.word()
             .filter(|flag| CONTROL_FLAGS.contains(&flag.to_ascii_lowercase().as_str()))
-            .ok_or("expected a control flag such as `required` after the login module")?;
+            .ok_or(SyntaxError::ControlFlag)?;
         let mut options = Vec::new();
         while !self.eat(';') {
-            let key = self
-                .word()
-                .ok_or("a login module must end with a semicolon")?;
+            let key = self.word().ok_or(SyntaxError::Semicolon)?;
             let value = if self.eat('=') { self.word() } else { None };
-            options.push((
-                key,
-                value.ok_or("expected an option of the form name=\"value\"")?,
-            ));
+            options.push((key, value.ok_or(SyntaxError::Option)?));
         }
         Ok((class, options.into_iter().collect()))
     }
@@ -190,7 +224,12 @@ mod tests {
             "a required p=hunter2",
             "a required; hunter2",
         ] {
-            assert!(!parse_config(text).unwrap_err().contains("hunter2"));
+            assert!(
+                !parse_config(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("hunter2")
+            );
         }
     }
 }

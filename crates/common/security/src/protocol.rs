@@ -36,14 +36,28 @@ impl SecurityProtocol {
     }
 }
 
-impl FromStr for SecurityProtocol {
-    type Err = String;
+/// A text that names no [`SecurityProtocol`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name:?} is not a security protocol: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
+pub struct UnknownProtocol {
+    name: String,
+}
 
-    fn from_str(name: &str) -> Result<Self, String> {
-        [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
-            .into_iter()
-            .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
-            .ok_or_else(|| format!("{name:?} is not a security protocol: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"))
+impl FromStr for SecurityProtocol {
+    type Err = UnknownProtocol;
+
+    fn from_str(name: &str) -> Result<Self, UnknownProtocol> {
+        [
+            Self::Plaintext,
+            Self::Ssl,
+            Self::SaslPlaintext,
+            Self::SaslSsl,
+        ]
+        .into_iter()
+        .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+        .ok_or_else(|| UnknownProtocol {
+            name: name.to_owned(),
+        })
     }
 }
 
@@ -94,21 +108,26 @@ impl Mechanism {
     }
 }
 
-impl FromStr for Mechanism {
-    type Err = String;
+/// A text that names no [`Mechanism`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "SASL mechanism {name}{} is not supported: use one of {}",
+    if .name == "GSSAPI" { " (Kerberos, Kafka's default)" } else { "" },
+    Mechanism::ALL.map(Mechanism::name).join(", ")
+)]
+pub struct UnsupportedMechanism {
+    name: String,
+}
 
-    fn from_str(name: &str) -> Result<Self, String> {
+impl FromStr for Mechanism {
+    type Err = UnsupportedMechanism;
+
+    fn from_str(name: &str) -> Result<Self, UnsupportedMechanism> {
         let found = Self::ALL
             .into_iter()
             .find(|known| known.name().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| {
-            let note = if name == "GSSAPI" {
-                " (Kerberos, Kafka's default)"
-            } else {
-                ""
-            };
-            let supported = Self::ALL.map(Self::name).join(", ");
-            format!("SASL mechanism {name}{note} is not supported: use one of {supported}")
+        found.ok_or_else(|| UnsupportedMechanism {
+            name: name.to_owned(),
         })
     }
 }

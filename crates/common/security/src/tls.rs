@@ -18,7 +18,7 @@ mod version1;
 pub(crate) use config::{
     ServerTls, checks_host, client_config, explain, handshake, own_certificate, server_config,
 };
-pub use mapper::PrincipalMapper;
+pub use mapper::{MappingRuleError, PrincipalMapper};
 pub(crate) use reload::{RELOAD_INTERVAL, Reloading};
 
 /// Performs the client side of a handshake with `host`.

@@ -29,4 +29,4 @@ pub use time::{
     CLOCK_TOLERANCE_MS, ClockReading, ClusterTime, MonotonicMs, TimeBounds, WallClockMs,
     restart_grace_ms,
 };
-pub use topic_name::validate_topic_name;
+pub use topic_name::{TopicNameError, validate_topic_name};

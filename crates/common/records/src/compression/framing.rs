@@ -16,12 +16,41 @@ const LZ4_UNCOMPRESSED_BLOCK: u32 = 1 << 31;
 
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 
+/// Why the codec framing of a batch is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FramingError {
+    NotLz4,
+    Lz4DependentBlocks,
+    Lz4Truncated,
+    Lz4WrongEnd,
+    Lz4EmptyBlock,
+    NotZstd,
+    ZstdWindowTooLarge,
+    ZstdMalformed,
+}
+
+impl FramingError {
+    /// Returns the text that the error of the batch shows.
+    pub(crate) const fn reason(self) -> &'static str {
+        match self {
+            Self::NotLz4 => "the records are not a standard lz4 frame",
+            Self::Lz4DependentBlocks => "lz4 blocks must be independent and use no dictionary",
+            Self::Lz4Truncated => "the lz4 frame is truncated",
+            Self::Lz4WrongEnd => "the lz4 frame does not end where the batch ends",
+            Self::Lz4EmptyBlock => "an lz4 block is empty",
+            Self::NotZstd => "the records are not standard zstd frames",
+            Self::ZstdWindowTooLarge => "the zstd window is larger than 128 MiB",
+            Self::ZstdMalformed => "a zstd frame is truncated or malformed",
+        }
+    }
+}
+
 /// Returns whether every mainstream consumer can read the codec framing of `body`. If not, the
 /// batch must be recompressed.
 ///
 /// # Errors
-/// Returns the reason if the batch must be rejected.
-pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, &'static str> {
+/// The framing is invalid, and the batch must be rejected.
+pub(crate) fn is_portable(codec: Codec, body: &[u8]) -> Result<bool, FramingError> {
     match codec {
         // Only the decoder can find the end of a gzip member: see `Decoded::is_single_stream`.
         Codec::None | Codec::Gzip => Ok(true),
@@ -48,23 +77,24 @@ fn snappy(body: &[u8]) -> bool {
 
 /// Requires exactly one complete LZ4 frame of independent blocks, the only form that the Java
 /// client reads.
-fn lz4(body: &[u8]) -> Result<(), &'static str> {
-    const TRUNCATED: &str = "the lz4 frame is truncated";
+fn lz4(body: &[u8]) -> Result<(), FramingError> {
     let Some([flags, _block_size, rest @ ..]) = body.strip_prefix(&LZ4_MAGIC) else {
-        return Err("the records are not a standard lz4 frame");
+        return Err(FramingError::NotLz4);
     };
     if flags & LZ4_INDEPENDENT_BLOCKS == 0 || flags & LZ4_DICTIONARY != 0 {
-        return Err("lz4 blocks must be independent and use no dictionary");
+        return Err(FramingError::Lz4DependentBlocks);
     }
     let optional = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
     // The frame descriptor ends with one byte of checksum.
     let mut rest = rest.get(optional(LZ4_CONTENT_SIZE, 8) + 1..);
     loop {
-        let (size, after) = rest.and_then(<[u8]>::split_first_chunk).ok_or(TRUNCATED)?;
+        let (size, after) = rest
+            .and_then(<[u8]>::split_first_chunk)
+            .ok_or(FramingError::Lz4Truncated)?;
         let size = match u32::from_le_bytes(*size) {
             0 if after.len() == optional(LZ4_CONTENT_CHECKSUM, 4) => return Ok(()),
-            0 => return Err("the lz4 frame does not end where the batch ends"),
-            LZ4_UNCOMPRESSED_BLOCK => return Err("an lz4 block is empty"),
+            0 => return Err(FramingError::Lz4WrongEnd),
+            LZ4_UNCOMPRESSED_BLOCK => return Err(FramingError::Lz4EmptyBlock),
             size => (size & !LZ4_UNCOMPRESSED_BLOCK) as usize,
         };
         rest = after.get(size + optional(LZ4_BLOCK_CHECKSUMS, 4)..);
@@ -73,7 +103,7 @@ fn lz4(body: &[u8]) -> Result<(), &'static str> {
 
 /// Requires standard zstd frames (RFC 8878), although our decoder also accepts legacy formats.
 /// Returns whether there is exactly one frame, the only portable form.
-fn zstd(mut rest: &[u8]) -> Result<bool, &'static str> {
+fn zstd(mut rest: &[u8]) -> Result<bool, FramingError> {
     let mut frames = 0;
     while !rest.is_empty() {
         match *rest {
@@ -82,16 +112,16 @@ fn zstd(mut rest: &[u8]) -> Result<bool, &'static str> {
                 // mantissa.
                 let window_max = (ZSTD_WINDOW_LOG_MAX - 10) << 3;
                 if flags & ZSTD_SINGLE_SEGMENT == 0 && u32::from(window) > window_max {
-                    return Err("the zstd window is larger than 128 MiB");
+                    return Err(FramingError::ZstdWindowTooLarge);
                 }
             }
             // A skippable frame.
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {}
-            _ => return Err("the records are not standard zstd frames"),
+            _ => return Err(FramingError::NotZstd),
         }
         let size = zstd::zstd_safe::find_frame_compressed_size(rest).ok();
         let after = size.and_then(|size| rest.get(size..));
-        rest = after.ok_or("a zstd frame is truncated or malformed")?;
+        rest = after.ok_or(FramingError::ZstdMalformed)?;
         frames += 1;
     }
     Ok(frames == 1)

@@ -13,7 +13,7 @@ use crate::{
 
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-type Reply = Result<(u16, String), String>;
+type Reply = Result<(u16, String), HttpError>;
 
 /// One HTTP request to a node or a schema registry. `json` is its body.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl ClientSecurity {
     ) -> Pin<Box<dyn Future<Output = Reply> + Send + 'a>> {
         Box::pin(async move {
             let response = tokio::time::timeout(request.timeout, self.exchange(request)).await;
-            (response.map_err(|_| "timed out")?).map_err(|error| error.to_string())
+            response.map_err(|_| HttpError::TimedOut)?
         })
     }
 
@@ -43,7 +43,7 @@ impl ClientSecurity {
         let (scheme, rest) = request.url.split_once("://").unwrap_or(("", request.url));
         let (tls, sasl) = match (scheme, &self.tls) {
             ("", None) if self.sasl.is_some() || request.authorization.is_some() => {
-                return Err("write http:// to send the credentials without TLS".into());
+                return Err(HttpError::CredentialsWithoutTls);
             }
             ("" | "http", None) => (None, self.sasl()),
             ("" | "https", Some(tls)) => (Some(tls.current()?), self.sasl()),
@@ -53,11 +53,11 @@ impl ClientSecurity {
                 Some(Arc::new(tls::client_config(&Properties::default())?)),
                 None,
             ),
-            _ => return Err("the URL must start with http:// or https://".into()),
+            _ => return Err(HttpError::UnknownScheme),
         };
         let uri: Uri = format!("http://{rest}").parse()?;
         if scheme.is_empty() && uri.port().is_none() {
-            return Err("the address has no port".into());
+            return Err(HttpError::NoPort);
         }
         let mut head = Request::builder()
             .method(request.method)
@@ -109,7 +109,7 @@ mod tests {
     #[tokio::test]
     async fn a_response_has_its_status_and_garbage_is_an_error() {
         let (response, request) = serve_once("HTTP/1.1 503 No\r\na: b\r\n\r\n[1,2]").await;
-        assert_eq!(response, Ok((503, "[1,2]".to_owned())));
+        assert_eq!(response.unwrap(), (503, "[1,2]".to_owned()));
         assert!(request.starts_with("POST /a?b HTTP/1.1\r\n"), "{request}");
         assert!(serve_once("garbage").await.0.is_err());
     }

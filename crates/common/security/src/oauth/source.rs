@@ -10,7 +10,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use crate::{
     error::{AuthError, SettingError},
-    http::Endpoint,
+    http::{Endpoint, FetchError},
     properties::Properties,
 };
 
@@ -25,6 +25,15 @@ pub(crate) struct TokenSource {
     extensions: String,
     /// The last token, when it was fetched, and how long it is reused.
     cached: Mutex<Option<(SecretString, Instant, Duration)>>,
+}
+
+/// Why the token endpoint gave no token.
+#[derive(Debug, thiserror::Error)]
+enum TokenError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("the response has no access_token")]
+    NoAccessToken,
 }
 
 impl TokenSource {
@@ -108,7 +117,10 @@ impl TokenSource {
                     lifetime / 4
                 }
                 Err(reason) => {
-                    tracing::warn!(reason, "cannot refresh the oauth token");
+                    tracing::warn!(
+                        reason = reason.to_string(),
+                        "cannot refresh the oauth token"
+                    );
                     Duration::from_secs(10)
                 }
             };
@@ -117,7 +129,7 @@ impl TokenSource {
     }
 
     /// Returns a new token and its lifetime, which is zero if unknown.
-    async fn fetch(&self) -> Result<(SecretString, Duration), String> {
+    async fn fetch(&self) -> Result<(SecretString, Duration), TokenError> {
         let request = Request::builder()
             .method("POST")
             .header("authorization", self.authorization.expose_secret())
@@ -129,7 +141,7 @@ impl TokenSource {
         let response: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = response["access_token"]
             .as_str()
-            .ok_or("the response has no access_token")?;
+            .ok_or(TokenError::NoAccessToken)?;
         Ok((
             token.into(),
             Duration::from_secs(response["expires_in"].as_u64().unwrap_or_default()),

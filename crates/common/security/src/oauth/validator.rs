@@ -16,7 +16,7 @@ use ottla_tasks::Backoff;
 
 use crate::{
     error::{AuthError, SettingError},
-    http::Endpoint,
+    http::{Endpoint, FetchError},
     principal::{Login, Principal},
     properties::Properties,
 };
@@ -187,13 +187,12 @@ impl Validator {
         }
     }
 
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), KeySetError> {
         let body = self
             .endpoint
             .fetch(Request::builder(), String::new())
             .await?;
-        let set: Value =
-            serde_json::from_slice(&body).map_err(|error| format!("invalid JWKS: {error}"))?;
+        let set: Value = serde_json::from_slice(&body).map_err(KeySetError::Malformed)?;
         // Providers also publish encryption keys and key types that are irrelevant here.
         let keys: Vec<_> = set["keys"]
             .as_array()
@@ -210,7 +209,7 @@ impl Validator {
             .filter(|(_, key)| key.family() != AlgorithmFamily::Hmac)
             .collect();
         if keys.is_empty() {
-            return Err("the JWKS contains no public signing key".to_owned());
+            return Err(KeySetError::NoSigningKey);
         }
         self.keys.store(Arc::new(keys));
         Ok(())
@@ -233,4 +232,15 @@ fn allows_unverified(properties: &Properties, claim: &str) -> Result<bool, Setti
             Ok(false)
         }
     }
+}
+
+/// Why the key set cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum KeySetError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("invalid JWKS: {0}")]
+    Malformed(serde_json::Error),
+    #[error("the JWKS contains no public signing key")]
+    NoSigningKey,
 }

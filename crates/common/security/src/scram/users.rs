@@ -274,27 +274,42 @@ fn parse_entry(text: &mut &str) -> Option<(ScramMechanism, Properties)> {
     Some((mechanism, fields.into_iter().collect()))
 }
 
+/// Why the fields of a configured SCRAM user give no credential.
+#[derive(Debug, thiserror::Error)]
+enum CredentialError {
+    #[error("iterations must be from 4096 to 16384")]
+    IterationsOutOfRange,
+    #[error("salts and keys must be base64")]
+    NotBase64,
+    #[error("storedkey and serverkey must have the length of the mechanism's hash")]
+    WrongKeyLength,
+    #[error(
+        "each user needs a password, or a salt with a saltedpassword or with a storedkey and a serverkey"
+    )]
+    Incomplete,
+}
+
 fn parse_credential(
     mechanism: ScramMechanism,
     fields: &Properties,
-) -> Result<ScramCredential, &'static str> {
+) -> Result<ScramCredential, CredentialError> {
     let iterations = fields
         .parse("iterations", "4096")
         .ok()
         .filter(|count| ITERATIONS.contains(count));
-    let iterations = iterations.ok_or("iterations must be from 4096 to 16384")?;
+    let iterations = iterations.ok_or(CredentialError::IterationsOutOfRange)?;
     let decode = |key| {
         fields
             .get(key)
             .map(|text| BASE64_STANDARD.decode(text))
             .transpose()
-            .map_err(|_| "salts and keys must be base64")
+            .map_err(|_| CredentialError::NotBase64)
     };
     if let (Some(stored), Some(server), Some(salt)) =
         (decode("storedkey")?, decode("serverkey")?, decode("salt")?)
     {
         if [stored.len(), server.len()] != [key_bytes(mechanism); 2] {
-            return Err("storedkey and serverkey must have the length of the mechanism's hash");
+            return Err(CredentialError::WrongKeyLength);
         }
         return Ok(ScramCredential {
             salt,
@@ -317,9 +332,7 @@ fn parse_credential(
         }
         (None, Some(salted), Some(salt)) if salted.len() == key_bytes(mechanism) => (salted, salt),
         _ => {
-            return Err(
-                "each user needs a password, or a salt with a saltedpassword or with a storedkey and a serverkey",
-            );
+            return Err(CredentialError::Incomplete);
         }
     };
     Ok(credential(mechanism, &salted, &salt, iterations))

@@ -23,7 +23,6 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
-const SYNTAX: &str = "expected DEFAULT or RULE:pattern/replacement/[LU], separated by commas";
 
 /// Parsed principal mapping rules. The first rule that matches the whole subject applies.
 #[derive(Debug)]
@@ -43,7 +42,8 @@ enum Rule {
 impl PrincipalMapper {
     /// Returns the principal of a verified DER certificate, or an error if no rule matches.
     pub fn principal(&self, certificate: &[u8]) -> Result<Principal, AuthError> {
-        let certificate = parse_certificate(certificate).map_err(AuthError::new)?;
+        let certificate =
+            parse_certificate(certificate).map_err(|error| AuthError::new(error.to_string()))?;
         let subject = distinguished_name(certificate.subject())
             .ok_or_else(|| AuthError::new("invalid certificate subject"))?;
         let name = self.map(&subject).ok_or_else(|| {
@@ -74,17 +74,21 @@ impl PrincipalMapper {
     }
 }
 
-impl FromStr for PrincipalMapper {
-    type Err = String;
+/// Why `ssl.principal.mapping.rules` cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingRuleError {
+    #[error("expected DEFAULT or RULE:pattern/replacement/[LU], separated by commas")]
+    Syntax,
+    #[error(transparent)]
+    Pattern(#[from] regex::Error),
+}
 
-    fn from_str(mut text: &str) -> Result<Self, String> {
+impl FromStr for PrincipalMapper {
+    type Err = MappingRuleError;
+
+    fn from_str(mut text: &str) -> Result<Self, MappingRuleError> {
         // Java's character classes and case folding are ASCII-only by default.
-        let compile = |pattern: &str| {
-            RegexBuilder::new(pattern)
-                .unicode(false)
-                .build()
-                .map_err(|error| error.to_string())
-        };
+        let compile = |pattern: &str| RegexBuilder::new(pattern).unicode(false).build();
         let mut rules = Vec::new();
         loop {
             text = text.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
@@ -99,8 +103,8 @@ impl FromStr for PrincipalMapper {
             let (source, rest) = text
                 .strip_prefix("RULE:")
                 .and_then(split_at_slash)
-                .ok_or(SYNTAX)?;
-            let (replacement, rest) = split_at_slash(rest).ok_or(SYNTAX)?;
+                .ok_or(MappingRuleError::Syntax)?;
+            let (replacement, rest) = split_at_slash(rest).ok_or(MappingRuleError::Syntax)?;
             let (flag, rest) = rest.split_once(',').unwrap_or((rest, ""));
             let pattern = compile(source)?;
             rules.push(Rule::Replace {
@@ -111,7 +115,7 @@ impl FromStr for PrincipalMapper {
                     "" => str::to_owned,
                     "L" => str::to_lowercase,
                     "U" => str::to_uppercase,
-                    _ => return Err(SYNTAX.to_owned()),
+                    _ => return Err(MappingRuleError::Syntax),
                 },
             });
             text = rest;

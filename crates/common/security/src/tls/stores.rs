@@ -46,6 +46,46 @@ struct Store {
     certificates: Certificates,
 }
 
+/// Why a key store or trust store cannot be used. Of a library's error only the text is kept,
+/// because the error itself may hold bytes of the store.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error("not a regular file of 1 byte to 16 MiB")]
+    NotRegularFile,
+    #[error("not a PEM, PKCS12 or JKS file")]
+    UnknownFormat,
+    #[error("legacy PEM encryption is not supported: convert the key with `openssl pkcs8 -topk8`")]
+    LegacyPemEncryption,
+    #[error("incomplete PEM block")]
+    IncompletePem,
+    #[error("invalid base64 in a PEM block")]
+    InvalidBase64,
+    #[error("cannot decrypt the private key: wrong ssl.key.password or unsupported cipher")]
+    UndecryptablePemKey,
+    #[error("wrong store password or invalid PKCS12 file ({0})")]
+    InvalidPkcs12(String),
+    #[error("wrong store password or invalid JKS file ({0})")]
+    InvalidJks(String),
+    #[error("a JKS password must consist of Latin-1 characters")]
+    JksPasswordNotLatin1,
+    #[error("cannot decrypt the private key: wrong ssl.key.password")]
+    UndecryptableJksKey,
+    #[error("invalid certificate: {0}")]
+    InvalidCertificate(String),
+    #[error("contains no private key")]
+    NoPrivateKey,
+    #[error("{0}")]
+    InvalidKey(&'static str),
+    #[error("unsupported private key: use RSA with at least 2048 bits, ECDSA or Ed25519")]
+    UnsupportedKey,
+    #[error("cannot derive the public key")]
+    NoPublicKey,
+    #[error("no certificate matches the private key")]
+    NoMatchingCertificate,
+}
+
 /// Loads the private key and its certificate chain, if a key store is configured.
 pub(super) fn identity(properties: &Properties) -> Result<Option<CertifiedKey>, SettingError> {
     let password = properties.get("ssl.keystore.password");
@@ -82,10 +122,10 @@ pub(super) fn trusted(properties: &Properties) -> Result<Option<Certificates>, S
     }
 }
 
-pub(super) fn parse_certificate(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+pub(super) fn parse_certificate(der: &[u8]) -> Result<X509Certificate<'_>, StoreError> {
     let parsed = x509_parser::parse_x509_certificate(der);
     Ok(parsed
-        .map_err(|error| format!("invalid certificate: {error}"))?
+        .map_err(|error| StoreError::InvalidCertificate(error.to_string()))?
         .1)
 }
 
@@ -94,17 +134,16 @@ fn certified_key(
         key,
         mut certificates,
     }: Store,
-) -> Result<CertifiedKey, String> {
-    let key = PrivateKeyDer::try_from(key.ok_or("contains no private key")?)?;
-    let key = any_supported_type(&key).map_err(
-        |_| "unsupported private key: use RSA with at least 2048 bits, ECDSA or Ed25519",
-    )?;
-    let public_key = key.public_key().ok_or("cannot derive the public key")?;
+) -> Result<CertifiedKey, StoreError> {
+    let key = PrivateKeyDer::try_from(key.ok_or(StoreError::NoPrivateKey)?)
+        .map_err(StoreError::InvalidKey)?;
+    let key = any_supported_type(&key).map_err(|_| StoreError::UnsupportedKey)?;
+    let public_key = key.public_key().ok_or(StoreError::NoPublicKey)?;
     // rustls's own comparison rejects X.509 v1 certificates, which Kafka's clients accept.
     let leaf = certificates.iter().position(|der| {
         parse_certificate(der).is_ok_and(|parsed| parsed.public_key().raw == public_key.as_ref())
     });
-    certificates[..=leaf.ok_or("no certificate matches the private key")?].rotate_right(1);
+    certificates[..=leaf.ok_or(StoreError::NoMatchingCertificate)?].rotate_right(1);
     Ok(CertifiedKey::new(certificates, key))
 }
 
@@ -125,35 +164,31 @@ fn load(
         return Err(properties.error(source, format!("set this or {other}, not both")));
     }
     let store = if !source.ends_with(".location") {
-        read_pem(value, key_password)
+        read_pem(value, key_password).map_err(|error| properties.error(source, error))?
     } else if value.contains("-----BEGIN") {
-        Err("expected a file name, not PEM data".to_owned())
+        return Err(properties.error(source, "expected a file name, not PEM data"));
     } else {
-        read_file(value, password, key_password).map_err(|reason| format!("{value}: {reason}"))
+        read_file(value, password, key_password)
+            .map_err(|error| properties.error(source, format!("{value}: {error}")))?
     };
-    Ok(Some((
-        source,
-        store.map_err(|reason| properties.error(source, reason))?,
-    )))
+    Ok(Some((source, store)))
 }
 
 /// Reads a store file. A dynamic config can name any path, so devices and huge files are refused.
-pub(super) fn read_bytes(path: &str) -> std::io::Result<Vec<u8>> {
+pub(super) fn read_bytes(path: &str) -> Result<Vec<u8>, StoreError> {
     let metadata = std::fs::metadata(path)?;
     if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
-        return Err(std::io::Error::other(
-            "not a regular file of 1 byte to 16 MiB",
-        ));
+        return Err(StoreError::NotRegularFile);
     }
-    std::fs::read(path)
+    Ok(std::fs::read(path)?)
 }
 
 fn read_file(
     path: &str,
     password: Option<&str>,
     key_password: Option<&str>,
-) -> Result<Store, String> {
-    let bytes = read_bytes(path).map_err(|error| error.to_string())?;
+) -> Result<Store, StoreError> {
+    let bytes = read_bytes(path)?;
     let text = String::from_utf8_lossy(&bytes);
     if bytes.starts_with(&JKS_MAGIC) {
         read_jks(&bytes, password, key_password)
@@ -161,28 +196,25 @@ fn read_file(
         read_pem(&text, key_password)
     } else if bytes.first() == Some(&DER_SEQUENCE) {
         read_pkcs12(&bytes, password.unwrap_or_default(), key_password.is_some())
-            .map_err(|error| format!("wrong store password or invalid PKCS12 file ({error})"))
+            .map_err(|error| StoreError::InvalidPkcs12(error.to_string()))
     } else {
-        Err("not a PEM, PKCS12 or JKS file".to_owned())
+        Err(StoreError::UnknownFormat)
     }
 }
 
 /// Reads PEM blocks. Line breaks are optional, because a properties file joins continued lines.
-fn read_pem(text: &str, key_password: Option<&str>) -> Result<Store, String> {
+fn read_pem(text: &str, key_password: Option<&str>) -> Result<Store, StoreError> {
     if text.contains("Proc-Type:") {
-        return Err(
-            "legacy PEM encryption is not supported: convert the key with `openssl pkcs8 -topk8`"
-                .to_owned(),
-        );
+        return Err(StoreError::LegacyPemEncryption);
     }
     let mut store = Store::default();
     for block in text.replace("\\n", "\n").split("-----BEGIN ").skip(1) {
         let parts = block
             .split_once("-----END ")
             .and_then(|(block, _)| block.split_once("-----"));
-        let (label, body) = parts.ok_or("incomplete PEM block")?;
+        let (label, body) = parts.ok_or(StoreError::IncompletePem)?;
         let der = BASE64_STANDARD.decode(body.split_whitespace().collect::<String>());
-        let der = der.map_err(|_| "invalid base64 in a PEM block")?;
+        let der = der.map_err(|_| StoreError::InvalidBase64)?;
         match (label, key_password) {
             ("CERTIFICATE", _) => store.certificates.push(der.into()),
             ("ENCRYPTED PRIVATE KEY", Some(password)) => {
@@ -195,12 +227,12 @@ fn read_pem(text: &str, key_password: Option<&str>) -> Result<Store, String> {
     Ok(store)
 }
 
-fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, &'static str> {
+fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let pbes2 =
         pkcs8::EncryptedPrivateKeyInfoRef::try_from(der).and_then(|key| key.decrypt(password));
     let key = pbes2.ok().map(|key| key.as_bytes().to_vec());
     key.or_else(|| decrypt_pkcs12_key(der, password))
-        .ok_or("cannot decrypt the private key: wrong ssl.key.password or unsupported cipher")
+        .ok_or(StoreError::UndecryptablePemKey)
 }
 
 /// Decrypts a key from `openssl pkcs8 -v1 PBE-SHA1-3DES`, the usual format for Kafka. Only the
@@ -271,7 +303,7 @@ fn read_jks(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
-) -> Result<Store, String> {
+) -> Result<Store, StoreError> {
     let mut jks = jks::KeyStore::with_options(jks::KeyStoreOptions {
         ordered_aliases: true,
         case_exact_aliases: true,
@@ -280,9 +312,7 @@ fn read_jks(
     match jks.load(bytes, &latin1(password.unwrap_or_default())?) {
         // As in Java, a store without a configured password is read without the integrity check.
         Err(jks::KeyStoreError::InvalidDigest) if password.is_none() => {}
-        result => {
-            result.map_err(|error| format!("wrong store password or invalid JKS file ({error})"))?
-        }
+        result => result.map_err(|error| StoreError::InvalidJks(error.to_string()))?,
     }
     let mut store = Store::default();
     for alias in jks.aliases() {
@@ -298,8 +328,7 @@ fn read_jks(
             .map(|certificate| CertificateDer::from(certificate.content));
         if let Some(password) = key_password.filter(|_| jks.is_private_key_entry(&alias)) {
             let entry = jks.get_private_key_entry(&alias, &latin1(password)?);
-            let entry =
-                entry.map_err(|_| "cannot decrypt the private key: wrong ssl.key.password")?;
+            let entry = entry.map_err(|_| StoreError::UndecryptableJksKey)?;
             return Ok(Store {
                 key: Some(entry.private_key),
                 certificates: certificates.collect(),
@@ -311,7 +340,7 @@ fn read_jks(
 }
 
 /// Encodes a password for the JKS library, which widens each byte to one Java character.
-fn latin1(password: &str) -> Result<Vec<u8>, &'static str> {
+fn latin1(password: &str) -> Result<Vec<u8>, StoreError> {
     let bytes: Result<_, _> = password.chars().map(u8::try_from).collect();
-    bytes.map_err(|_| "a JKS password must consist of Latin-1 characters")
+    bytes.map_err(|_| StoreError::JksPasswordNotLatin1)
 }
