@@ -118,6 +118,19 @@ impl Default for SnapshotPolicy {
     }
 }
 
+/// Why a [`ControllerConfig`] is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    #[error("controller.quorum.voters lists a node id twice")]
+    DuplicateVoter,
+    #[error("node.id {0} is not among controller.quorum.voters")]
+    NotAVoter(BrokerId),
+    #[error("append timeout < vote timeout < lease must hold")]
+    TimeoutsOutOfOrder,
+    #[error("the lease must cover two heartbeats")]
+    LeaseTooShort,
+}
+
 impl ControllerConfig {
     pub fn new(node_id: BrokerId, voters: Vec<Voter>, data_dir: PathBuf) -> ControllerConfig {
         ControllerConfig {
@@ -143,25 +156,22 @@ impl ControllerConfig {
     /// Validates the configuration.
     ///
     /// # Errors
-    /// Returns a message that names the invalid setting.
-    pub fn check(&self) -> Result<(), String> {
+    /// The voters or the timeouts are inconsistent.
+    pub fn check(&self) -> Result<(), ConfigError> {
         let mut ids: Vec<BrokerId> = self.voters.iter().map(|voter| voter.node_id).collect();
         ids.sort_unstable();
         if ids.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err("controller.quorum.voters lists a node id twice".to_owned());
+            return Err(ConfigError::DuplicateVoter);
         }
         if !ids.contains(&self.node_id) {
-            let id = self.node_id;
-            return Err(format!(
-                "node.id {id} is not among controller.quorum.voters"
-            ));
+            return Err(ConfigError::NotAVoter(self.node_id));
         }
         let timing = &self.quorum;
         if timing.append_timeout >= timing.vote_timeout || timing.vote_timeout >= timing.lease {
-            return Err("append timeout < vote timeout < lease must hold".to_owned());
+            return Err(ConfigError::TimeoutsOutOfOrder);
         }
         if timing.heartbeat * 2 > timing.lease {
-            return Err("the lease must cover two heartbeats".to_owned());
+            return Err(ConfigError::LeaseTooShort);
         }
         Ok(())
     }

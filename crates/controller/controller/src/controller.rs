@@ -24,7 +24,7 @@ use ottla_tasks::{Task, TaskGroup};
 use crate::{
     balancer::BalancerHub,
     cluster::Cluster,
-    config::ControllerConfig,
+    config::{ConfigError, ControllerConfig},
     contact::Contact,
     election::Elections,
     formation::Formation,
@@ -49,7 +49,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("{0}")]
-    Config(String),
+    Config(ConfigError),
     #[error("start the controller's threads: {0}")]
     Runtime(#[from] std::io::Error),
     #[error("open the controller's store: {0}")]

@@ -38,7 +38,7 @@ mod sessions;
 mod cluster_tests;
 
 pub use balancer::BalancerMetrics;
-pub use config::{ControllerConfig, Origin, QuorumTiming, SnapshotPolicy, Voter};
+pub use config::{ConfigError, ControllerConfig, Origin, QuorumTiming, SnapshotPolicy, Voter};
 pub use controller::{Controller, STORE_DIRECTORY, StartError};
 pub use handle::{ControllerHandle, ControllerMetrics};
 pub use listener::ControllerListener;

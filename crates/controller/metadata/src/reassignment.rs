@@ -17,7 +17,7 @@ use crate::elections::{
     Electable, bump_epochs, clear_elr_at_min_isr, elect, lead, sort_by_assignment,
 };
 use crate::settings::TopicRules;
-use crate::{Image, PartitionRecord, PlannedMove};
+use crate::{CommandError, Image, PartitionRecord, PlannedMove};
 
 impl PartitionRecord {
     pub fn is_reassigning(&self) -> bool {
@@ -195,20 +195,21 @@ impl Image {
         &self,
         before: &PartitionRecord,
         target: &[BrokerId],
-    ) -> Result<(), String> {
+    ) -> Result<(), CommandError> {
+        let invalid = CommandError::InvalidReplicaAssignment;
         if target.is_empty() {
-            return Err("the list of replicas is empty".to_owned());
+            return Err(invalid("the list of replicas is empty".to_owned()));
         }
         for (at, id) in target.iter().enumerate() {
             let broker = self.broker(*id);
-            let broker = broker.ok_or_else(|| format!("broker {id} is not registered"))?;
+            let broker = broker.ok_or_else(|| invalid(format!("broker {id} is not registered")))?;
             if target[..at].contains(id) {
-                return Err(format!("broker {id} is named more than once"));
+                return Err(invalid(format!("broker {id} is named more than once")));
             }
             if let Some(refusal) =
                 (broker.refusal_by_name()).filter(|_| !before.replicas.contains(id))
             {
-                return Err(refusal);
+                return Err(invalid(refusal));
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use ottla_metadata::{ClusterState, Outcome};
 use ottla_types::{Level, UnsupportedLevel};
 
 use super::disk::Disk;
-use super::layout::{self, SNAPSHOT_CHUNK_BYTES, SnapshotHead};
+use super::layout::{self, BadValue, SNAPSHOT_CHUNK_BYTES, SnapshotHead};
 use super::store::StoreError;
 use super::types::{
     Decision, Entry, LogId, Membership, Proposal, Snapshot, SnapshotMeta, TypeConfig,
@@ -54,17 +54,19 @@ impl StateMachine {
             level: Level::V1,
         };
         if let Some((meta, bytes)) = load(&machine.disk).await? {
-            let (state, _) = decode(bytes).await.map_err(StoreError::Failed)?;
-            machine.adopt(&meta, state).map_err(StoreError::Failed)?;
+            let (state, _) = decode(bytes)
+                .await
+                .map_err(|error| StoreError::Failed(error.to_string()))?;
+            machine
+                .adopt(&meta, state)
+                .map_err(|error| StoreError::Failed(error.to_string()))?;
         }
         Ok(machine)
     }
 
-    fn adopt(&self, meta: &SnapshotMeta, state: ClusterState) -> Result<(), String> {
+    fn adopt(&self, meta: &SnapshotMeta, state: ClusterState) -> Result<(), UnsupportedLevel> {
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        self.cluster
-            .install(state, index)
-            .map_err(|error| error.to_string())?;
+        self.cluster.install(state, index)?;
         *self.position.lock() = Position {
             last_applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
@@ -153,15 +155,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
+/// Why a snapshot was not decoded.
+#[derive(Debug, thiserror::Error)]
+enum DecodeError {
+    #[error(transparent)]
+    Malformed(#[from] BadValue),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 /// Decodes a snapshot on a blocking thread, so that a large one does not delay heartbeats.
-async fn decode(bytes: Vec<u8>) -> Result<(ClusterState, Vec<u8>), String> {
-    let decoding = tokio::task::spawn_blocking(move || {
-        let state = layout::decode_snapshot(&bytes);
-        state
-            .map(|state| (state, bytes))
-            .map_err(|error| error.to_string())
-    });
-    decoding.await.map_err(|error| error.to_string())?
+async fn decode(bytes: Vec<u8>) -> Result<(ClusterState, Vec<u8>), DecodeError> {
+    let decoding =
+        tokio::task::spawn_blocking(move || Ok((layout::decode_snapshot(&bytes)?, bytes)));
+    decoding.await?
 }
 
 /// Writes a snapshot of the state as of the builder's creation.

@@ -15,7 +15,7 @@ impl Draft<'_> {
         }
         let results = acls.iter().map(|acl| {
             acl.validate()
-                .map_err(|reason| CommandError::InvalidRequest(reason.to_owned()))?;
+                .map_err(|reason| CommandError::InvalidRequest(reason.to_string()))?;
             self.emit(Record::Acl(acl.clone()));
             Ok(())
         });

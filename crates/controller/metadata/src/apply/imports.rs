@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, PartitionIndex};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;
 
 use super::Draft;
@@ -20,6 +20,19 @@ use crate::{CommandError, ImportTarget, Outcome, PartitionRecord, Record, StrayS
 pub(super) const LAST_EPOCH_MAX: i32 = i32::MAX / 2;
 
 type Sources = BTreeMap<PartitionIndex, StraySource>;
+
+/// Why strays cannot become the logs of new partitions. The text is part of the outcome.
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error("broker {0} is not in service")]
+    BrokerNotInService(BrokerId),
+    #[error("leader epoch {0} is too large")]
+    EpochTooLarge(LeaderEpoch),
+    #[error("stray {} is already imported", .0.simple())]
+    AlreadyImported(Uuid),
+    #[error("partition {0} is not created by this request")]
+    NotCreated(PartitionIndex),
+}
 
 impl Draft<'_> {
     pub(super) fn import_strays(
@@ -45,7 +58,7 @@ impl Draft<'_> {
             return outcome; // The creation was rejected or is a retry.
         }
         if let Err(reason) = self.attach(&mut records, sources, live) {
-            return Outcome::Refused(CommandError::InvalidRequest(reason));
+            return Outcome::Refused(CommandError::InvalidRequest(reason.to_string()));
         }
         for record in records {
             self.emit(record);
@@ -76,7 +89,7 @@ impl Draft<'_> {
         records: &mut [Record],
         sources: &Sources,
         live: &BTreeSet<BrokerId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ImportError> {
         let startable = startable(self.image, live).brokers;
         let existing = self.image.partitions();
         let mut used: BTreeSet<Uuid> = existing
@@ -91,21 +104,18 @@ impl Draft<'_> {
                 continue;
             };
             if !startable.contains(&source.broker_id) {
-                return Err(format!("broker {} is not in service", source.broker_id));
+                return Err(ImportError::BrokerNotInService(source.broker_id));
             }
             if source.last_epoch.get() > LAST_EPOCH_MAX {
-                return Err(format!("leader epoch {} is too large", source.last_epoch));
+                return Err(ImportError::EpochTooLarge(source.last_epoch));
             }
             if !used.insert(source.stray_id) {
-                return Err(format!(
-                    "stray {} is already imported",
-                    source.stray_id.simple()
-                ));
+                return Err(ImportError::AlreadyImported(source.stray_id));
             }
             self.lead_from(state, source);
         }
         match remaining.keys().next() {
-            Some(index) => Err(format!("partition {index} is not created by this request")),
+            Some(index) => Err(ImportError::NotCreated(*index)),
             None => Ok(()),
         }
     }

@@ -42,15 +42,6 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Returns the error message for `change` if the topic is protected.
-    pub(super) fn check_unprotected(&self, topic: &str, change: &str) -> Result<(), String> {
-        if self.image.is_protected(topic) {
-            Err(protection_message(topic, change))
-        } else {
-            Ok(())
-        }
-    }
-
     /// Returns the configs of a new topic. An internal topic is compacted unless it says otherwise.
     pub(super) fn new_topic_configs(
         &self,

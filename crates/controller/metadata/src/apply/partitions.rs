@@ -7,6 +7,7 @@ use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 use super::topics::check_capacity;
 use super::{Draft, Occurrences};
 use crate::elections::{Electable, startable};
+use crate::internal::protection_message;
 use crate::{
     BrokerRecord, CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record,
 };
@@ -147,8 +148,10 @@ impl Draft<'_> {
         let topic = self.image.topic(&request.name);
         let topic = topic.ok_or(CommandError::UnknownTopicOrPartition)?;
         // Coordinators hash their keys to partitions, so more partitions would hide stored state.
-        self.check_unprotected(&request.name, "adding partitions")
-            .map_err(CommandError::InvalidPartitions)?;
+        if self.image.is_protected(&request.name) {
+            let message = protection_message(&request.name, "adding partitions");
+            return Err(CommandError::InvalidPartitions(message));
+        }
         let (topic_id, owner) = (topic.topic_id, topic.owner.clone());
         let present = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let replicas = topic

@@ -54,8 +54,7 @@ impl Draft<'_> {
         match &request.replicas {
             None => cancel(&mut after, electable, &rules).map_err(cancel_error)?,
             Some(target) => {
-                let checked = self.image.check_target(before, target);
-                checked.map_err(CommandError::InvalidReplicaAssignment)?;
+                self.image.check_target(before, target)?;
                 if !factor_may_change {
                     check_factor(before, target)?;
                 }

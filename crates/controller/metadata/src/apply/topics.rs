@@ -11,6 +11,7 @@ use super::partitions::{Assignments, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::{Electable, startable};
+use crate::internal::protection_message;
 use crate::{
     CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Image, Outcome,
     Record, TopicRef,
@@ -127,7 +128,7 @@ impl Draft<'_> {
             check_not_of_mirror(&topic.name)?;
         }
         validate_topic_name(&topic.name)
-            .map_err(|reason| CommandError::InvalidTopic(reason.to_owned()))?;
+            .map_err(|reason| CommandError::InvalidTopic(reason.to_string()))?;
         if self.image.topic_ids.contains_key(&topic.name) {
             return Err(CommandError::TopicAlreadyExists(topic.name.clone()));
         }
@@ -212,8 +213,10 @@ impl Draft<'_> {
                 .topic_name(topic_id)
                 .unwrap_or_default()
                 .to_owned();
-            self.check_unprotected(&name, "deletion")
-                .map_err(CommandError::PolicyViolation)?;
+            if self.image.is_protected(&name) {
+                let message = protection_message(&name, "deletion");
+                return Err(CommandError::PolicyViolation(message));
+            }
             match request.delay {
                 Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
                 None => self.emit(Record::RemoveTopic { topic_id }),
