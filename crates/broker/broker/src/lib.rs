@@ -94,7 +94,7 @@ pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
 };
 pub use rejected::BatchTarget;
-pub use remote::LedLog;
+pub use remote::{ChangeRemoteError, LedLog};
 pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use settings::TopicSettings;
 pub use statistics::ReplicaGauges;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 
-use ottla_link::{Host, Link, LinkConfig};
+use ottla_link::{EpochNotRecorded, Host, Link, LinkConfig};
 use ottla_metadata::{Changed, Image};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, Level, MonotonicMs, PartitionId, WallClockMs};
@@ -97,7 +97,10 @@ impl Host for LinkHost {
         (self.clock.now(), self.clock.wall())
     }
 
-    fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
+    fn persist_epoch(
+        &self,
+        epoch: BrokerEpoch,
+    ) -> BoxFuture<'_, Option<Result<(), EpochNotRecorded>>> {
         let disks = self.disks.clone();
         let write = move || Some(record_registration(&*disks.upgrade()?, epoch));
         Box::pin(async move {
@@ -108,11 +111,16 @@ impl Host for LinkHost {
 }
 
 /// Persists the broker epoch in every registered log directory.
-pub(crate) fn record_registration(disks: &Disks, epoch: BrokerEpoch) -> Result<(), String> {
+pub(crate) fn record_registration(
+    disks: &Disks,
+    epoch: BrokerEpoch,
+) -> Result<(), EpochNotRecorded> {
     let disks = disks
         .iter()
         .filter(|disk| !disk.is_dropped.load(Ordering::SeqCst));
     let mut log_dirs = disks.map(|disk| &disk.log_dir);
     let written = log_dirs.try_for_each(|log_dir| log_dir.record_registration(epoch));
-    written.map_err(|error| error.to_string())
+    written.map_err(|error| EpochNotRecorded {
+        reason: error.to_string(),
+    })
 }

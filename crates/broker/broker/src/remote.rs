@@ -4,7 +4,8 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use ottla_metadata::{Command, Image, Outcome, RemoteCommand};
+use ottla_link::ControllerError;
+use ottla_metadata::{Command, CommandError, Image, Outcome, RemoteCommand};
 use ottla_replication::lineage;
 use ottla_storage::{AbortedTransaction, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -15,6 +16,19 @@ use crate::{
     mailbox::Input,
     view::{PartitionHandle, RemoteState},
 };
+
+/// Why a change of remote logs is not known to be in effect on this broker.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeRemoteError {
+    /// The change may or may not have been made.
+    #[error(transparent)]
+    Controller(#[from] ControllerError),
+    #[error(transparent)]
+    Refused(#[from] CommandError),
+    /// The change is committed, but this broker did not receive it before the deadline.
+    #[error("the metadata is stale")]
+    Stale,
+}
 
 /// A snapshot of a partition that this broker leads.
 #[derive(Clone, Debug)]
@@ -102,20 +116,20 @@ impl BrokerHandle {
     /// Commits a change of remote logs, and waits until the views of the partitions show it.
     ///
     /// # Errors
-    /// Why the change was refused, or may or may not have been made.
+    /// The change was refused, or may or may not have been made.
     pub async fn change_remote(
         &self,
         command: RemoteCommand,
         deadline: Instant,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChangeRemoteError> {
         let executed = self.execute(Command::Remote(command), deadline).await;
-        let (index, outcome) = executed.map_err(|error| error.to_string())?;
+        let (index, outcome) = executed?;
         if let Outcome::Refused(error) = outcome {
-            return Err(error.to_string());
+            return Err(error.into());
         }
         while self.shared.settings.load().image.index < index {
             if self.clock().instant() >= deadline {
-                return Err("the metadata is stale".to_owned());
+                return Err(ChangeRemoteError::Stale);
             }
             self.clock().sleep(Duration::from_millis(1)).await;
         }

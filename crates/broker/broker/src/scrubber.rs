@@ -102,7 +102,17 @@ async fn pass(shared: &Shared, requested: bool) {
     info!(logs, bytes = status.read_bytes, unread, "logs scrubbed");
 }
 
-async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> io::Result<()> {
+/// Why a log was not read to its end.
+#[derive(Debug, thiserror::Error)]
+enum ScrubError {
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    /// The I/O pool has shut down.
+    #[error("operation interrupted")]
+    Stopping,
+}
+
+async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> Result<(), ScrubError> {
     let (mut scrub, generation) = {
         let view = log.view.load();
         let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {
@@ -118,7 +128,7 @@ async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> i
         let job = shared
             .io_pool
             .run(move || (verify_chunk(&mut scrub, buffer_bytes), scrub));
-        let (read, returned) = job.await.ok_or(io::ErrorKind::Interrupted)?;
+        let (read, returned) = job.await.ok_or(ScrubError::Stopping)?;
         let read = read?;
         scrub = returned;
         shared.metrics.scrubbed_bytes.add_len(read);
@@ -137,7 +147,7 @@ async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> i
         while !is_done && !pause.is_zero() && is_same_log() {
             if scrub.is_outdated() {
                 let job = shared.io_pool.run(move || (scrub.refresh(), scrub).1);
-                scrub = job.await.ok_or(io::ErrorKind::Interrupted)?;
+                scrub = job.await.ok_or(ScrubError::Stopping)?;
             }
             shared.clock.sleep(pause.min(RELEASE_INTERVAL)).await;
             pause = pause.saturating_sub(RELEASE_INTERVAL);

@@ -53,17 +53,29 @@ struct Objects {
     secrets: Vec<String>,
 }
 
+/// Why the client of a bucket cannot be created. It holds no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OpenError {
+    #[error("the options must have the form key=value,key=value")]
+    MalformedOptions,
+    #[error("{key} must be {expected}; commas separate the options")]
+    InvalidAddress { key: String, expected: &'static str },
+    /// The URL or an option was rejected. Only the text is kept, with the secrets removed.
+    #[error("{reason}")]
+    Client { reason: String },
+}
+
 /// Creates the client of a bucket, without any I/O. `options` has the form `key=value,…`.
 ///
 /// # Errors
 /// The URL or an option is invalid. The message holds no secret.
-pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
+pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, OpenError> {
     let pairs = options
         .split(',')
         .map(str::trim)
         .filter(|option| !option.is_empty());
     let pairs: Option<Vec<(&str, &str)>> = pairs.map(|option| option.split_once('=')).collect();
-    let pairs = pairs.ok_or("the options must have the form key=value,key=value")?;
+    let pairs = pairs.ok_or(OpenError::MalformedOptions)?;
     let given = pairs
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -95,13 +107,15 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, String> {
     );
     match build(url, &pairs) {
         Ok(store) => Ok(Arc::new(Objects { store, secrets })),
-        Err(error) => Err(describe(&*error, &secrets)),
+        Err(error) => Err(OpenError::Client {
+            reason: describe(&*error, &secrets),
+        }),
     }
 }
 
 /// Checks a setting that becomes part of a URL, which errors show. object_store 0.14 can panic on a
 /// malformed one.
-fn check_address(key: &str, value: &str) -> Result<(), String> {
+fn check_address(key: &str, value: &str) -> Result<(), OpenError> {
     let lowercase = key.to_ascii_lowercase();
     let prefixes = ["aws_", "azure_storage_", "azure_"];
     let name = prefixes
@@ -134,9 +148,10 @@ fn check_address(key: &str, value: &str) -> Result<(), String> {
         "region" | "default_region" if !is_plain(value, ".-_") => "the name of a region",
         _ => return Ok(()),
     };
-    Err(format!(
-        "{key} must be {expected}; commas separate the options"
-    ))
+    Err(OpenError::InvalidAddress {
+        key: key.to_owned(),
+        expected,
+    })
 }
 
 fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Box<dyn Error>> {
@@ -314,7 +329,7 @@ mod tests {
             ("s3://bucket", "endpoint=http://user:very-secret@host"),
             ("s3://bucket", "secret_acess_key=very-secret"),
         ] {
-            let error = open(url, options).unwrap_err();
+            let error = open(url, options).unwrap_err().to_string();
             assert!(!error.contains("very-secret"), "{error}");
         }
         let options = "endpoint=http://127.0.0.1:1, access_key_id=a,secret_access_key=b=";

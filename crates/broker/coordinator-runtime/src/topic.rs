@@ -10,6 +10,7 @@ use tokio::{sync::Mutex, time::Instant};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use ottla_broker::ControllerError;
 use ottla_coordinator::partition_for_group;
 use ottla_metadata::{
     Command, CommandError, ConfigResource, CreateTopic, Image, Outcome, PartitionRecord,
@@ -102,12 +103,12 @@ impl InternalTopic {
             let deadline = deadline.min(Instant::now() + CREATION_TIMEOUT);
             let created = self.create(create_command(&self.spec)?, deadline).await;
             let failure = created.err();
-            if let Some((warning, error)) = &failure
-                && *warned != Some(warning)
+            if let Some(error) = &failure
+                && *warned != Some(error.warning())
             {
-                warn!(topic = self.spec.name, %error, "{warning}");
+                warn!(topic = self.spec.name, %error, "{}", error.warning());
             }
-            *warned = failure.map(|(warning, _)| warning);
+            *warned = failure.map(|error| error.warning());
         }
         self.spec.coordinator_for(&self.broker.image(), key)
     }
@@ -121,19 +122,13 @@ impl InternalTopic {
             && waited < BROKERS_TIMEOUT
     }
 
-    /// Creates the topic and waits until this broker's metadata contains it. An error is a warning
-    /// and its cause.
-    async fn create(
-        &self,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<(), (&'static str, String)> {
-        const REJECTED: &str = "internal topic creation rejected";
+    /// Creates the topic and waits until this broker's metadata contains it.
+    async fn create(&self, command: Command, deadline: Instant) -> Result<(), CreationError> {
         let topic = self.spec.name.as_str();
         let (index, results) = match self.broker.execute(command, deadline).await {
             Ok((index, Outcome::CreatedTopics(results))) => (index, results),
-            Ok((_, outcome)) => return Err((REJECTED, format!("{outcome:?}"))),
-            Err(error) => return Err(("internal topic creation failed", error.to_string())),
+            Ok((_, outcome)) => return Err(CreationError::Unexpected(Box::new(outcome))),
+            Err(error) => return Err(CreationError::Controller(error)),
         };
         match results.first() {
             Some(Ok(created)) => info!(
@@ -143,7 +138,7 @@ impl InternalTopic {
                 "created internal topic"
             ),
             Some(Err(CommandError::TopicAlreadyExists(_))) | None => {}
-            Some(Err(error)) => return Err((REJECTED, error.to_string())),
+            Some(Err(error)) => return Err(CreationError::Rejected(error.clone())),
         }
         self.broker.wait_for_image(index, deadline).await;
         Ok(())
@@ -175,4 +170,27 @@ fn create_command(spec: &TopicSpec) -> Option<Command> {
         topics: vec![topic],
         validate_only: false,
     })
+}
+
+/// Why an internal topic was not created.
+#[derive(Debug, thiserror::Error)]
+enum CreationError {
+    #[error(transparent)]
+    Controller(ControllerError),
+    #[error(transparent)]
+    Rejected(CommandError),
+    #[error("{0:?}")]
+    Unexpected(Box<Outcome>),
+}
+
+impl CreationError {
+    /// Returns the log message, which is not repeated while it stays the same.
+    fn warning(&self) -> &'static str {
+        match self {
+            CreationError::Controller(_) => "internal topic creation failed",
+            CreationError::Rejected(_) | CreationError::Unexpected(_) => {
+                "internal topic creation rejected"
+            }
+        }
+    }
 }

@@ -68,7 +68,18 @@ pub trait Host: Send + Sync + 'static {
 
     /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
     /// is shutting down.
-    fn persist_epoch(&self, epoch: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>>;
+    fn persist_epoch(
+        &self,
+        epoch: BrokerEpoch,
+    ) -> BoxFuture<'_, Option<Result<(), EpochNotRecorded>>>;
+}
+
+/// A log directory could not store the broker epoch.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct EpochNotRecorded {
+    /// The host's description of the disk error.
+    pub reason: String,
 }
 
 /// The broker's status according to the controller's latest heartbeat response.

@@ -14,23 +14,33 @@ use ottla_rpc::{
     controller::{DescribeQuorumReply, DescribeQuorumRequest, controller_client::ControllerClient},
     convert,
 };
-use ottla_types::{BrokerId, Levels};
+use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
 const RETRY: Duration = Duration::from_millis(25);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why the controllers would reject a broker.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterMismatch {
+    /// The cluster id or the formation id differs.
+    #[error(transparent)]
+    Identity(#[from] CommandError),
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
+}
 
 /// Waits until one controller confirms the cluster id, a `supported` level and, if given, the
 /// quorum's formation id. This needs no quorum leader.
 ///
 /// # Errors
-/// Returns the reason why the responding controllers would reject this broker.
+/// The responding controllers would reject this broker.
 pub async fn check_cluster(
     connector: &Connector,
     controllers: &[(Option<BrokerId>, String)],
     cluster_id: &str,
     formation_id: Option<Uuid>,
     supported: Levels,
-) -> Result<(), String> {
+) -> Result<(), ClusterMismatch> {
     let mut replies = JoinSet::new();
     for (_, address) in controllers {
         replies.spawn(describe_once_formed(connector.clone(), address.clone()));
@@ -42,15 +52,15 @@ pub async fn check_cluster(
     while let Ok(Some(Ok(reply))) = timeout(limit, replies.join_next()).await {
         if reply.cluster_id != cluster_id {
             let expected = reply.cluster_id;
-            verdict = Err(CommandError::InconsistentClusterId { expected }.to_string());
+            verdict = Err(CommandError::InconsistentClusterId { expected }.into());
         } else if formation_id
             .as_ref()
             .is_some_and(|ours| *ours != reply.formation_id)
         {
-            verdict = Err(CommandError::ForgottenByControllers.to_string());
+            verdict = Err(CommandError::ForgottenByControllers.into());
         } else {
             let level = convert::level(reply.finalized_level);
-            return supported.check(level).map_err(|error| error.to_string());
+            return Ok(supported.check(level)?);
         }
         limit = ATTEMPT_TIMEOUT;
     }

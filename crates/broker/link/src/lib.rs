@@ -21,11 +21,11 @@ mod registration;
 mod retry;
 
 pub use api::{
-    Connectors, ControllerError, Host, LinkConfig, LinkStats, QuorumDescription, QuorumReplica,
-    SessionState,
+    Connectors, ControllerError, EpochNotRecorded, Host, LinkConfig, LinkStats, QuorumDescription,
+    QuorumReplica, SessionState,
 };
 pub use cache::MetadataCache;
-pub use cluster_check::check_cluster;
+pub use cluster_check::{ClusterMismatch, check_cluster};
 pub use controller_link::ControllerLink;
 pub use link::thread::{PendingCall, Transport};
 pub use link::{Link, SilentLeader, Staleness};

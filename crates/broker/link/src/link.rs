@@ -31,7 +31,7 @@ use ottla_metadata::{
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId};
 
 use crate::{
-    api::{Host, LinkConfig, LinkStats, SessionState},
+    api::{EpochNotRecorded, Host, LinkConfig, LinkStats, SessionState},
     barrier::Barriers,
     cache::MetadataCache,
     controllers::Controllers,
@@ -193,7 +193,7 @@ impl Link {
         &self,
         incarnation: Uuid,
         epoch: BrokerEpoch,
-        persisted: Result<(), String>,
+        persisted: Result<(), EpochNotRecorded>,
     ) -> bool {
         let registered = self
             .inner

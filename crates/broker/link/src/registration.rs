@@ -13,6 +13,8 @@ use uuid::Uuid;
 use ottla_metadata::{Image, Registration};
 use ottla_types::{BrokerEpoch, PartitionId};
 
+use crate::api::EpochNotRecorded;
+
 const UNREGISTERED: i64 = -1;
 
 pub(crate) struct OwnRegistration {
@@ -107,7 +109,7 @@ impl OwnRegistration {
         &self,
         incarnation: Uuid,
         broker_epoch: BrokerEpoch,
-        recorded: Result<(), String>,
+        recorded: Result<(), EpochNotRecorded>,
     ) -> bool {
         let mut request = self.registration.lock();
         let Some(registration) = request.as_mut() else {
@@ -218,11 +220,23 @@ pub(crate) mod tests {
         let mut first = registration(1, false);
         first.directory_epoch.will_record = true;
         own.replace(first.clone());
-        assert!(!own.on_accepted(first.incarnation, epoch(5), Err("no space".to_owned())));
+        assert!(!own.on_accepted(
+            first.incarnation,
+            epoch(5),
+            Err(EpochNotRecorded {
+                reason: "no space".to_owned()
+            })
+        ));
         assert_eq!(own.epoch(), None);
         let second = own.request().unwrap();
         assert!(!second.directory_epoch.will_record && second.incarnation != first.incarnation);
-        assert!(own.on_accepted(second.incarnation, epoch(6), Err("no space".to_owned())));
+        assert!(own.on_accepted(
+            second.incarnation,
+            epoch(6),
+            Err(EpochNotRecorded {
+                reason: "no space".to_owned()
+            })
+        ));
         assert_eq!(
             own.request().unwrap().directory_epoch,
             first.directory_epoch

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use ottla_coordinator::transaction::ImportProducer;
+use ottla_coordinator::transaction::{ImportProducer, TxnError};
 use ottla_coordinator_runtime::groups::{
     AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
     DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
@@ -20,12 +20,21 @@ use crate::{
 const GROUPS_AT_A_TIME: usize = 64;
 const OFFSETS_PER_COMMIT: usize = 200;
 
+/// Why a coordinator did not store the state that a mirror has copied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImportError {
+    #[error("cannot store a transactional id ({error}): {id}")]
+    Producer { id: String, error: TxnError },
+    #[error(transparent)]
+    Group(GroupError),
+}
+
 /// Fails only if another attempt may work, so that no group or id holds up the others.
 pub(crate) async fn store(
     cx: &Context,
     groups: Vec<GroupImport>,
     producers: Vec<ImportProducer>,
-) -> Result<Vec<(String, Skipped)>, String> {
+) -> Result<Vec<(String, Skipped)>, ImportError> {
     let ids = Vec::from_iter(
         producers
             .iter()
@@ -35,11 +44,14 @@ pub(crate) async fn store(
     let mut skipped = Vec::new();
     for (id, result) in ids.into_iter().zip(results) {
         let Err(error) = result else { continue };
-        let message = format!("cannot store a transactional id ({error}): {id}");
+        let failure = ImportError::Producer {
+            id: id.clone(),
+            error,
+        };
         if error.is_retriable() {
-            return Err(message);
+            return Err(failure);
         }
-        skipped.push((id, Skipped::Refused(message)));
+        skipped.push((id, Skipped::Refused(failure.to_string())));
     }
     let imports = stream::iter(Vec::from_iter(
         groups.into_iter().map(|group| import_group(cx, group)),
@@ -52,7 +64,7 @@ pub(crate) async fn store(
 async fn import_group(
     cx: &Context,
     group: GroupImport,
-) -> Result<Option<(String, Skipped)>, String> {
+) -> Result<Option<(String, Skipped)>, ImportError> {
     let mut is_behind = false;
     let both = async {
         let offsets = import_offsets(cx, &group, &mut is_behind).await?;
@@ -75,7 +87,7 @@ async fn import_group(
             | GroupError::GroupIdNotFound
             | GroupError::InvalidGroupId,
         ) => Skipped::InUse,
-        Err(error) if may_pass(&error) => return Err(error.to_string()),
+        Err(error) if may_pass(&error) => return Err(ImportError::Group(error)),
         Err(error) => Skipped::Refused(format!(
             "cannot store the offsets of a group ({error}): {id}"
         )),

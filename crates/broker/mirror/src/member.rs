@@ -7,6 +7,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use ottla_broker::LedLog;
+use ottla_coordinator::GroupError;
 use ottla_metadata::{MirrorState, codec};
 use ottla_records::{BatchHeader, batches};
 use ottla_rpc::peer::call::Body;
@@ -26,7 +27,7 @@ const FAILING_MIN: Duration = Duration::from_secs(10);
 pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<Reply, MirrorError> {
     let reply = async {
         if broker == cx.broker.broker_id() {
-            return Some(serve(cx, call).await);
+            return Some(serve(cx, call).await.map_err(|error| error.to_string()));
         }
         let body = Body::Mirror(codec::encode(&call).into());
         codec::decode(&cx.peers.call_encoded(broker, body).await?).ok()
@@ -93,7 +94,24 @@ pub(crate) async fn scan(
     Ok(())
 }
 
-pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, String> {
+/// Why this broker cannot serve a call. The caller's message names the broker before this text.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServeError {
+    #[error("the mirror has changed")]
+    MirrorChanged,
+    #[error("it does not lead a copy that has these records")]
+    NotLeader,
+    #[error("it is stopping")]
+    Stopping,
+    #[error("{reason}")]
+    Read { reason: String },
+    #[error(transparent)]
+    Import(#[from] import::ImportError),
+    #[error(transparent)]
+    Rewind(#[from] GroupError),
+}
+
+pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError> {
     match call {
         Call::Progress(mirror) => Ok(Reply::Progress(own_progress(cx, &mirror))),
         Call::Read(id, start, end) => read(cx, id, start..end).await.map(Reply::Batches),
@@ -109,17 +127,13 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, String> {
                 .get(&mirror)
                 .is_some_and(|mirror| mirror.state != MirrorState::Promoted);
             if !is_open || image.mirror_cut(&mirror).version > version {
-                return Err("the mirror has changed".to_owned());
+                return Err(ServeError::MirrorChanged);
             }
-            import::store(cx, groups, producers)
-                .await
-                .map(Reply::Imported)
+            Ok(Reply::Imported(import::store(cx, groups, producers).await?))
         }
         Call::Rewind(mirror) => {
-            let rewound = import::rewind(cx, &mirror).await;
-            rewound
-                .map(|()| Reply::Imported(Vec::new()))
-                .map_err(|error| error.to_string())
+            import::rewind(cx, &mirror).await?;
+            Ok(Reply::Imported(Vec::new()))
         }
         Call::Status => Ok(Reply::Status(
             cx.statuses.lock().clone().into_iter().collect(),
@@ -150,12 +164,12 @@ fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
     progress.collect()
 }
 
-async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<Bytes, String> {
+async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<Bytes, ServeError> {
     let log = cx
         .broker
         .led_log(id)
         .filter(|log| log.is_mirrored && offsets.end <= log.high_watermark);
-    let log = log.ok_or("it does not lead a copy that has these records")?;
+    let log = log.ok_or(ServeError::NotLeader)?;
     read_log(cx, log, offsets).await
 }
 
@@ -164,13 +178,19 @@ pub(crate) async fn read_log(
     cx: &Context,
     log: LedLog,
     offsets: Range<Offset>,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ServeError> {
     let start = offsets.start.max(log.local_start);
     if start >= offsets.end {
         return Ok(Bytes::new());
     }
     let read = move || log.reader.read(start, offsets.end, READ_BYTES, true);
-    let read = cx.broker.on_io_pool(read).await.ok_or("it is stopping")?;
+    let read = cx
+        .broker
+        .on_io_pool(read)
+        .await
+        .ok_or(ServeError::Stopping)?;
     read.map(|(batches, _)| batches)
-        .map_err(|error| error.to_string())
+        .map_err(|error| ServeError::Read {
+            reason: error.to_string(),
+        })
 }

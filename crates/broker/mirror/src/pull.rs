@@ -344,7 +344,7 @@ async fn compare(
     };
     let own = member::read_log(cx, log, last..last.plus(1))
         .await
-        .map_err(Fault::Failing)?;
+        .map_err(|error| Fault::Failing(error.to_string()))?;
     if first(&own).is_none_or(|own| is_same_batch(&own, &theirs)) {
         Ok(())
     } else {

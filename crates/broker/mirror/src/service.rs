@@ -148,6 +148,7 @@ impl Mirrors {
     /// Serves a call of another broker. `None` if it is malformed.
     pub async fn serve(self, call: Bytes) -> Option<Bytes> {
         let reply = member::serve(&self.0, codec::decode(&call).ok()?).await;
+        let reply = reply.map_err(|error| error.to_string());
         Some(codec::encode(&reply).into())
     }
 

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_access::{Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, ResourceType};
+use ottla_access::{
+    Acl, Operation, PatternType, Permission, QuotaEntity, QuotaError, QuotaKind, ResourceType,
+};
 use ottla_broker::ClusterConfigs;
 use ottla_client::{AdminError, ConfigEntry, ConfigResource as Resource, ErrorCode, RequestError};
 use ottla_config::{
@@ -258,12 +260,11 @@ async fn read_acls(
     for acl in acls {
         // Operators stop the source's writers with these, and the writers then move here.
         let is_block = acl == write_block(&acl.resource_name);
-        match acl
-            .validate()
-            .and(acl.check_host())
-            .and((!is_block).then_some(()).ok_or("it stops all writers"))
-        {
-            Ok(()) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
+        match acl.validate().and(acl.check_host()) {
+            Ok(_) if is_block => {
+                notices.push(format!("the ACL {acl} is not copied: it stops all writers"))
+            }
+            Ok(_) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
             Err(reason) => notices.push(format!("the ACL {acl} is not copied: {reason}")),
         }
     }
@@ -290,7 +291,7 @@ async fn read_quotas(
                     QuotaEntity::from_components(&parts)?,
                     key.parse::<QuotaKind>()?,
                 );
-                Ok::<_, String>((
+                Ok::<_, QuotaError>((
                     Setting::Quota(entity, kind),
                     SettingValue::Quota(kind.value(value)?),
                 ))

@@ -207,8 +207,7 @@ impl<'a> Rounds<'a> {
             self.call_all(&brokers, Call::Cut { number, step }, STEP_TIMEOUT)
                 .await?;
         }
-        let barrier = cx.broker.barrier(cx.after(STEP_TIMEOUT)).await;
-        barrier.map_err(|error| RemoteError::Interrupted(error.to_string()))?;
+        cx.broker.barrier(cx.after(STEP_TIMEOUT)).await?;
         let mut image = Image::clone(&cx.broker.image());
         if !cx.broker.runs_cluster_jobs(&image) {
             return Err(RemoteError::Interrupted(
@@ -296,7 +295,12 @@ impl<'a> Rounds<'a> {
         let call_one = |&broker: &BrokerId| async move {
             let reply = async {
                 if broker == cx.broker.broker_id() {
-                    return Some(self.member.serve(cx, call).await);
+                    return Some(
+                        self.member
+                            .serve(cx, call)
+                            .await
+                            .map_err(|error| error.to_string()),
+                    );
                 }
                 codec::decode(&cx.peers.call(broker, codec::encode(&call).into()).await?).ok()
             };
@@ -309,7 +313,7 @@ impl<'a> Rounds<'a> {
                 .flatten();
             let reply =
                 reply.unwrap_or_else(|| Err("it does not respond, or has no bucket".to_owned()));
-            reply.map_err(|reason| RemoteError::Refused(format!("broker {broker}: {reason}")))
+            reply.map_err(|reason| RemoteError::Member { broker, reason })
         };
         join_all(Vec::from_iter(brokers.iter().map(call_one)))
             .await

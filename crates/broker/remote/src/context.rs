@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use ottla_broker::BrokerHandle;
+use ottla_broker::{BrokerHandle, ChangeRemoteError, ControllerError};
 use ottla_bucket::{Bucket, BucketError, Owner};
 use ottla_budget::Tenant;
 use ottla_config::{BACKUP_RETENTION_MS, RemoteConfig, ServerConfig};
@@ -34,9 +34,32 @@ pub enum RemoteError {
     /// A leadership or the metadata changed meanwhile. It is no fault, and the next attempt may work.
     #[error("{0}")]
     Interrupted(String),
+    #[error(transparent)]
+    Controller(#[from] ControllerError),
+    #[error(transparent)]
+    Change(#[from] ChangeRemoteError),
+    #[error("the broker is stopping")]
+    Stopping,
+    /// A broker did not take its part in a backup round. It has sent the reason, or no response.
+    #[error("broker {broker}: {reason}")]
+    Member { broker: BrokerId, reason: String },
     /// It needs an operator.
     #[error("{0}")]
     Refused(String),
+}
+
+impl RemoteError {
+    /// Returns whether the next attempt may work without anything being repaired.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Interrupted(_) | Self::Controller(_) | Self::Change(_) | Self::Stopping => true,
+            Self::Bucket(_)
+            | Self::Local(_)
+            | Self::Command(_)
+            | Self::Member { .. }
+            | Self::Refused(_) => false,
+        }
+    }
 }
 
 /// The other brokers, and this one's transaction coordinator.
@@ -88,8 +111,8 @@ impl Attempts {
     pub(crate) fn record(&mut self, result: Result<(), RemoteError>) {
         match result {
             Ok(()) => *self = Attempts::default(),
-            Err(RemoteError::Interrupted(reason)) if self.interruptions < INTERRUPTIONS_MAX => {
-                tracing::debug!(reason, "interrupted");
+            Err(error) if error.is_transient() && self.interruptions < INTERRUPTIONS_MAX => {
+                tracing::debug!(reason = error.to_string(), "interrupted");
                 self.interruptions += 1;
             }
             Err(error) => self.problem = Some(error.to_string()),
@@ -142,7 +165,7 @@ impl Context {
         let changed = self
             .broker
             .change_remote(command, self.after(COMMAND_TIMEOUT));
-        changed.await.map_err(RemoteError::Interrupted)
+        Ok(changed.await?)
     }
 
     /// Runs a job that may block on the disk or take long.
@@ -150,8 +173,10 @@ impl Context {
         &self,
         job: impl FnOnce() -> Result<T, RemoteError> + Send + 'static,
     ) -> Result<T, RemoteError> {
-        let stopping = || RemoteError::Interrupted("the broker is stopping".to_owned());
-        self.broker.on_io_pool(job).await.ok_or_else(stopping)?
+        self.broker
+            .on_io_pool(job)
+            .await
+            .ok_or(RemoteError::Stopping)?
     }
 
     /// Records the result of a task's attempt, for the log and the health check.

@@ -143,8 +143,7 @@ pub(crate) async fn check_history(
         || (heartbeats.iter()).find(|heartbeat| is_foreign(&cx.broker.image(), era, heartbeat));
     if find().is_some() {
         // Another broker may merely have been ahead.
-        let barrier = cx.broker.barrier(cx.after(TIMEOUT / 3)).await;
-        barrier.map_err(|error| RemoteError::Interrupted(error.to_string()))?;
+        cx.broker.barrier(cx.after(TIMEOUT / 3)).await?;
     }
     find().map_or(Ok(()), |&(id, position)| {
         Err(RemoteError::Refused(format!(

@@ -98,7 +98,8 @@ impl Remote {
             .0
             .member
             .serve(&self.0.cx, codec::decode(&call).ok()?)
-            .await;
+            .await
+            .map_err(|error| error.to_string());
         Some(codec::encode(&reply).into())
     }
 

@@ -143,7 +143,7 @@ impl Tiering {
                 .as_ref()
                 .map_or(0, |()| progress.passes.wrapping_add(1));
             // An interrupted pass is repeated at once, but only once.
-            let repeats = matches!(result, Err(RemoteError::Interrupted(_)))
+            let repeats = result.as_ref().is_err_and(RemoteError::is_transient)
                 && progress.maintenance.is_clean();
             progress.maintained_at = (!repeats).then(|| cx.broker.clock().now());
             progress.maintenance.record(result);

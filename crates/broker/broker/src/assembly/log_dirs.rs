@@ -113,7 +113,7 @@ impl Parts {
         };
         let adopted = self.shared.io_pool.run(adopt).await?;
         adopted
-            .map_err(|reason| self.shared.start_error.set(reason))
+            .map_err(|reason: DuplicateError| self.shared.start_error.set(reason.to_string()))
             .ok()
     }
 
@@ -122,7 +122,7 @@ impl Parts {
         &self,
         image: &Image,
         held: &mut BTreeMap<usize, Vec<FoundLog>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), DuplicateError> {
         let mut holders: BTreeMap<(PartitionId, Arc<str>), Vec<usize>> = BTreeMap::new();
         for (number, logs) in held.iter() {
             for (topic, id, _) in logs {
@@ -137,12 +137,11 @@ impl Parts {
             let Some(winner) = self.winner(image, id, &disks) else {
                 let path =
                     |number: &usize| self.disks[*number].log_dir.path().display().to_string();
-                return Err(format!(
-                    "partition {topic}-{} is in several log directories ({}), and nothing shows which \
-                     copy is current: move the others out of the log directories",
-                    id.partition,
-                    Vec::from_iter(disks.iter().map(path)).join(", ")
-                ));
+                return Err(DuplicateError::Ambiguous {
+                    topic,
+                    id,
+                    directories: disks.iter().map(path).collect(),
+                });
             };
             winners.insert(id, winner);
         }
@@ -157,10 +156,11 @@ impl Parts {
                 // Without the rename, the next start could no longer tell the copies apart.
                 match log_dir.dispose(&topic, id, Disposal::KeepAsStray) {
                     Err(error) if !log_dir.failed() => {
-                        return Err(format!(
-                            "cannot set aside an outdated copy of {topic}-{}: {error}",
-                            id.partition
-                        ));
+                        return Err(DuplicateError::NotSetAside {
+                            topic,
+                            id,
+                            reason: error.to_string(),
+                        });
                     }
                     Ok(_) | Err(_) => {}
                 }
@@ -196,4 +196,26 @@ impl Parts {
             _ => None,
         }
     }
+}
+
+/// Why the broker cannot start with a partition that is in several log directories.
+#[derive(Debug, thiserror::Error)]
+enum DuplicateError {
+    #[error(
+        "partition {topic}-{} is in several log directories ({}), and nothing shows which \
+         copy is current: move the others out of the log directories",
+        .id.partition,
+        .directories.join(", ")
+    )]
+    Ambiguous {
+        topic: Arc<str>,
+        id: PartitionId,
+        directories: Vec<String>,
+    },
+    #[error("cannot set aside an outdated copy of {topic}-{}: {reason}", .id.partition)]
+    NotSetAside {
+        topic: Arc<str>,
+        id: PartitionId,
+        reason: String,
+    },
 }

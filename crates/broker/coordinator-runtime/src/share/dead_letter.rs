@@ -4,7 +4,7 @@
 //! * A record is copied only after its failure is stored, so no consumer accepts it afterwards.
 //! * A record is archived only after its copy is committed. A failover can repeat the copy.
 
-use std::{borrow::Cow, ops::Range, time::Duration};
+use std::{borrow::Cow, error::Error, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use tracing::{info, warn};
@@ -40,6 +40,7 @@ pub(super) async fn run(group: &Group) {
             match copy(group, id).await {
                 Ok(()) => is_idle = false,
                 Err(reason) if warn_after <= clock.instant() => {
+                    let reason = reason.to_string();
                     warn!(group = group.id, partition = %id, reason, "dead letters are delayed");
                     warn_after = clock.instant() + WARNING_INTERVAL;
                 }
@@ -60,8 +61,32 @@ fn pending(group: &Group) -> Vec<PartitionId> {
         .collect()
 }
 
+/// Why the dead letters of a partition must wait.
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error("the coordinator has not stored the share state")]
+    StateNotStored,
+    #[error("the topic was deleted")]
+    SourceDeleted,
+    #[error("the leadership has moved")]
+    NotLeader,
+    #[error("the records cannot be read")]
+    Unreadable,
+    /// The group's settings or the ACLs do not let the dead-letter topic be written.
+    #[error(transparent)]
+    Unusable(Box<dyn Error + Send + Sync>),
+    #[error("the dead-letter topic does not exist")]
+    TargetMissing,
+    #[error("the dead-letter topic has no partition")]
+    TargetWithoutPartition,
+    #[error("topic {name} cannot be created: {outcome}")]
+    NotCreated { name: String, outcome: String },
+    #[error("the dead-letter topic did not accept the write")]
+    NotWritten,
+}
+
 /// Copies and archives at most one batch of a partition's dead letters.
-async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
+async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
     let (env, broker) = (&group.env, &group.env.broker);
     let (letters, ticket) = {
         let mut leader = group.leader.lock();
@@ -69,31 +94,31 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
         (letters.unwrap_or_default(), leader.request_sync(id))
     };
     let stored = group.wait(ticket, env.call_deadline()).await;
-    stored.map_err(|_| "the coordinator has not stored the share state")?;
+    stored.map_err(|_| CopyError::StateNotStored)?;
     let mut end = Offset::saturating(i64::MAX);
     let image = broker.image();
     let topic = image
         .topic_name(id.topic_id)
-        .ok_or("the topic was deleted")?;
-    if let Some(route) = (group.config().dead_letter_topic)(&image, topic)? {
+        .ok_or(CopyError::SourceDeleted)?;
+    if let Some(route) =
+        (group.config().dead_letter_topic)(&image, topic).map_err(CopyError::Unusable)?
+    {
         if let Some(topic) = route.creation {
             return create(env, topic).await;
         }
-        let target = image
-            .topic(&route.name)
-            .ok_or("the dead-letter topic does not exist")?;
+        let target = image.topic(&route.name).ok_or(CopyError::TargetMissing)?;
         let index = id.partition.get().unsigned_abs() as usize % target.partitions.len().max(1);
         let partition = *target
             .partitions
             .keys()
             .nth(index)
-            .ok_or("the dead-letter topic has no partition")?;
+            .ok_or(CopyError::TargetWithoutPartition)?;
         let target = PartitionId {
             topic_id: target.topic_id,
             partition,
         };
         let log = broker.leader_log(id, Isolation::ReadUncommitted);
-        let log = log.map_err(|_| "the leadership has moved")?;
+        let log = log.map_err(|_| CopyError::NotLeader)?;
         let Some(first) = letters.first().map(|letters| letters.offsets.start) else {
             return Ok(());
         };
@@ -102,7 +127,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
         if offsets.contains(&first) {
             let read = broker.read_range(log, offsets.clone(), BATCH_BYTES).await;
             let read = read.ok().filter(|(read, _)| !read.records.is_empty());
-            records = read.ok_or("the records cannot be read")?.0.records;
+            records = read.ok_or(CopyError::Unreadable)?.0.records;
         }
         let source = Source {
             records,
@@ -117,13 +142,13 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
         let permit = env.decoding.acquire().await;
         let read = broker.on_io_pool(move || source.read()).await.flatten();
         drop(permit);
-        let copies = read.ok_or("the records cannot be read")?;
+        let copies = read.ok_or(CopyError::Unreadable)?;
         if copies.count > 0 {
             let append = PeerRequest::Append(target, copies.batch);
             let reply = env
                 .call(|image| image.partition(target)?.leader, append)
                 .await;
-            reply.ok_or("the dead-letter topic did not accept the write")?;
+            reply.ok_or(CopyError::NotWritten)?;
             env.counters.lock().dead_letters += u64::from(copies.count);
         }
         end = copies.end;
@@ -138,7 +163,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), String> {
     Ok(())
 }
 
-async fn create(env: &Env, topic: CreateTopic) -> Result<(), String> {
+async fn create(env: &Env, topic: CreateTopic) -> Result<(), CopyError> {
     let (name, deadline) = (topic.name.clone(), env.call_deadline());
     let command = Command::CreateTopics {
         topics: vec![topic],
@@ -154,7 +179,10 @@ async fn create(env: &Env, topic: CreateTopic) -> Result<(), String> {
     }
     // Each attempt is an entry of the metadata log.
     env.broker.clock().sleep(WARNING_INTERVAL).await;
-    Err(format!("topic {name} cannot be created: {executed:?}"))
+    Err(CopyError::NotCreated {
+        name,
+        outcome: format!("{executed:?}"),
+    })
 }
 
 struct Source {

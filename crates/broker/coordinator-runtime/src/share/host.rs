@@ -1,6 +1,6 @@
 //! What share partitions need from their surroundings: configs, tasks and calls to other brokers.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{error::Error, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -43,8 +43,11 @@ pub struct ShareConfig {
 }
 
 /// Returns where the dead letters of a source topic go, if anywhere. They wait while it fails.
-pub type DeadLetterTopicOf =
-    Box<dyn Fn(&Image, &str) -> Result<Option<DeadLetterTopic>, String> + Send + Sync>;
+pub type DeadLetterTopicOf = Box<
+    dyn Fn(&Image, &str) -> Result<Option<DeadLetterTopic>, Box<dyn Error + Send + Sync>>
+        + Send
+        + Sync,
+>;
 
 /// The topic that receives the records which a share group rejects or delivers too often.
 pub struct DeadLetterTopic {

@@ -19,7 +19,7 @@ use crate::{GroupError, MembershipKey, Now, Topics, memory::heap};
 pub use self::{
     description::{Description, DescriptionUpdate, Node},
     endpoints::{Endpoint, Endpoints, TopicPartitions},
-    topology::{InternalTopic, Layout, Status, Subtopology, Topology},
+    topology::{InternalTopic, Layout, Status, Subtopology, Topology, TopologyError},
 };
 
 use self::assignor::Tasks;

@@ -6,7 +6,7 @@ use tonic::Code;
 use tracing::{debug, info, warn};
 
 use ottla_events::Update;
-use ottla_metadata::{CommandError, Image, Record};
+use ottla_metadata::{CommandError, Image, Record, codec::CodecError};
 use ottla_rpc::{
     controller::{MetadataUpdate, SubscribeRequest},
     convert,
@@ -17,6 +17,23 @@ use super::Link;
 use crate::controllers::{CallError, reconnect_forever};
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a metadata update was not applied.
+#[derive(Debug, thiserror::Error)]
+enum UpdateError {
+    #[error("records: {0}")]
+    Records(CodecError),
+    #[error("image: {0}")]
+    Image(CodecError),
+    #[error("the quorum belongs to cluster {theirs:?}, this broker to {ours:?}")]
+    OtherCluster { theirs: String, ours: String },
+    #[error("{}", CommandError::OtherRecovery)]
+    OtherRecovery,
+    #[error("the image at index {index} is older than the current one")]
+    OlderImage { index: u64 },
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
 
 pub(super) async fn run(link: &Link) {
     reconnect_forever(async || {
@@ -94,17 +111,17 @@ async fn subscribe(link: &Link) -> bool {
 
 /// Keeps the work off the thread that sends the heartbeats. Even a small update takes time in
 /// proportion to the image, and a tenant can cause many in a row (F-9).
-async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), String> {
+async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), UpdateError> {
     let link = link.clone();
     let applying = tokio::task::spawn_blocking(move || apply(&link, &update));
-    applying.await.map_err(|error| error.to_string())?
+    applying.await?
 }
 
 /// Decodes and checks one metadata update, and applies it to the image.
-fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
+fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), UpdateError> {
     let records: Vec<Record> = match &update.records[..] {
         [] => Vec::new(),
-        bytes => Record::decode_all(bytes).map_err(|error| format!("records: {error}"))?,
+        bytes => Record::decode_all(bytes).map_err(UpdateError::Records)?,
     };
     for record in &records {
         if let Record::Cluster { cluster_id, .. } = record {
@@ -112,19 +129,17 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
         }
     }
     if let Some(bytes) = &update.image {
-        let image = Image::decode(bytes).map_err(|error| format!("image: {error}"))?;
+        let image = Image::decode(bytes).map_err(UpdateError::Image)?;
         if let Some(cluster_id) = &image.cluster_id {
             check_cluster_id(link, cluster_id)?;
         }
         let seen = &link.metadata().load().quorum.recoveries;
         if !image.quorum.recoveries.starts_with(seen) {
-            return Err(CommandError::OtherRecovery.to_string());
+            return Err(UpdateError::OtherRecovery);
         }
         let (index, topics) = (image.index, image.topics.len());
         if !link.replace_image(image) {
-            return Err(format!(
-                "the image at index {index} is older than the current one"
-            ));
+            return Err(UpdateError::OlderImage { index });
         }
         info!(index, topics, "metadata image");
     }
@@ -156,13 +171,15 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), String> {
     Ok(())
 }
 
-fn check_cluster_id(link: &Link, theirs: &str) -> Result<(), String> {
+fn check_cluster_id(link: &Link, theirs: &str) -> Result<(), UpdateError> {
     match &link.inner.config.cluster_id {
         Some(ours) if ours != theirs => {
-            let reason =
-                format!("the quorum belongs to cluster {theirs:?}, this broker to {ours:?}");
-            link.inner.rejection.send_replace(Some(reason.clone()));
-            Err(reason)
+            let error = UpdateError::OtherCluster {
+                theirs: theirs.to_owned(),
+                ours: ours.clone(),
+            };
+            link.inner.rejection.send_replace(Some(error.to_string()));
+            Err(error)
         }
         Some(_) | None => Ok(()),
     }
@@ -196,7 +213,10 @@ mod tests {
             Default::default()
         }
 
-        fn persist_epoch(&self, _: BrokerEpoch) -> BoxFuture<'_, Option<Result<(), String>>> {
+        fn persist_epoch(
+            &self,
+            _: BrokerEpoch,
+        ) -> BoxFuture<'_, Option<Result<(), crate::api::EpochNotRecorded>>> {
             Box::pin(async { None })
         }
     }

@@ -14,7 +14,10 @@ use super::{
     protocol::{Call, Report, Step},
     tails::Tails,
 };
-use crate::{context::Context, ownership};
+use crate::{
+    context::{Context, RemoteError},
+    ownership,
+};
 
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// How long the decisions that were made before the pause get to commit.
@@ -39,10 +42,21 @@ struct Cut {
     unknown: Vec<PartitionId>,
 }
 
+/// Why this broker cannot take its part in a backup round.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServeError {
+    #[error("ottla.backup.interval.ms is not set")]
+    BackupsOff,
+    #[error("another round has begun")]
+    Superseded,
+    #[error(transparent)]
+    Upload(#[from] RemoteError),
+}
+
 impl Member {
-    pub(crate) async fn serve(&self, cx: &Context, call: Call) -> Result<Report, String> {
+    pub(crate) async fn serve(&self, cx: &Context, call: Call) -> Result<Report, ServeError> {
         if cx.config.backup_interval_ms.is_none() {
-            return Err("ottla.backup.interval.ms is not set".to_owned());
+            return Err(ServeError::BackupsOff);
         }
         match call {
             Call::Cut { number, step } => self.take_step(cx, number, step).await?,
@@ -50,14 +64,9 @@ impl Member {
                 let mut tails = self.tails.lock().await;
                 let cut = std::mem::take(&mut *self.current(number)?);
                 if cx.era().is_none() {
-                    ownership::check(cx)
-                        .await
-                        .map_err(|error| error.to_string())?;
+                    ownership::check(cx).await?;
                 }
-                let mut report = tails
-                    .upload(cx, number, cut.logs)
-                    .await
-                    .map_err(|error| error.to_string())?;
+                let mut report = tails.upload(cx, number, cut.logs).await?;
                 report.unknown.extend(cut.unknown);
                 return Ok(report);
             }
@@ -73,13 +82,13 @@ impl Member {
         }
     }
 
-    fn current(&self, number: u64) -> Result<parking_lot::MutexGuard<'_, Cut>, String> {
+    fn current(&self, number: u64) -> Result<parking_lot::MutexGuard<'_, Cut>, ServeError> {
         Some(self.cut.lock())
             .filter(|cut| cut.number == number)
-            .ok_or_else(|| "another round has begun".to_owned())
+            .ok_or(ServeError::Superseded)
     }
 
-    async fn take_step(&self, cx: &Context, number: u64, step: Step) -> Result<(), String> {
+    async fn take_step(&self, cx: &Context, number: u64, step: Step) -> Result<(), ServeError> {
         let image = cx.broker.image();
         let read = |step| cx.broker.led_logs(|topic| step_of(&image, topic) == step);
         if step == Step::Transactions {

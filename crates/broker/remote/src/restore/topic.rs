@@ -84,10 +84,7 @@ pub(crate) async fn begin(
         .broker
         .execute(Command::Remote(command), cx.after(COMMAND_TIMEOUT))
         .await;
-    match executed
-        .map_err(|error| RemoteError::Interrupted(error.to_string()))?
-        .1
-    {
+    match executed?.1 {
         Outcome::CreatedTopics(mut results) => Ok(results.remove(0).map(|_| id)?),
         Outcome::Refused(error) => Err(error.into()),
         other => Err(refused(&format!("unexpected outcome {other:?}"))),

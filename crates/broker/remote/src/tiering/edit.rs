@@ -219,7 +219,7 @@ pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
 }
 
 /// Commits the newest manifest in the bucket, if controllers that were restored from an older copy
-/// have forgotten it. Fails with [`RemoteError::Interrupted`] afterwards.
+/// have forgotten it. Fails with a transient error afterwards.
 async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(), RemoteError> {
     let (id, listed) = (local.id, cx.bucket.list(&names::log(local.id)).await?);
     let manifests = listed.iter().filter(|name| name.ends_with(".manifest"));

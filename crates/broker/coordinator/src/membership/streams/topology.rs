@@ -100,6 +100,23 @@ impl Subtopology {
     }
 }
 
+/// Why the structure of a topology is invalid. The text is shown to the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TopologyError {
+    #[error("two subtopologies have the same id")]
+    DuplicateId,
+    #[error("a subtopology id is too long")]
+    IdTooLong,
+    #[error("a changelog topic must not have a partition count")]
+    ChangelogWithPartitions,
+    #[error("a subtopology has no input topic")]
+    NoInput,
+    #[error("several subtopologies read the same topic")]
+    SharedInput,
+    #[error("the partition count of a repartition topic cannot be determined")]
+    UnknownPartitionCount,
+}
+
 impl Topology {
     /// Returns the tasks of one role, as sorted partition numbers by subtopology.
     pub fn tasks(
@@ -145,26 +162,29 @@ impl Topology {
         self.inputs().chain(outputs).collect()
     }
 
-    /// Checks the structure, whatever topics exist. The error is a message for the client.
-    pub fn validate(&self) -> Result<(), &'static str> {
+    /// Checks the structure, whatever topics exist.
+    ///
+    /// # Errors
+    /// The first rule that the topology violates.
+    pub fn validate(&self) -> Result<(), TopologyError> {
         let (subs, counts) = (&self.subtopologies, self.propagate(&|_| 1));
         let mut changelogs = subs.iter().flat_map(|sub| sub.changelogs.values());
         if !subs.is_sorted_by(|first, second| first.id < second.id) {
-            Err("two subtopologies have the same id")
+            Err(TopologyError::DuplicateId)
         } else if subs.iter().any(|sub| sub.id.len() > ID_BYTES_MAX) {
-            Err("a subtopology id is too long")
+            Err(TopologyError::IdTooLong)
         } else if changelogs.any(|topic| topic.partitions.is_some()) {
-            Err("a changelog topic must not have a partition count")
+            Err(TopologyError::ChangelogWithPartitions)
         } else if subs.iter().any(|sub| sub.inputs().next().is_none()) {
-            Err("a subtopology has no input topic")
+            Err(TopologyError::NoInput)
         } else if BTreeSet::from_iter(self.inputs()).len() < self.inputs().count() {
             // Kafka Streams refuses to build this. It would multiply a topic's partitions into tasks.
-            Err("several subtopologies read the same topic")
+            Err(TopologyError::SharedInput)
         } else if self
             .inputs()
             .any(|name| counts.get(name).is_none_or(|count| *count <= 0))
         {
-            Err("the partition count of a repartition topic cannot be determined")
+            Err(TopologyError::UnknownPartitionCount)
         } else {
             Ok(())
         }
