@@ -90,7 +90,7 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
             .node
             .authenticate(client, headers)
             .await
-            .map_err(|(status, reason)| PageError::new(status, reason))?,
+            .map_err(|refusal| PageError::new(refusal.status(), refusal))?,
     };
     client.record_login(&principal);
     let is_anonymous = principal == Principal::anonymous();

@@ -21,6 +21,6 @@ mod router;
 mod state;
 
 pub use guard::{is_allowed_host, is_same_origin};
-pub use node::{BucketState, Credentials, HttpClient, Node, Refusal};
+pub use node::{BucketState, Credentials, HttpClient, NoMetadata, Node, Refusal};
 pub use router::router;
 pub use state::ConsoleConfig;

@@ -16,7 +16,7 @@ use cookie::{Cookie, SameSite};
 use ottla_security::Mechanism;
 use serde::Deserialize;
 
-use crate::{context::Context, error::render, node::Credentials, state::Console};
+use crate::{context::Context, error::render, node::Credentials, node::Refusal, state::Console};
 
 /// Maximum size of the form, which anyone can send.
 const FORM_BYTES_MAX: usize = 64 << 10;
@@ -47,7 +47,7 @@ struct LoginPage<'a> {
     cx: &'a Context,
     user: &'a str,
     next: &'a str,
-    failure: Option<&'a str>,
+    failure: Option<Refusal>,
 }
 
 impl LoginPage<'_> {
@@ -117,14 +117,14 @@ async fn log_in(cx: Context, headers: HeaderMap, Form(form): Form<LoginForm>) ->
             )
                 .into_response()
         }
-        Err((status, reason)) => {
+        Err(refusal) => {
             let page = LoginPage {
                 cx: &cx,
                 user: &form.user,
                 next: &form.next,
-                failure: Some(reason),
+                failure: Some(refusal),
             };
-            (status, render(&page)).into_response()
+            (refusal.status(), render(&page)).into_response()
         }
     }
 }

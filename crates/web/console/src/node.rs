@@ -44,8 +44,45 @@ pub enum Credentials {
     Token(String),
 }
 
-/// Why a request has no user. Status 401 means that a login would help.
-pub type Refusal = (StatusCode, &'static str);
+/// Why an HTTP request is not served for any user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("missing or invalid credentials")]
+    InvalidCredentials,
+    /// The node is secured, but its HTTP listener has no security settings.
+    #[error("set ottla.http.security.listener.name to enable this endpoint")]
+    NoListenerSecurity,
+    #[error("a secured node needs a client certificate or a login")]
+    Anonymous,
+    #[error("cross-site requests are not allowed")]
+    CrossSite,
+    #[error("the users are not loaded yet")]
+    UsersNotLoaded,
+    #[error("the broker is starting")]
+    Starting,
+}
+
+impl Refusal {
+    /// Returns the status of the response. 401 means that a login would help.
+    pub fn status(self) -> StatusCode {
+        match self {
+            Refusal::InvalidCredentials => StatusCode::UNAUTHORIZED,
+            Refusal::NoListenerSecurity | Refusal::Anonymous | Refusal::CrossSite => {
+                StatusCode::FORBIDDEN
+            }
+            Refusal::UsersNotLoaded | Refusal::Starting => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+/// Why a node has no metadata for the console to show.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoMetadata {
+    #[error("This node is not ready: {reason}.")]
+    NotReady { reason: String },
+    #[error("This controller is healthy. Open the console on a broker's HTTP port.")]
+    NotABroker,
+}
 
 /// What the local broker knows of its bucket.
 pub struct BucketState {
@@ -61,7 +98,7 @@ pub struct BucketState {
 /// The metadata, users and ACLs of the local node.
 pub trait Node: Send + Sync + 'static {
     /// Returns the broker's current metadata, or the reason why it has none.
-    fn image(&self) -> Result<Arc<Image>, String>;
+    fn image(&self) -> Result<Arc<Image>, NoMetadata>;
 
     /// Returns why the broker's metadata may be out of date, if it may be.
     fn staleness(&self) -> Option<String>;

@@ -85,16 +85,16 @@ impl SchemaJson {
         (self.schema_type == Some(Format::Protobuf) && is_base64).then_some("serialized")
     }
 
-    /// Returns the content, without a GUID. The error says which part is malformed.
-    pub(crate) fn into_content(self) -> Result<Content, String> {
+    /// Returns the content, without a GUID.
+    pub(crate) fn into_content(self) -> Result<Content, ContentError> {
         let mut references = self.references.unwrap_or_default();
         references.shrink_to_fit();
         Ok(Content {
             format: self.schema_type.unwrap_or_default(),
             text: self.schema.unwrap_or_default(),
             references,
-            metadata: object(self.metadata.as_deref()).ok_or("metadata is not an object")?,
-            rule_set: object(self.rule_set.as_deref()).ok_or("ruleSet is not an object")?,
+            metadata: object(self.metadata.as_deref()).ok_or(ContentError::Metadata)?,
+            rule_set: object(self.rule_set.as_deref()).ok_or(ContentError::RuleSet)?,
             ..Content::default()
         })
     }
@@ -183,4 +183,13 @@ pub(crate) fn without_empty(mut value: Value) -> Value {
         fields.retain(|_, field| !field.is_null() && !field.as_array().is_some_and(Vec::is_empty));
     }
     value
+}
+
+/// The part of a schema's JSON form that is malformed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ContentError {
+    #[error("metadata is not an object")]
+    Metadata,
+    #[error("ruleSet is not an object")]
+    RuleSet,
 }

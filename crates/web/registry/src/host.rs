@@ -9,14 +9,25 @@ use ottla_client::TopicId;
 /// A node's view of the cluster metadata.
 pub trait Host: Send + Sync {
     /// Returns a topic's id. `None` must be confirmed by the controller: the topic did not exist when
-    /// the call began. The error says why the metadata is unavailable.
-    fn topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<TopicId>, String>>;
+    /// the call began.
+    fn topic<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<TopicId>, MetadataUnavailable>>;
     /// Returns whether a topic has one partition and no retention.
     fn is_suitable(&self, name: &str) -> bool;
     /// Returns the replication factor for a new registry topic if one is configured, or `None` while
     /// the brokers of a new cluster are still registering.
     fn replication_factor(&self) -> Option<Option<i16>>;
     fn cluster_id(&self) -> Option<String>;
+}
+
+/// The node cannot confirm that its metadata is current.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct MetadataUnavailable {
+    /// The host's description of the cause.
+    pub reason: String,
 }
 
 /// The authenticated client of a request, which must carry it as an `Arc<dyn Caller>` extension.

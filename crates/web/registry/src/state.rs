@@ -15,7 +15,7 @@ use ottla_client::TopicId;
 
 use crate::{
     compact::Compact,
-    content::{Content, SchemaJson, Version},
+    content::{Content, ContentError, SchemaJson, Version},
     record::{Key, KeyType, Record},
     settings::{self, Mode},
     subject::{context_of, qualify},
@@ -56,6 +56,23 @@ pub(crate) enum Lookup {
     Hash(Uuid),
     /// The versions that refer to this subject and version.
     ReferrersOf(Arc<str>, i32),
+}
+
+/// Why a record of the registry's topic was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SkippedRecord {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Content(#[from] ContentError),
+    #[error("missing id")]
+    MissingId,
+    #[error("missing version")]
+    MissingVersion,
+    #[error("unknown mode")]
+    UnknownMode,
+    #[error("id {id} already belongs to another schema")]
+    IdInUse { id: i32 },
 }
 
 impl State {
@@ -163,11 +180,11 @@ impl State {
         raw_key: &[u8],
         value: &[u8],
         owner: &Tenant,
-    ) -> Result<(), String> {
-        let key = Key::decode(raw_key).map_err(|error| error.to_string())?;
+    ) -> Result<(), SkippedRecord> {
+        let key = Key::decode(raw_key)?;
         let fields: Option<Fields<'_>> = match value {
             [] => None,
-            _ => serde_json::from_slice(value).map_err(|error| error.to_string())?,
+            _ => serde_json::from_slice(value)?,
         };
         if key.encode() != raw_key {
             self.track_variant(&key, raw_key, fields.is_some());
@@ -183,14 +200,14 @@ impl State {
         match (key.keytype, fields) {
             (KeyType::Schema, None) => self.remove(&subject, number),
             (KeyType::Schema, Some(fields)) => {
-                let id = field(&fields, "id").ok_or("missing id")?;
+                let id = field(&fields, "id").ok_or(SkippedRecord::MissingId)?;
                 self.apply_schema(&subject, number, id, value, owner)?;
             }
             (KeyType::Config, Some(mut config)) => {
                 config.retain(|name, value| {
                     value.get() != "null" && !["subject", "offset", "ts"].contains(&name.as_str())
                 });
-                let text = serde_json::to_string(&config).map_err(|error| error.to_string())?;
+                let text = serde_json::to_string(&config)?;
                 self.configs.insert(subject, Compact::verbatim(&text));
             }
             (KeyType::Config, None) => {
@@ -201,12 +218,12 @@ impl State {
             }
             (KeyType::Mode, Some(fields)) => {
                 let mode = field::<String>(&fields, "mode");
-                let mode = settings::parse(&mode.into()).ok_or("unknown mode")?;
+                let mode = settings::parse(&mode.into()).ok_or(SkippedRecord::UnknownMode)?;
                 self.modes.insert(subject, mode);
             }
             (KeyType::Other, _) | (_, None) => {}
             (KeyType::DeleteSubject, Some(fields)) => {
-                let last: i32 = field(&fields, "version").ok_or("missing version")?;
+                let last: i32 = field(&fields, "version").ok_or(SkippedRecord::MissingVersion)?;
                 let live = self
                     .versions(&subject, false)
                     .filter(|version| version.version <= last);
@@ -255,10 +272,10 @@ impl State {
         id: i32,
         value: &[u8],
         owner: &Tenant,
-    ) -> Result<(), String> {
+    ) -> Result<(), SkippedRecord> {
         // Records may carry this id even if the schema has a format that is unknown here.
         self.reserve_id(subject, id);
-        let json: SchemaJson = serde_json::from_slice(value).map_err(|error| error.to_string())?;
+        let json: SchemaJson = serde_json::from_slice(value)?;
         let (deleted, guid) = (
             json.deleted == Some(true),
             json.guid.as_ref().and_then(|guid| guid.parse().ok()),
@@ -278,7 +295,12 @@ impl State {
     }
 
     /// Returns the known content of `id` if it is equal. Fails if `id` stands for another schema.
-    fn share(&self, subject: &str, id: i32, content: Content) -> Result<Arc<Content>, String> {
+    fn share(
+        &self,
+        subject: &str,
+        id: i32,
+        content: Content,
+    ) -> Result<Arc<Content>, SkippedRecord> {
         let context = context_of(subject);
         let Some(known) = self.by_id(context, id) else {
             return Ok(Arc::new(content));
@@ -291,7 +313,7 @@ impl State {
             None if self.is_respelling(subject, [&known.content, &content]) => {
                 Ok(Arc::new(content))
             }
-            None => Err(format!("id {id} already belongs to another schema")),
+            None => Err(SkippedRecord::IdInUse { id }),
         }
     }
 

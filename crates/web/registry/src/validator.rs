@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_schema::{Frame, Schema, SchemaId};
+use ottla_schema::{Frame, PayloadError, Schema, SchemaId};
 
 use crate::{
     content::Version,
-    error::HIDDEN,
+    error::{Error, HIDDEN},
     snapshot::{Snapshot, has_id},
     subject::{context_of, topic_of},
 };
@@ -18,6 +18,28 @@ pub enum SubjectName {
     Fixed(String),
     /// This prefix, followed by the full name of the record's type.
     RecordName(String),
+}
+
+/// Why a key or value fails validation. The text is shown to the producer. Results hold it in a
+/// `Box`, so that they stay small on the produce path.
+#[derive(Debug, thiserror::Error)]
+pub enum ValidationError {
+    /// The framing is malformed, or the data does not match the schema.
+    #[error(transparent)]
+    Payload(PayloadError),
+    #[error("schema {0} is not registered, or you may not see it")]
+    NotRegistered(SchemaId),
+    #[error("schema {id} is not registered under subject '{subject}'")]
+    OtherSubject { id: SchemaId, subject: String },
+    #[error("the schema has no record name")]
+    NoRecordName,
+    #[error("schema {id}: {error}")]
+    Unparsable { id: SchemaId, error: Error },
+    /// The reason could name a field of a referenced schema that the producer may not see.
+    #[error("the data does not match schema {0}: {HIDDEN}")]
+    Hidden(SchemaId),
+    #[error("the validation was interrupted")]
+    Interrupted,
 }
 
 /// Validates the keys or the values of a batch.
@@ -57,8 +79,12 @@ impl<'a> Validator<'a> {
     ///
     /// # Errors
     /// The reason for the producer, with the path of the offending field if there is one.
-    pub fn check(&mut self, data: &[u8], header: Option<&[u8]>) -> Result<(), String> {
-        let frame = Frame::parse(data, header).map_err(|error| error.to_string())?;
+    pub fn check(
+        &mut self,
+        data: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<(), Box<ValidationError>> {
+        let frame = Frame::parse(data, header).map_err(ValidationError::Payload)?;
         if self.last.as_ref().is_none_or(|(id, _)| *id != frame.id) {
             self.last = Some((frame.id, self.resolve(frame.id)?));
         }
@@ -68,17 +94,17 @@ impl<'a> Validator<'a> {
         if let SubjectName::RecordName(prefix) = &self.subject {
             let name = schema
                 .record_name(&frame)
-                .ok_or("the schema has no record name")?;
+                .ok_or(ValidationError::NoRecordName)?;
             self.check_subject(frame.id, &format!("{prefix}{name}"))?;
         }
         if self.payload {
             let validated = schema.validate_while(&frame, self.proceed);
-            validated.map_err(|error| self.shown(frame.id, error.to_string()))?;
+            validated.map_err(|error| self.shown(frame.id, ValidationError::Payload(error)))?;
         }
         Ok(())
     }
 
-    fn resolve(&self, id: SchemaId) -> Result<Option<Arc<Schema>>, String> {
+    fn resolve(&self, id: SchemaId) -> Result<Option<Arc<Schema>>, Box<ValidationError>> {
         if let SubjectName::Fixed(subject) = &self.subject {
             self.check_subject(id, subject)?;
             if !self.payload {
@@ -87,29 +113,29 @@ impl<'a> Validator<'a> {
         }
         let version = self.find(id)?;
         if !(self.proceed)() {
-            return Err("the validation was interrupted".to_owned());
+            return Err(ValidationError::Interrupted.into());
         }
         let schema = self.snapshot.parse(version).map(Some);
-        schema.map_err(|error| self.shown(id, format!("schema {id}: {error}")))
+        schema.map_err(|error| self.shown(id, ValidationError::Unparsable { id, error }))
     }
 
     /// Finds a version that the producer could also read from the registry.
-    fn find(&self, id: SchemaId) -> Result<&Version, String> {
+    fn find(&self, id: SchemaId) -> Result<&Version, Box<ValidationError>> {
         let all = self.snapshot.with_id(id);
         let mut all = all.take_while(|version| context_of(&version.subject).is_empty());
         let found = all.find(|version| match &self.subject {
             SubjectName::Fixed(subject) => *version.subject == **subject,
             SubjectName::RecordName(_) => self.can_see(&version.subject),
         });
-        found.ok_or_else(|| format!("schema {id} is not registered, or you may not see it"))
+        found.ok_or_else(|| ValidationError::NotRegistered(id).into())
     }
 
     /// Returns `reason`, unless it could name a field of a referenced schema that is hidden.
-    fn shown(&self, id: SchemaId, reason: String) -> String {
+    fn shown(&self, id: SchemaId, reason: ValidationError) -> Box<ValidationError> {
         let visible = |subject: &str| self.can_see(subject);
         match self.find(id) {
-            Ok(version) if self.snapshot.are_references_visible(version, &visible) => reason,
-            Ok(_) | Err(_) => format!("the data does not match schema {id}: {HIDDEN}"),
+            Ok(version) if self.snapshot.are_references_visible(version, &visible) => reason.into(),
+            Ok(_) | Err(_) => ValidationError::Hidden(id).into(),
         }
     }
 
@@ -117,7 +143,7 @@ impl<'a> Validator<'a> {
         (self.may_describe)(topic_of(subject))
     }
 
-    fn check_subject(&self, id: SchemaId, subject: &str) -> Result<(), String> {
+    fn check_subject(&self, id: SchemaId, subject: &str) -> Result<(), Box<ValidationError>> {
         if self
             .snapshot
             .versions(subject)
@@ -126,8 +152,9 @@ impl<'a> Validator<'a> {
         {
             return Ok(());
         }
-        Err(format!(
-            "schema {id} is not registered under subject '{subject}'"
-        ))
+        Err(Box::new(ValidationError::OtherSubject {
+            id,
+            subject: subject.to_owned(),
+        }))
     }
 }

@@ -30,10 +30,15 @@ impl Cursor {
     }
 }
 
-impl TryFrom<String> for Cursor {
-    type Error = &'static str;
+/// A `cursor` parameter that cannot be parsed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected partition:start-end")]
+pub(super) struct MalformedCursor;
 
-    fn try_from(text: String) -> Result<Cursor, &'static str> {
+impl TryFrom<String> for Cursor {
+    type Error = MalformedCursor;
+
+    fn try_from(text: String) -> Result<Cursor, MalformedCursor> {
         let ranges = text.split_terminator(',').map(|entry| {
             let (partition, range) = entry.split_once(':')?;
             let (start, end) = range.split_once('-')?;
@@ -45,7 +50,7 @@ impl TryFrom<String> for Cursor {
         ranges
             .collect::<Option<_>>()
             .map(Cursor)
-            .ok_or("expected partition:start-end")
+            .ok_or(MalformedCursor)
     }
 }
 

@@ -21,6 +21,17 @@ const CONVENTIONS: [(&str, &str); 5] = [
 ];
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 
+/// Why a message cannot be sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error(
+        "A dead letter has only the position of its record. The group needs errors.deadletterqueue.copy.record.enable."
+    )]
+    OnlyPosition,
+    #[error("Enter a destination: not every message names its original topic.")]
+    NoDestination,
+}
+
 /// Returns the topic and partition that a record originally came from.
 fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, Option<i32>)> {
     CONVENTIONS.iter().find_map(|(prefix, infix)| {
@@ -45,17 +56,15 @@ pub(super) fn copy(
     source: &str,
     destination: &str,
     keep_headers: bool,
-) -> Result<ProducerRecord, &'static str> {
+) -> Result<ProducerRecord, CopyError> {
     let record = message.record();
     if record.key.or(record.value).is_none() && header(&record, "__dlq.errors.offset").is_some() {
-        return Err(
-            "A dead letter has only the position of its record. The group needs errors.deadletterqueue.copy.record.enable.",
-        );
+        return Err(CopyError::OnlyPosition);
     }
     let (topic, partition) = match origin(&record) {
         Some(origin) if destination.is_empty() || destination == origin.0 => origin,
         None if destination.is_empty() => {
-            return Err("Enter a destination: not every message names its original topic.");
+            return Err(CopyError::NoDestination);
         }
         Some(_) | None => (
             destination,

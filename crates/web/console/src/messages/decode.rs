@@ -7,7 +7,9 @@ use std::{borrow::Cow, cell::OnceCell, collections::HashMap, sync::Arc};
 use ottla_access::{Operation, Resource};
 use ottla_records::Record;
 use ottla_registry::{Snapshot, topic_of};
-use ottla_schema::{Format, Frame, KEY_SCHEMA_ID_HEADER, Schema, SchemaId, VALUE_SCHEMA_ID_HEADER};
+use ottla_schema::{
+    Format, Frame, KEY_SCHEMA_ID_HEADER, PayloadError, Schema, SchemaId, VALUE_SCHEMA_ID_HEADER,
+};
 use serde::de::IgnoredAny;
 
 use super::search::{TopicRequest, View};
@@ -143,7 +145,20 @@ pub(super) fn registry_snapshot(cx: &Context) -> Result<Snapshot, PageError> {
 pub(super) struct Decoder {
     request: TopicRequest,
     snapshot: OnceCell<Result<Snapshot, PageError>>,
-    schemas: HashMap<SchemaId, Result<Arc<Schema>, String>>,
+    schemas: HashMap<SchemaId, Result<Arc<Schema>, DecodeError>>,
+}
+
+/// Why a key or value with a schema id is shown without its schema.
+#[derive(Clone, Debug, thiserror::Error)]
+enum DecodeError {
+    #[error(transparent)]
+    Registry(PageError),
+    #[error("schema {0} is not registered, or you may not see it")]
+    NotRegistered(SchemaId),
+    #[error(transparent)]
+    Unparsable(ottla_registry::Error),
+    #[error("the data does not match schema {id}: {error}")]
+    Mismatch { id: SchemaId, error: PayloadError },
 }
 
 impl Decoder {
@@ -163,7 +178,7 @@ impl Decoder {
         {
             Ok(Some(decoded)) => decoded,
             other => Decoded {
-                problem: other.err(),
+                problem: other.err().map(|error| error.to_string()),
                 ..Decoded::plain(bytes, view)
             },
         }
@@ -210,7 +225,11 @@ impl Decoder {
         )
     }
 
-    fn decode_frame(&mut self, frame: &Frame<'_>, part: Part) -> Result<Decoded<'static>, String> {
+    fn decode_frame(
+        &mut self,
+        frame: &Frame<'_>,
+        part: Part,
+    ) -> Result<Decoded<'static>, DecodeError> {
         let (TopicRequest { cx, topic, .. }, id) = (&self.request, frame.id);
         let bytes = || {
             self.schemas
@@ -226,19 +245,21 @@ impl Decoder {
         }
         let schema = self.schemas.entry(id).or_insert_with(|| {
             let snapshot = self.snapshot.get_or_init(|| registry_snapshot(cx));
-            let snapshot = snapshot.as_ref().map_err(ToString::to_string)?;
+            let snapshot = snapshot
+                .as_ref()
+                .map_err(|error| DecodeError::Registry(error.clone()))?;
             let visible =
                 |subject: &str| cx.allows(Operation::Describe, Resource::topic(topic_of(subject)));
             let version = snapshot.find(id, &part.subject(topic), &visible);
             let version = version
                 .filter(|version| snapshot.are_references_visible(version, &visible))
-                .ok_or_else(|| format!("schema {id} is not registered, or you may not see it"))?;
-            snapshot.parse(version).map_err(|error| error.to_string())
+                .ok_or(DecodeError::NotRegistered(id))?;
+            snapshot.parse(version).map_err(DecodeError::Unparsable)
         });
         let schema = schema.clone()?;
         let text = schema
             .decode(frame)
-            .map_err(|error| format!("the data does not match schema {id}: {error}"))?;
+            .map_err(|error| DecodeError::Mismatch { id, error })?;
         Ok(Decoded {
             encoding: Encoding::Schema(schema.format(), id),
             text: text.into(),

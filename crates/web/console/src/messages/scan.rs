@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use axum::http::StatusCode;
 use futures::future::join_all;
 use ottla_access::{Operation, Resource};
-use ottla_client::{Admin, OffsetSpec, TopicPartition};
+use ottla_client::{Admin, AdminError, OffsetSpec, TopicPartition};
 use tokio::time::Instant;
 
 use super::{
@@ -65,7 +65,7 @@ impl Scan {
                     whole.0.insert(partition, range);
                 }
                 Err(_) if wanted.is_empty() => {}
-                Err(reason) => drop(failed.insert(partition, (wanted, reason))),
+                Err(reason) => drop(failed.insert(partition, (wanted, reason.to_string()))),
             }
         }
         Ok(Scan {
@@ -205,11 +205,20 @@ impl Scan {
     }
 }
 
+/// Why the offsets of a partition are unknown.
+#[derive(Debug, thiserror::Error)]
+enum OffsetsError {
+    #[error("no leader")]
+    NoLeader,
+    #[error(transparent)]
+    Lookup(AdminError),
+}
+
 /// Returns the offsets that a search covers in each partition, or why they are unknown.
 async fn find_offsets(
     request: &TopicRequest,
     admin: &Admin,
-) -> Result<BTreeMap<i32, Result<Range<i64>, String>>, PageError> {
+) -> Result<BTreeMap<i32, Result<Range<i64>, OffsetsError>>, PageError> {
     let (TopicRequest { topic, search, .. }, image) = (request, request.cx.image());
     let requested = match (search.offset, search.order) {
         (Some(offset), Order::Newest) => 0..offset.saturating_add(1),
@@ -227,7 +236,7 @@ async fn find_offsets(
                 state
                     .leader
                     .map(|_| requested.clone())
-                    .ok_or_else(|| "no leader".to_owned()),
+                    .ok_or(OffsetsError::NoLeader),
             )
         })
         .filter(|(index, _)| search.partition.is_none_or(|wanted| wanted == *index))
@@ -265,7 +274,7 @@ async fn find_offsets(
                     (Ok(range), Ok(listed)) => {
                         range.end = range.end.min(listed.offset.unwrap_or(range.end))
                     }
-                    (_, Err(error)) => *entry = Err(error.to_string()),
+                    (_, Err(error)) => *entry = Err(OffsetsError::Lookup(error)),
                     (Err(_), Ok(_)) => {}
                 });
         }

@@ -74,7 +74,7 @@ impl Model {
         key: Vec<u8>,
         value: Option<Vec<u8>>,
         owner: &Tenant,
-    ) -> Result<(), String> {
+    ) -> Result<(), crate::state::SkippedRecord> {
         let state = Arc::make_mut(&mut self.snapshot.state);
         state.apply(&key, value.as_deref().unwrap_or_default(), owner)?;
         self.log.push((key, value, owner.clone()));

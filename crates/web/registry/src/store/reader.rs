@@ -165,7 +165,8 @@ fn apply(state: &mut State, records: &[ConsumerRecord], next: i64) {
             if state.skipped_records <= 100 {
                 warn!(
                     offset = record.offset,
-                    reason, "skipped a schema registry record"
+                    reason = reason.to_string(),
+                    "skipped a schema registry record"
                 );
             }
         }

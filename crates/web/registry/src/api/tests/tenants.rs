@@ -279,7 +279,10 @@ fn no_error_quotes_a_hidden_schema() {
             let may_describe = |topic: &str| is_shown || topic != "secret";
             let snapshot = model.snapshot.clone();
             let mut validator = Validator::new(snapshot, subject, true, &may_describe, &|| true);
-            validator.check(&[0, 0, 0, 0, id], None).unwrap_err()
+            validator
+                .check(&[0, 0, 0, 0, id], None)
+                .unwrap_err()
+                .to_string()
         };
         for message in [
             checked.unwrap().to_string(),
