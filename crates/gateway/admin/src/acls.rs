@@ -30,7 +30,8 @@ pub(crate) fn concrete<T>(
     code: i8,
     from_code: fn(i8) -> Option<T>,
 ) -> Result<T, Rejection> {
-    from_code(code).ok_or_else(|| (ErrorCode::InvalidRequest, format!("invalid {field} {code}")))
+    from_code(code)
+        .ok_or_else(|| Rejection::new(ErrorCode::InvalidRequest, format!("invalid {field} {code}")))
 }
 
 fn optional<T>(

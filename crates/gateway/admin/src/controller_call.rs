@@ -42,7 +42,7 @@ pub(crate) async fn execute<T: Clone>(
         Err(rejection) => vec![Err(rejection); call.items],
     };
     for (entry, result) in entries.into_iter().zip(&results) {
-        entry.finish(result.as_ref().err().map(|(code, _)| *code));
+        entry.finish(result.as_ref().err().map(|rejection| rejection.code));
     }
     results
 }
@@ -58,7 +58,7 @@ pub(crate) async fn execute_one<T>(
     let entries = audit_items(cx, &command);
     let result = submit(cx, command, deadline, false, extract).await;
     for entry in entries {
-        entry.finish(result.as_ref().err().map(|(code, _)| *code));
+        entry.finish(result.as_ref().err().map(|rejection| rejection.code));
     }
     result
 }
@@ -90,7 +90,7 @@ async fn submit<T>(
 ) -> Result<T, Rejection> {
     let executed = cx.execute(command, deadline).await;
     let (index, outcome) =
-        executed.map_err(|error| (error_code::controller(&error), error.to_string()))?;
+        executed.map_err(|error| Rejection::new(error_code::controller(&error), error))?;
     match extract(outcome) {
         Ok(payload) => {
             if !validate_only {
@@ -108,7 +108,7 @@ async fn submit<T>(
 
 /// Converts the controller's error for one item to a Kafka error code and message.
 pub(crate) fn item_result<T>(result: Result<T, CommandError>) -> Result<T, Rejection> {
-    result.map_err(|error| (error_code::command(&error), error.to_string()))
+    result.map_err(|error| Rejection::new(error_code::command(&error), error))
 }
 
 /// Merges local validation errors with the controller's results for the valid items, in request
@@ -139,8 +139,8 @@ mod tests {
         let rejected = || reject(ErrorCode::InvalidRequest, "no");
         let checked = vec![Ok("a"), rejected(), Ok("b"), Ok("c")];
         let submitted = vec![Ok(1), reject(ErrorCode::PolicyViolation, "policy")];
-        let codes =
-            merge_results(checked, submitted).map(|result| result.map_err(|(code, _)| code));
+        let codes = merge_results(checked, submitted)
+            .map(|result| result.map_err(|rejection| rejection.code));
         assert_eq!(
             codes.collect::<Vec<_>>(),
             [

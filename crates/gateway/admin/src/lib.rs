@@ -27,7 +27,7 @@ use ottla_broker::BrokerHandle;
 use ottla_gateway::{Administration, RequestContext, Route};
 use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
-pub use loggers::{InvalidLogLevel, LogLevel, Loggers, ROOT_LOGGER};
+pub use loggers::{InvalidLogLevel, LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
 pub use state::Admin;
 
 impl Administration for Admin {

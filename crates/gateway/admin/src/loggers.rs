@@ -63,6 +63,24 @@ impl FromStr for LogLevel {
     }
 }
 
+/// Why no log level was changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LogLevelError {
+    #[error("the audit log can be turned off only at startup")]
+    AuditOff,
+    #[error("{reason}")]
+    Backend { reason: String },
+}
+
+impl LogLevelError {
+    /// Wraps an error of the logging library.
+    pub fn backend(error: impl fmt::Display) -> LogLevelError {
+        LogLevelError::Backend {
+            reason: error.to_string(),
+        }
+    }
+}
+
 /// Reads and changes the log levels of a process. Changes are lost on restart.
 pub trait Loggers: fmt::Debug + Send + Sync {
     /// Returns every logger, including [`ROOT_LOGGER`], with its effective level.
@@ -74,8 +92,8 @@ pub trait Loggers: fmt::Debug + Send + Sync {
     /// Changes log levels atomically. `None` resets a logger to its startup level.
     ///
     /// # Errors
-    /// Returns a message for the operator if the logging backend rejects the change.
-    fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), String>;
+    /// The change would turn off the audit log, or the logging backend rejects it.
+    fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), LogLevelError>;
 }
 
 /// A [`Loggers`] implementation that rejects all level changes.
@@ -93,8 +111,10 @@ impl Loggers for FixedLoggers {
         name == ROOT_LOGGER
     }
 
-    fn change(&self, _changes: &[(String, Option<LogLevel>)]) -> Result<(), String> {
-        Err("the log levels of this process cannot be changed".to_owned())
+    fn change(&self, _changes: &[(String, Option<LogLevel>)]) -> Result<(), LogLevelError> {
+        Err(LogLevelError::backend(
+            "the log levels of this process cannot be changed",
+        ))
     }
 }
 

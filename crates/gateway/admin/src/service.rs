@@ -4,7 +4,10 @@
 //! `async fn(&RequestContext, Request) -> Result<Response, Rejection>`, and add a row.
 
 use ottla_access::{Operation, Resource, ResourceType};
-use ottla_gateway::{Route, routes, translate::denial};
+use ottla_gateway::{
+    Route, routes,
+    translate::{Rejection, denial},
+};
 use ottla_wire::{Api, ErrorCode};
 
 use crate::{
@@ -26,7 +29,9 @@ macro_rules! operations {
                 };
                 let (response, code, message) = match result.await {
                     Ok(response) => (response, ErrorCode::None, None),
-                    Err((code, message)) => (Default::default(), code, Some(message.into())),
+                    Err(Rejection { code, message }) => {
+                        (Default::default(), code, Some(message.into()))
+                    }
                 };
                 let response = response.with_error_code(code.code()).with_error_message(message);
                 cx.respond(response.with_throttle_time_ms(cx.apply_throttle()))

@@ -15,13 +15,26 @@ use ottla_wire::{Api, decode_request, forwarding::Identity, messages::ApiVersion
 
 use crate::{audit, context::RequestContext, peer::Peer};
 
+/// Why a connection that forwards an identity is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ForwardingError {
+    #[error("an identity can be forwarded only once, after the login")]
+    OutOfTurn,
+    #[error("the forwarded identity is malformed")]
+    Malformed,
+    #[error("an identity can be forwarded only on the inter-broker listener")]
+    WrongListener,
+    #[error("forwarding an identity requires CLUSTER_ACTION")]
+    NotAuthorized,
+}
+
 /// Checks a request against the rules above. Returns the connection's new peer if the request
 /// declares an identity, or the reason to close the connection.
 pub(crate) fn check(
     cx: &RequestContext,
     body: &[u8],
     logged_in: bool,
-) -> Result<Option<Arc<Peer>>, &'static str> {
+) -> Result<Option<Arc<Peer>>, ForwardingError> {
     if let Some(node) = &cx.peer.forwarded_by {
         authorize(&RequestContext {
             peer: Arc::clone(node),
@@ -39,7 +52,7 @@ pub(crate) fn check(
             Ok(_) | Err(_) => return Ok(None),
         };
     if !logged_in || cx.peer.forwarded_by.is_some() {
-        return Err("an identity can be forwarded only once, after the login");
+        return Err(ForwardingError::OutOfTurn);
     }
     authorize(cx)?;
     let (principal, address, is_node) = match Identity::from_fields(&fields) {
@@ -47,7 +60,7 @@ pub(crate) fn check(
         Some(Identity::User { name, address }) => {
             (Principal::user(&name), address.to_canonical(), false)
         }
-        None => return Err("the forwarded identity is malformed"),
+        None => return Err(ForwardingError::Malformed),
     };
     let peer = Peer {
         forwarded_by: Some(Arc::clone(&cx.peer)),
@@ -61,10 +74,10 @@ pub(crate) fn check(
     Ok(Some(Arc::new(peer)))
 }
 
-fn authorize(cx: &RequestContext) -> Result<(), &'static str> {
+fn authorize(cx: &RequestContext) -> Result<(), ForwardingError> {
     if cx.config().server.listeners.inter_broker.as_ref() != Some(&cx.peer.listener) {
-        return Err("an identity can be forwarded only on the inter-broker listener");
+        return Err(ForwardingError::WrongListener);
     }
     cx.authorize(Operation::ClusterAction, Resource::CLUSTER)
-        .map_err(|_| "forwarding an identity requires CLUSTER_ACTION")
+        .map_err(|_| ForwardingError::NotAuthorized)
 }

@@ -49,4 +49,6 @@ pub use metrics::{
     LoginCounts, Stage,
 };
 pub use pattern::matching;
-pub use schema_source::{BatchScope, RecordCheck, RecordPart, SchemaSource};
+pub use schema_source::{
+    BatchScope, RecordCheck, RecordPart, RegistryUnavailable, SchemaSource, SchemaViolation,
+};

@@ -10,8 +10,8 @@ use ottla_records::Record;
 /// A cached view of a schema registry, against which the gateway validates produced records.
 pub trait SchemaSource: fmt::Debug + Send + Sync {
     /// Updates the cached schemas: with `current` to include every completed registration, and
-    /// otherwise if that is due. The error says why the registry is unavailable.
-    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), String>>;
+    /// otherwise if that is due.
+    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), RegistryUnavailable>>;
 
     /// Returns the check for the keys or values of one batch. It runs on a blocking thread.
     fn check<'a>(
@@ -20,6 +20,16 @@ pub trait SchemaSource: fmt::Debug + Send + Sync {
         part: RecordPart,
         rule: SchemaValidation,
     ) -> RecordCheck<'a>;
+}
+
+/// Why records cannot be validated now.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RegistryUnavailable {
+    #[error("this broker has no schema registry")]
+    NoRegistry,
+    /// The registry could not update its cached schemas.
+    #[error("{reason}")]
+    Refresh { reason: String },
 }
 
 /// What a check needs to know about its batch and producer.
@@ -32,12 +42,29 @@ pub struct BatchScope<'a> {
     pub proceed: &'a dyn Fn() -> bool,
 }
 
-/// Validates one record. The error is the message for the producer.
-pub type RecordCheck<'a> = Box<dyn FnMut(&Record<'_>) -> Result<(), String> + 'a>;
+/// Validates one record.
+pub type RecordCheck<'a> = Box<dyn FnMut(&Record<'_>) -> Result<(), SchemaViolation> + 'a>;
+
+/// A key or value that the registry rejects. The text is shown to the producer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid {part}: {reason}")]
+pub struct SchemaViolation {
+    pub part: RecordPart,
+    pub reason: Box<str>,
+}
 
 /// The part of a record that is validated against a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordPart {
     Key,
     Value,
+}
+
+impl fmt::Display for RecordPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RecordPart::Key => "key",
+            RecordPart::Value => "value",
+        })
+    }
 }

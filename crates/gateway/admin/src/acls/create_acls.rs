@@ -3,7 +3,7 @@
 use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_gateway::{
     RequestContext,
-    translate::{Rejection, denial},
+    translate::{Rejection, denial, error_code},
 };
 use ottla_metadata::{Command, Outcome};
 use ottla_types::Level;
@@ -66,14 +66,14 @@ fn parse(cx: &RequestContext, creation: &AclCreation) -> Result<Acl, Rejection> 
             Permission::from_code,
         )?,
     };
-    let invalid = |reason: &str| (ErrorCode::InvalidRequest, reason.to_owned());
+    let invalid = |error| Rejection::new(error_code::acl(error), error);
     if acl.check_host().map_err(invalid)? {
         item_result(cx.image().require_level(Level::V2))?;
     }
     Ok(acl)
 }
 
-fn failed((code, message): Rejection) -> AclCreationResult {
+fn failed(Rejection { code, message }: Rejection) -> AclCreationResult {
     AclCreationResult::default()
         .with_error_code(code.code())
         .with_error_message(Some(message.into()))

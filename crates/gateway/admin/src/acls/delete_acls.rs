@@ -62,7 +62,7 @@ fn row(acl: Acl) -> DeleteAclsMatchingAcl {
         .with_permission_type(acl.permission.code())
 }
 
-fn failed((code, message): Rejection) -> DeleteAclsFilterResult {
+fn failed(Rejection { code, message }: Rejection) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult::default()
         .with_error_code(code.code())
         .with_error_message(Some(message.into()))

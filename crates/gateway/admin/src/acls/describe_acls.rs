@@ -1,7 +1,7 @@
 //! DescribeAcls: lists the ACLs that a filter selects, grouped by resource pattern (KIP-140).
 
 use ottla_access::Acl;
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_wire::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
     delete_acls_request::DeleteAclsFilter,
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     let response = DescribeAclsResponse::default();
     let filter = match parse_filter(cx, &filter) {
         Ok(filter) => filter,
-        Err((code, message)) => {
+        Err(Rejection { code, message }) => {
             return response
                 .with_error_code(code.code())
                 .with_error_message(Some(message.into()));

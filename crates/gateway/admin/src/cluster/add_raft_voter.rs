@@ -17,7 +17,11 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
-    let (code, message) = add(cx, &request).await.err().unzip();
+    let (code, message) = add(cx, &request)
+        .await
+        .err()
+        .map(Rejection::into_parts)
+        .unzip();
     AddRaftVoterResponse::default()
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))

@@ -99,7 +99,7 @@ pub(crate) async fn start(
 ) -> Result<StartBalancerResponse, Rejection> {
     let entry = audit(cx, "start the balancer".to_owned());
     let result = call(cx, Request::Start, request.timeout_ms).await;
-    entry.finish(result.as_ref().err().map(|(code, _)| *code));
+    entry.finish(result.as_ref().err().map(|rejection| rejection.code));
     result.map(|_| StartBalancerResponse::default())
 }
 
@@ -186,14 +186,11 @@ pub(crate) async fn adopt(
 fn topic_id(image: &Image, name: &str) -> Result<TopicId, Rejection> {
     match (image.topic(name), ottla_types::validate_topic_name(name)) {
         (Some(topic), _) => Ok(topic.topic_id),
-        (None, Err(reason)) => reject(ErrorCode::InvalidTopicException, reason),
-        (None, Ok(())) => {
-            let (code, reason) = (
-                ErrorCode::UnknownTopicOrPartition,
-                format!("no topic {name}"),
-            );
-            reject(code, reason)
-        }
+        (None, Err(reason)) => reject(error_code::topic_name(reason), reason),
+        (None, Ok(())) => reject(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("no topic {name}"),
+        ),
     }
 }
 
@@ -202,7 +199,7 @@ async fn call(cx: &RequestContext, request: Request, timeout_ms: i32) -> Result<
     let deadline = cx.controller_deadline(timeout_ms);
     let call = cx.broker().call_balancer(&request, deadline);
     let status = cx.call_controller(deadline, call).await;
-    status.map_err(|error| (error_code::controller(&error), error.to_string()))
+    status.map_err(|error| Rejection::new(error_code::controller(&error), error))
 }
 
 async fn submit(

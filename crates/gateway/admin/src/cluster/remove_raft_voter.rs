@@ -34,7 +34,7 @@ pub(crate) async fn handle(
         Ok(()) => confirm(cx, node_id, deadline).await,
         rejected => rejected,
     };
-    let (code, message) = removed.err().unzip();
+    let (code, message) = removed.err().map(Rejection::into_parts).unzip();
     RemoveRaftVoterResponse::default()
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))
@@ -48,7 +48,7 @@ async fn confirm(
 ) -> Result<(), Rejection> {
     loop {
         let quorum = cx.describe_quorum(deadline).await;
-        let quorum = quorum.map_err(|_| (ErrorCode::RequestTimedOut, INCOMPLETE.to_owned()))?;
+        let quorum = quorum.map_err(|_| Rejection::new(ErrorCode::RequestTimedOut, INCOMPLETE))?;
         if quorum.voters.iter().all(|voter| voter.node_id != node_id) {
             return Ok(());
         }

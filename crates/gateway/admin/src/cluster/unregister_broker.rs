@@ -1,6 +1,6 @@
 //! UnregisterBroker: removes a decommissioned broker from the cluster metadata.
 
-use ottla_gateway::RequestContext;
+use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::Command;
 use ottla_types::BrokerId;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -19,7 +19,7 @@ pub(crate) async fn handle(
         broker_id: BrokerId(request.broker_id.0),
     };
     let executed = execute_one(cx, command, deadline, done);
-    let Err((code, message)) = executed.await else {
+    let Err(Rejection { code, message }) = executed.await else {
         return UnregisterBrokerResponse::default();
     };
     UnregisterBrokerResponse::default()

@@ -30,7 +30,11 @@ pub(crate) async fn handle(
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let response = UpdateFeaturesResponse::default();
-    if let Err((code, reason)) = update(cx, &request).await {
+    if let Err(Rejection {
+        code,
+        message: reason,
+    }) = update(cx, &request).await
+    {
         return response
             .with_error_code(code.code())
             .with_error_message(Some(format!("nothing was updated: {reason}").into()));
@@ -50,7 +54,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
             update,
             direction(cx.version(), update),
         )
-        .map_err(|(code, reason)| (code, format!("{name}: {reason}")))?;
+        .map_err(|rejection| Rejection::new(rejection.code, format!("{name}: {rejection}")))?;
         if CHANGEABLE.contains(&name)
             || cx.image().features.get(name).unwrap_or(&0) != &update.max_version_level
         {
@@ -65,7 +69,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
         .find(|feature| levels.contains_key(**feature) && level < Level::V2)
     {
         let reason = format!("{name}: needs level 2 of ottla.version: see `ottla cluster upgrade`");
-        return Err((ErrorCode::InvalidUpdateVersion, reason));
+        return Err(Rejection::new(ErrorCode::InvalidUpdateVersion, reason));
     }
     if levels.is_empty() {
         return Ok(());
@@ -102,7 +106,7 @@ fn check(
     direction: i8,
 ) -> Result<(), Rejection> {
     let (name, level) = (update.feature.as_str(), update.max_version_level);
-    let invalid = |reason: String| Err((ErrorCode::InvalidUpdateVersion, reason));
+    let invalid = |reason: String| Err(Rejection::new(ErrorCode::InvalidUpdateVersion, reason));
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&direction) {
         return invalid(format!("unknown upgrade type {direction}"));
     }
@@ -148,7 +152,7 @@ mod tests {
             let update = FeatureUpdateKey::default()
                 .with_feature(feature.into())
                 .with_max_version_level(level);
-            check(&finalized, &update, direction).map_err(|(code, _)| code)
+            check(&finalized, &update, direction).map_err(|rejection| rejection.code)
         };
         for direction in UPGRADE..=UNSAFE_DOWNGRADE {
             assert_eq!(update_level("metadata.version", 27, direction), Ok(()));

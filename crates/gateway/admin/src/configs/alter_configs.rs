@@ -49,7 +49,7 @@ pub(crate) async fn handle(
         request.validate_only,
         |resource| match &barrier {
             Ok(()) => replacement(cx, &image, resource).map(Some),
-            Err(error) => Err((error_code::controller(error), error.to_string())),
+            Err(error) => Err(Rejection::new(error_code::controller(error), error)),
         },
     );
     let rows = rows.await.into_iter().map(|row| {

@@ -49,7 +49,7 @@ fn parse_resource(cx: &RequestContext, kind: i8, name: &str) -> Result<ConfigRes
         }
         resource::TOPIC => {
             if let Err(reason) = ottla_types::validate_topic_name(name) {
-                return reject(ErrorCode::InvalidTopicException, reason);
+                return reject(error_code::topic_name(reason), reason);
             }
             // The controller checks that the topic exists, because this broker's metadata may be
             // stale.
@@ -116,11 +116,11 @@ pub(super) fn check(
     let scope = match resource {
         ConfigResource::ClientMetrics(_) => {
             return check_subscription_config(key, value)
-                .map_err(|error| (error_code::alter_subscription(&error), error.to_string()));
+                .map_err(|error| Rejection::new(error_code::alter_subscription(&error), error));
         }
         ConfigResource::Topic(_) => {
             return check_topic_config(key, value)
-                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
+                .map_err(|error| Rejection::new(error_code::config(&error), error));
         }
         ConfigResource::Broker(_) => BrokerScope::One,
         ConfigResource::ClusterDefault
@@ -130,11 +130,12 @@ pub(super) fn check(
             // The brokers write on behalf of this client.
             if key == DEAD_LETTER_TOPIC && !value.trim().is_empty() {
                 (cx.authorize(Operation::Write, Resource::topic(value.trim()))).map_err(denial)?;
-                check_name(&image, &cx.config().server, value.trim())
-                    .map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
+                check_name(&image, &cx.config().server, value.trim()).map_err(|error| {
+                    Rejection::new(error_code::dead_letter_topic(&error), error)
+                })?;
             }
             return check_group_config(key, value, &cx.config().server)
-                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()));
+                .map_err(|error| Rejection::new(error_code::config(&error), error));
         }
     };
     if key == CORDONED_LOG_DIRS && !cx.is_on_controller() {
@@ -142,7 +143,7 @@ pub(super) fn check(
     }
     let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
     check_broker_config(key, value, scope, cluster_default, &cx.config().server)
-        .map_err(|error| (error_code::alter_broker(&error), error.to_string()))
+        .map_err(|error| Rejection::new(error_code::alter_broker(&error), error))
 }
 
 fn check_cordoned(cx: &RequestContext, value: &str) -> Result<(), Rejection> {
@@ -254,7 +255,7 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     }
     let server = Arc::clone(server);
     match tokio::task::spawn_blocking(move || server.check_tls(&current, &configs)).await {
-        Ok(checked) => checked.map_err(|error| (ErrorCode::InvalidRequest, error.to_string())),
+        Ok(checked) => checked.map_err(|error| Rejection::new(ErrorCode::InvalidRequest, error)),
         Err(_) => reject(ErrorCode::InvalidRequest, "the TLS stores cannot be read"),
     }
 }
@@ -331,7 +332,7 @@ pub(super) async fn alter(
         };
         match result {
             Ok(()) => row,
-            Err((code, message)) => row
+            Err(Rejection { code, message }) => row
                 .with_error_code(code.code())
                 .with_error_message(Some(message.into())),
         }

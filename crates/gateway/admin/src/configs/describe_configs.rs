@@ -6,7 +6,7 @@ use ottla_broker::ClusterConfigs;
 use ottla_config::{ConfigEntry, ConfigSource, describe_cluster_default, describe_subscription};
 use ottla_gateway::{
     RequestContext,
-    translate::{Rejection, config_layers, denial, lookup},
+    translate::{Rejection, config_layers, denial, error_code, lookup},
 };
 use ottla_metadata::{ConfigResource, Image};
 use ottla_wire::{
@@ -49,13 +49,13 @@ pub(crate) async fn handle(
         groups += usize::from(resource.resource_type == resource::GROUP);
         let found = if resource.resource_type == resource::GROUP && groups > GROUPS_MAX {
             let reason = format!("a request may describe {GROUPS_MAX} groups");
-            Err((ErrorCode::InvalidRequest, reason))
+            Err(Rejection::new(ErrorCode::InvalidRequest, reason))
         } else {
             entries(cx, &image, resource)
         };
         match found {
             Ok(entries) => row.with_configs(rows(entries, resource, &request)),
-            Err((code, message)) => row
+            Err(Rejection { code, message }) => row
                 .with_error_code(code.code())
                 .with_error_message(Some(message.into())),
         }
@@ -79,9 +79,9 @@ fn entries(
         }
         resource::BROKER => broker(cx, image, name),
         resource::BROKER_LOGGER => loggers(cx, name),
-        resource::GROUP | resource::CLIENT_METRICS if name.is_empty() => Err((
+        resource::GROUP | resource::CLIENT_METRICS if name.is_empty() => Err(Rejection::new(
             ErrorCode::InvalidRequest,
-            "the resource has no name".to_owned(),
+            "the resource has no name",
         )),
         resource::GROUP => {
             Ok(config_layers::group_settings(image, &cx.config().server, name).describe())
@@ -90,7 +90,7 @@ fn entries(
             let resource = ConfigResource::ClientMetrics(name.to_owned());
             Ok(describe_subscription(image.configs_of(&resource)))
         }
-        other => Err((
+        other => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             format!("resource type {other} is not served"),
         )),
@@ -99,9 +99,9 @@ fn entries(
 
 fn topic(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, Rejection> {
     ottla_types::validate_topic_name(name)
-        .map_err(|reason| (ErrorCode::InvalidTopicException, reason.to_owned()))?;
+        .map_err(|error| Rejection::new(error_code::topic_name(error), error))?;
     let topic =
-        lookup::topic_by_name(image, name).map_err(|code| (code, "no such topic".to_owned()))?;
+        lookup::topic_by_name(image, name).map_err(|code| Rejection::new(code, "no such topic"))?;
     let factor = topic
         .partitions
         .values()

@@ -93,7 +93,7 @@ fn delete(resource: &ConfigResource, name: &str) -> Result<AlterConfigOp, Reject
         | ConfigResource::ControllerFile => BrokerScope::All,
     };
     check_broker_config_removal(name, scope)
-        .map_err(|error| (error_code::alter_broker(&error), error.to_string()))?;
+        .map_err(|error| Rejection::new(error_code::alter_broker(&error), error))?;
     Ok(AlterConfigOp::Delete)
 }
 

@@ -32,7 +32,7 @@ pub(super) fn alter(
     let audit = audit(cx, format!("change log levels: {changes:?}"));
     let changed = loggers.change(&changes);
     audit.finish(changed.is_err().then_some(ErrorCode::InvalidConfig));
-    changed.map_err(|reason| (ErrorCode::InvalidConfig, reason))
+    changed.map_err(|reason| Rejection::new(ErrorCode::InvalidConfig, reason))
 }
 
 fn checked(
@@ -50,10 +50,9 @@ fn checked(
             SET => {
                 let level = value(name, config.value.as_ref())?;
                 let level = level.parse::<LogLevel>();
-                Some(
-                    level
-                        .map_err(|error| (ErrorCode::InvalidConfig, format!("{name}: {error}")))?,
-                )
+                Some(level.map_err(|error| {
+                    Rejection::new(ErrorCode::InvalidConfig, format!("{name}: {error}"))
+                })?)
             }
             DELETE if name == ROOT_LOGGER => {
                 return reject(ErrorCode::InvalidRequest, "cannot unset the root log level");
@@ -92,7 +91,7 @@ mod tests {
         let requested = AlterConfigsResource::default().with_configs(vec![config]);
         checked(&FixedLoggers, &requested)
             .map(|_| ())
-            .map_err(|(code, _)| code)
+            .map_err(|rejection| rejection.code)
     }
 
     #[test]

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use ottla_broker::ClusterConfigs;
 use ottla_config::{REMOTE_STORAGE_ENABLE, ServerConfig};
-use ottla_gateway::{RequestContext, translate::Rejection};
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, error_code},
+};
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
 use ottla_types::Level;
-use ottla_wire::ErrorCode;
 
 type Configs = BTreeMap<String, String>;
 
@@ -51,7 +53,7 @@ pub(crate) fn check(
     configs
         .topic(Some(after))
         .check_tiering(was_tiered, obstacle(&image, server, topic))
-        .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))
+        .map_err(|error| Rejection::new(error_code::config(&error), error))
 }
 
 /// Returns why a topic cannot become tiered.

@@ -5,7 +5,7 @@ use ottla_coordinator_runtime::groups::DeleteGroup;
 use ottla_events::Subject;
 use ottla_gateway::{
     RequestContext,
-    translate::{denial, error_code},
+    translate::{Rejection, denial, error_code},
 };
 use ottla_wire::{
     ErrorCode,
@@ -31,15 +31,15 @@ pub(crate) async fn handle(
         .collect();
     let deleted = cx.groups().call_all(names).await;
     let errors = deleted.into_iter().zip(audit).map(|(result, audit)| {
-        let error = (result.err()).map(|error| (error_code::group(&error), error.to_string()));
-        audit.finish(error.as_ref().map(|(code, _)| *code));
+        let error = (result.err()).map(|error| Rejection::new(error_code::group(&error), error));
+        audit.finish(error.as_ref().map(|rejection| rejection.code));
         error
     });
     let denied =
         (denied.into_iter()).map(|id| (id, Some(denial(ErrorCode::GroupAuthorizationFailed))));
     let results = request.groups_names.into_iter().zip(errors).chain(denied);
     let rows = results.map(|(group_id, error)| {
-        let (code, message) = error.unzip();
+        let (code, message) = error.map(Rejection::into_parts).unzip();
         DeletableGroupResult::default()
             .with_group_id(group_id)
             .with_error_code(code.map_or(0, ErrorCode::code))

@@ -23,7 +23,7 @@ macro_rules! handler {
                     Ok(row) => row.with_authorized_operations(
                         cx.authorized_operations(with_operations, Resource::group(&group_id)),
                     ),
-                    Err((code, message)) => DescribedGroup::default()
+                    Err(Rejection { code, message }) => DescribedGroup::default()
                         .with_error_code(code.code())
                         .with_error_message(Some(message.into())),
                 };

@@ -43,7 +43,7 @@ async fn describe_one(
             group_type,
         })
         .await
-        .map_err(|error| (error_code::group(&error), error.to_string()))
+        .map_err(|error| Rejection::new(error_code::group(&error), error))
 }
 
 /// Converts an assignment to one row per existing topic. Fails if the client may not describe one.

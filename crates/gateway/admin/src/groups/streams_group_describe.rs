@@ -40,7 +40,7 @@ pub(crate) async fn handle(cx: &RequestContext, request: Request) -> Response {
         });
         let row = match row {
             Ok(row) => row.with_authorized_operations(operations),
-            Err((code, message)) => DescribedGroup::default()
+            Err(Rejection { code, message }) => DescribedGroup::default()
                 .with_error_code(code.code())
                 .with_error_message(Some(message.into())),
         };

@@ -25,7 +25,11 @@ const PROCESSOR: i8 = 2;
 const SINK: i8 = 3;
 
 pub(crate) async fn handle(cx: &RequestContext, request: Request) -> Response {
-    let (code, message) = update(cx, &request).await.err().unzip();
+    let (code, message) = update(cx, &request)
+        .await
+        .err()
+        .map(Rejection::into_parts)
+        .unzip();
     Response::default()
         .with_error_code(code.map_or(0, ErrorCode::code))
         .with_error_message(message.map(Into::into))
@@ -70,7 +74,7 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
             description: Arc::new(description),
         };
         let updated = cx.groups().call_as(&cx.peer.tenant, update).await;
-        return updated.map_err(|error| (error_code::group(&error), error.to_string()));
+        return updated.map_err(|error| Rejection::new(error_code::group(&error), error));
     };
     reject(ErrorCode::InvalidRequest, problem)
 }

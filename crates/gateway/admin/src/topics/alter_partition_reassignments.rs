@@ -61,7 +61,7 @@ fn row(partition: i32, result: Result<(), Rejection>) -> ReassignablePartitionRe
     let row = ReassignablePartitionResponse::default().with_partition_index(partition);
     match result {
         Ok(()) => row,
-        Err((code, message)) => row
+        Err(Rejection { code, message }) => row
             .with_error_code(code.code())
             .with_error_message(Some(message.into())),
     }

@@ -74,7 +74,7 @@ pub(crate) async fn handle(
             let row = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
             match result {
                 Ok(_) => row,
-                Err((code, message)) => row
+                Err(Rejection { code, message }) => row
                     .with_error_code(code.code())
                     .with_error_message(Some(message.into())),
             }

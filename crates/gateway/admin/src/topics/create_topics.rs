@@ -8,7 +8,7 @@ use ottla_config::{check_topic_configs, level_of_key};
 use ottla_gateway::{
     RequestContext,
     translate::lookup::fresh_topic_id,
-    translate::{Rejection, denial, find_duplicates, first_by, reject, topic_names},
+    translate::{Rejection, denial, error_code, find_duplicates, first_by, reject, topic_names},
 };
 use ottla_metadata::{Command, CommandError, CreateTopic, CreatedTopic, Outcome};
 use ottla_types::BrokerId;
@@ -103,13 +103,13 @@ fn check(cx: &RequestContext, topic: &CreatableTopic) -> Result<CreateTopic, Rej
         return reject(ErrorCode::InvalidRequest, "the topic name is reserved");
     }
     if let Err(reason) = ottla_types::validate_topic_name(name) {
-        return reject(ErrorCode::InvalidTopicException, reason);
+        return reject(error_code::topic_name(reason), reason);
     }
     new_topic(cx, topic).map_err(|rejection| {
         // Prefer TOPIC_ALREADY_EXISTS over validation errors, so that `--if-not-exists` succeeds.
         if cx.image().topic(name).is_some() {
             let error = CommandError::TopicAlreadyExists(name.to_owned());
-            return (ErrorCode::TopicAlreadyExists, error.to_string());
+            return Rejection::new(ErrorCode::TopicAlreadyExists, error);
         }
         rejection
     })
@@ -206,7 +206,8 @@ fn configs(
             );
         }
     }
-    check_topic_configs(&configs).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+    check_topic_configs(&configs)
+        .map_err(|error| Rejection::new(error_code::config(&error), error))?;
     for key in configs.keys() {
         crate::controller_call::item_result(cx.image().require_level(level_of_key(key)))?;
     }
@@ -269,7 +270,10 @@ fn succeeded(
         .with_configs(Some(configs.collect()))
 }
 
-fn failed(row: CreatableTopicResult, (code, message): Rejection) -> CreatableTopicResult {
+fn failed(
+    row: CreatableTopicResult,
+    Rejection { code, message }: Rejection,
+) -> CreatableTopicResult {
     row.with_error_code(code.code())
         .with_error_message(Some(message.into()))
         .with_num_partitions(-1)

@@ -186,7 +186,7 @@ fn row(
                 row
             }
         }
-        Err((code, message)) => {
+        Err(Rejection { code, message }) => {
             let row = DeletableTopicResult::default()
                 .with_name(requested.name)
                 .with_error_code(code.code());

@@ -7,6 +7,7 @@ use ottla_access::Resource;
 use ottla_gateway::{
     RequestContext,
     translate::{
+        error_code,
         lookup::{self, wire_ids},
         topic_names,
     },
@@ -103,7 +104,7 @@ impl Page {
         let Some(topic) = image.topic(name) else {
             let code = match ottla_types::validate_topic_name(name) {
                 Ok(()) => ErrorCode::UnknownTopicOrPartition,
-                Err(_) => ErrorCode::InvalidTopicException,
+                Err(error) => error_code::topic_name(error),
             };
             self.topics.push(unknown(name, code));
             return;

@@ -60,7 +60,7 @@ fn failed(
     // ElectLeaders v0 has no top-level error code.
     match version {
         0 => response,
-        _ => response.with_error_code(rejection.0.code()),
+        _ => response.with_error_code(rejection.code.code()),
     }
 }
 
@@ -115,7 +115,7 @@ fn response(results: Vec<ElectionResult>) -> ElectLeadersResponse {
         let row = PartitionResult::default().with_partition_id(partition);
         let row = match result {
             Ok(()) => row,
-            Err((code, message)) => row
+            Err(Rejection { code, message }) => row
                 .with_error_code(code.code())
                 .with_error_message(Some(message.into())),
         };

@@ -46,7 +46,7 @@ pub(super) fn charge<T>(
 /// Refunds the items that the controller rejected. An item that timed out may have been applied.
 pub(super) fn refund<T>(cx: &RequestContext, charges: &[f64], results: &[Result<T, Rejection>]) {
     for (amount, result) in charges.iter().zip(results) {
-        if let (Some(throttle), Err((code, _))) = (&cx.throttle, result)
+        if let (Some(throttle), Err(Rejection { code, .. })) = (&cx.throttle, result)
             && *code != ErrorCode::RequestTimedOut
         {
             throttle.record(ControllerMutation, -amount);

@@ -3,10 +3,10 @@
 use ottla_events::Subject;
 use ottla_gateway::{
     RequestContext,
-    translate::{Rejection, reject, topic_names},
+    translate::{Rejection, error_code, reject, topic_names},
 };
 use ottla_metadata::{CommandError, Image, PointId};
-use ottla_remote::RemoteError;
+
 use ottla_types::{Level, WallClockMs};
 use ottla_wire::{
     ErrorCode,
@@ -22,7 +22,7 @@ pub(crate) async fn restore(
     let (source, target) = (request.source.to_string(), request.target.to_string());
     for name in [&source, &target] {
         if let Err(reason) = ottla_types::validate_topic_name(name) {
-            return reject(ErrorCode::InvalidTopicException, reason);
+            return reject(error_code::topic_name(reason), reason);
         }
     }
     let time = (request.time_ms >= 0).then_some(WallClockMs(request.time_ms));
@@ -30,7 +30,7 @@ pub(crate) async fn restore(
     let change = format!("restore topic {target} from the backup, source {source}{limit}");
     let entry = audit(cx, change).about(Subject::Topic(target.clone()));
     let result = begin(cx, source, target.clone(), time).await;
-    entry.finish(result.as_ref().err().map(|(code, _)| *code));
+    entry.finish(result.as_ref().err().map(|rejection| rejection.code));
     let point = result?;
     let has_topic = |image: &Image| image.topic(&target).is_some();
     let deadline = cx.default_deadline();
@@ -61,13 +61,5 @@ async fn begin(
     let Ok(result) = ottla_bucket::runtime().spawn(restoring).await else {
         return reject(ErrorCode::UnknownServerError, "the restore was interrupted");
     };
-    match result {
-        Ok(point) => Ok(point),
-        Err(RemoteError::Command(error)) => item_result(Err(error)),
-        Err(RemoteError::Refused(reason)) => reject(ErrorCode::InvalidRequest, reason),
-        Err(RemoteError::Interrupted(reason)) => reject(ErrorCode::RequestTimedOut, reason),
-        Err(error @ (RemoteError::Bucket(_) | RemoteError::Local(_))) => {
-            reject(ErrorCode::KafkaStorageError, error.to_string())
-        }
-    }
+    result.map_err(|error| Rejection::new(error_code::remote(&error), error))
 }

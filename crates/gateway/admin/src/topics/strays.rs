@@ -47,7 +47,7 @@ pub(crate) async fn list(
             .with_error(stray.error.map(Into::into))
     };
     let strays = cx.broker().list_strays().await;
-    let strays = strays.map_err(|error| (error_code::stray(&error), error.to_string()))?;
+    let strays = strays.map_err(|error| Rejection::new(error_code::stray(&error), error))?;
     Ok(ListStraysResponse::default().with_strays(strays.into_iter().map(row).collect()))
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn purge(
     let audit = audit(cx, format!("purge stray partitions {:?}", request.ids));
     let purged = cx.broker().purge_strays(request.ids).await;
     audit.finish(purged.as_ref().err().map(error_code::stray));
-    purged.map_err(|error| (error_code::stray(&error), error.to_string()))?;
+    purged.map_err(|error| Rejection::new(error_code::stray(&error), error))?;
     Ok(PurgeStraysResponse::default())
 }
 

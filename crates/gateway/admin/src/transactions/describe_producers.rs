@@ -28,14 +28,14 @@ pub(crate) async fn handle(
     for topic in request.topics {
         let mut rows = Vec::with_capacity(topic.partition_indexes.len());
         let found = ottla_types::validate_topic_name(&topic.name)
-            .map_err(|_| ErrorCode::InvalidTopicException)
+            .map_err(error_code::topic_name)
             .and_then(|()| cx.topic_by_name(&image, &topic.name));
         for index in topic.partition_indexes {
             let row = PartitionResponse::default().with_partition_index(index);
             let id = found.and_then(|topic| lookup::partition(topic, index));
             rows.push(match describe(cx, id, &mut seen).await {
                 Ok(producers) => row.with_active_producers(producers.iter().map(state).collect()),
-                Err((code, message)) => row
+                Err(Rejection { code, message }) => row
                     .with_error_code(code.code())
                     .with_error_message(Some(message.into())),
             });
@@ -59,7 +59,7 @@ async fn describe(
         return reject(ErrorCode::InvalidRequest, "duplicate partition in request");
     }
     let producers = cx.broker().describe_producers(id).await;
-    producers.map_err(|error| (error_code::describe_producers(&error), error.to_string()))
+    producers.map_err(|error| Rejection::new(error_code::describe_producers(&error), error))
 }
 
 fn state(producer: &ActiveProducer) -> ProducerState {

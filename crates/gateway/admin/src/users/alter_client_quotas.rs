@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_access::{QuotaEntity, QuotaKind};
+use ottla_access::{QuotaEntity, QuotaError, QuotaKind};
 use ottla_gateway::{
     RequestContext,
-    translate::{Rejection, denial, find_duplicates, reject},
+    translate::{Rejection, denial, error_code, find_duplicates, reject},
 };
 use ottla_metadata::{Command, Outcome, QuotaAlteration};
 use ottla_wire::{
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
         Ok(item) if duplicates.contains(&item.entity) => {
             reject(ErrorCode::InvalidRequest, "duplicate entity in request")
         }
-        item => item.map_err(|reason| (ErrorCode::InvalidRequest, reason)),
+        item => item.map_err(|error| Rejection::new(error_code::quota(error), error)),
     }));
     let alterations: Vec<QuotaAlteration> = checked.iter().flatten().cloned().collect();
     let items = alterations.len();
@@ -59,23 +59,23 @@ pub(crate) async fn handle(
     AlterClientQuotasResponse::default().with_entries(rows.collect())
 }
 
-fn parse(entry: &EntryData) -> Result<QuotaAlteration, String> {
+fn parse(entry: &EntryData) -> Result<QuotaAlteration, QuotaError> {
     let entity = parse_entity(&entry.entity)?;
     let mut values = BTreeMap::new();
     for op in &entry.ops {
         let kind: QuotaKind = op.key.parse()?;
         if matches!(entity, QuotaEntity::Ip(_)) != (kind == QuotaKind::ConnectionCreation) {
-            return Err(format!("{} does not apply to this entity type", op.key));
+            return Err(QuotaError::WrongEntityType(kind));
         }
         let value = (!op.remove).then(|| kind.value(op.value)).transpose()?;
         if values.insert(kind, value).is_some() {
-            return Err(format!("duplicate quota key {}", op.key));
+            return Err(QuotaError::DuplicateKey(kind));
         }
     }
     Ok(QuotaAlteration { entity, values })
 }
 
-fn parse_entity(parts: &[EntityData]) -> Result<QuotaEntity, &'static str> {
+fn parse_entity(parts: &[EntityData]) -> Result<QuotaEntity, QuotaError> {
     let parts = (parts.iter()).map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
     QuotaEntity::from_components(&Vec::from_iter(parts))
 }
@@ -86,7 +86,7 @@ fn row(entry: EntryData, error: Option<Rejection>) -> response::EntryData {
             .with_entity_type(part.entity_type)
             .with_entity_name(part.entity_name)
     });
-    let (code, message) = error.unzip();
+    let (code, message) = error.map(Rejection::into_parts).unzip();
     response::EntryData::default()
         .with_entity(entity.collect())
         .with_error_code(code.unwrap_or(ErrorCode::None).code())

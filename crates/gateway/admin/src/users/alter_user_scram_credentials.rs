@@ -81,7 +81,7 @@ pub(crate) async fn handle(
             let result = AlterUserScramCredentialsResult::default().with_user(name.into());
             match outcome {
                 Ok(_) => result.with_error_message(None),
-                Err((code, message)) => result
+                Err(Rejection { code, message }) => result
                     .with_error_code(code.code())
                     .with_error_message(Some(message.into())),
             }

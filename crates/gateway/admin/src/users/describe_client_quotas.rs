@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let (response, filter) = (DescribeClientQuotasResponse::default(), &request.components);
-    if let Err((code, message)) = validate(filter) {
+    if let Err(Rejection { code, message }) = validate(filter) {
         return response
             .with_error_code(code.code())
             .with_error_message(Some(message.into()))

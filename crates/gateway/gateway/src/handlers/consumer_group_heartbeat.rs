@@ -24,11 +24,13 @@ use crate::{context::RequestContext, pattern, translate::Rejection};
 const OWNED_MAX: usize = 200_000;
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
-    serve(cx, request).await.unwrap_or_else(|(code, message)| {
-        Response::default()
-            .with_error_code(code.code())
-            .with_error_message(Some(message.into()))
-    })
+    serve(cx, request)
+        .await
+        .unwrap_or_else(|Rejection { code, message }| {
+            Response::default()
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into()))
+        })
 }
 
 async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Rejection> {
@@ -142,7 +144,7 @@ fn assignor(cx: &RequestContext, name: &str) -> Result<Assignor, Rejection> {
     Assignor::parse_list(enabled)
         .find(|assignor| assignor.as_str() == name)
         .ok_or_else(|| {
-            (
+            Rejection::new(
                 ErrorCode::UnsupportedAssignor,
                 format!("the supported assignors are {enabled}"),
             )
@@ -160,12 +162,8 @@ async fn resolve(cx: &RequestContext, regex: String) -> Result<Pattern, Rejectio
     let visible =
         (topics.into_iter()).filter(move |topic| client.allows_item(Resource::topic(&topic.name)));
     let topics = pattern::matching(cx, regex.clone(), visible, |topic| &topic.name).await;
-    let topics = topics.map_err(|code| {
-        (
-            code,
-            "the pattern is not valid RE2, or too complex".to_owned(),
-        )
-    })?;
+    let topics = topics
+        .map_err(|code| Rejection::new(code, "the pattern is not valid RE2, or too complex"))?;
     let names = topics.iter().map(|topic| &topic.name);
     Ok(Pattern {
         regex,

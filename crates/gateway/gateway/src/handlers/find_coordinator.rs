@@ -15,7 +15,7 @@ use ottla_wire::{
 
 use crate::{
     context::RequestContext,
-    translate::{DENIED, endpoints::live_endpoint},
+    translate::{Rejection, denial, endpoints::live_endpoint},
 };
 
 const GROUP: i8 = 0;
@@ -55,10 +55,8 @@ struct Found {
     port: u16,
 }
 
-type Rejection = (ErrorCode, &'static str);
-
 async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rejection> {
-    let authorize = |resource| cx.authorize_item(resource).map_err(|code| (code, DENIED));
+    let authorize = |resource| cx.authorize_item(resource).map_err(denial);
     let found = match key_type {
         GROUP => {
             authorize(Resource::group(key))?;
@@ -72,11 +70,13 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
             transaction_coordinator(cx, key).await
         }
         SHARE if cx.version() >= 6 => {
-            let invalid = (
-                ErrorCode::InvalidRequest,
-                "the key is not GROUP:TOPIC_ID:PARTITION",
-            );
-            let group_id = group_of_share_key(key).ok_or(invalid)?;
+            let invalid = || {
+                Rejection::new(
+                    ErrorCode::InvalidRequest,
+                    "the key is not GROUP:TOPIC_ID:PARTITION",
+                )
+            };
+            let group_id = group_of_share_key(key).ok_or_else(invalid)?;
             authorize(Resource::group(group_id))?;
             // The group's coordinator also stores its share partitions (ADR 26).
             let found = cx
@@ -84,17 +84,26 @@ async fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<Found, Rej
                 .find_coordinator(group_id, cx.default_deadline());
             found.await.ok()
         }
-        _ => return Err((ErrorCode::InvalidRequest, "unknown coordinator type")),
+        _ => {
+            return Err(Rejection::new(
+                ErrorCode::InvalidRequest,
+                "unknown coordinator type",
+            ));
+        }
     };
-    let node_id = found.ok_or((
-        ErrorCode::CoordinatorNotAvailable,
-        "coordinator not available",
-    ))?;
+    let node_id = found.ok_or_else(|| {
+        Rejection::new(
+            ErrorCode::CoordinatorNotAvailable,
+            "coordinator not available",
+        )
+    })?;
     let image = cx.image();
-    let (_, endpoint) = live_endpoint(&image, node_id, &cx.peer.listener).ok_or((
-        ErrorCode::CoordinatorNotAvailable,
-        "the coordinator is not on this listener",
-    ))?;
+    let (_, endpoint) = live_endpoint(&image, node_id, &cx.peer.listener).ok_or_else(|| {
+        Rejection::new(
+            ErrorCode::CoordinatorNotAvailable,
+            "the coordinator is not on this listener",
+        )
+    })?;
     Ok(Found {
         node_id,
         host: endpoint.host.clone(),
@@ -139,7 +148,7 @@ fn coordinator(key: StrBytes, found: Result<Found, Rejection>) -> Coordinator {
             .with_port(port.into())
             // Kafka sets the error message to "NONE" on success, and some clients print it.
             .with_error_message(Some("NONE".into())),
-        Err((code, message)) => row
+        Err(Rejection { code, message }) => row
             .with_node_id(messages::BrokerId(-1))
             .with_port(-1)
             .with_error_code(code.code())

@@ -23,7 +23,7 @@ pub(super) fn reject_if<const N: usize>(faults: [(bool, &str); N]) -> Result<(),
 }
 
 pub(super) fn rejection(error: GroupError) -> Rejection {
-    (error_code::group(&error), error.to_string())
+    Rejection::new(error_code::group(&error), error)
 }
 
 /// Validates the fields that every heartbeat has. Returns them with the group's configs, and the

@@ -23,7 +23,7 @@ use crate::{
     context::RequestContext,
     translate::{
         endpoints::{controller_id, endpoint, live_endpoint},
-        lookup, topic_names,
+        error_code, lookup, topic_names,
     },
 };
 
@@ -250,7 +250,7 @@ fn find(
     if let Some(topic) = image.topic(name) {
         return Ok(Arc::clone(topic));
     }
-    ottla_types::validate_topic_name(name).map_err(|_| ErrorCode::InvalidTopicException)?;
+    ottla_types::validate_topic_name(name).map_err(error_code::topic_name)?;
     let allowed = request.allow_auto_topic_creation || cx.version() < 4;
     if allowed
         && cx.config().server.topics.auto_create_topics_enable

@@ -66,7 +66,7 @@ pub(super) async fn respond(
     exchange(cx, request)
         .await
         .unwrap_or_else(|error| ShareFetchResponse {
-            error: Some(error),
+            error: Some(error.into_parts()),
             acquisition_lock_timeout_ms: 0,
             topics: Vec::new(),
             node_endpoints: Vec::new(),
@@ -89,7 +89,7 @@ async fn exchange(
     for ((topic_id, index), parsed) in acks::parse(&request) {
         match resolve(cx, &image, topic_id, index).and_then(|id| Ok((id, parsed?))) {
             Ok(entry) => acks.extend([entry]),
-            Err(error) => rows.row(topic_id, index).acknowledge_error = Some(error),
+            Err(error) => rows.row(topic_id, index).acknowledge_error = Some(error.into_parts()),
         }
     }
     let partition_count = session.partitions.len();
@@ -99,7 +99,7 @@ async fn exchange(
         let error = resolve(cx, &image, topic_id, index).err();
         let is_valid = error.is_none();
         if !is_valid || session.added.contains(id) {
-            rows.row(topic_id, index).fetch_error = error;
+            rows.row(topic_id, index).fetch_error = error.map(Rejection::into_parts);
         }
         is_valid
     });
@@ -213,7 +213,7 @@ fn update_session(
         );
     }
     let session = cx.shares().update_session(&update, is_fetch);
-    session.map_err(|error| (error_code::share(error), error.to_string()))
+    session.map_err(|error| Rejection::new(error_code::share(error), error))
 }
 
 fn resolve(
@@ -224,5 +224,5 @@ fn resolve(
 ) -> Result<PartitionId, Rejection> {
     cx.topic(image, &TopicKey::Id(topic_id))
         .and_then(|topic| lookup::partition(topic, index))
-        .map_err(|code| (code, code.name().to_owned()))
+        .map_err(|code| Rejection::new(code, code.name()))
 }

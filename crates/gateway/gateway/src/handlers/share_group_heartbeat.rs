@@ -14,11 +14,13 @@ use super::membership;
 use crate::{context::RequestContext, translate::Rejection};
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
-    serve(cx, request).await.unwrap_or_else(|(code, message)| {
-        Response::default()
-            .with_error_code(code.code())
-            .with_error_message(Some(message.into()))
-    })
+    serve(cx, request)
+        .await
+        .unwrap_or_else(|Rejection { code, message }| {
+            Response::default()
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into()))
+        })
 }
 
 async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Rejection> {

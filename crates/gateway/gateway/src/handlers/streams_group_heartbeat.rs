@@ -33,11 +33,13 @@ const CREATE_TIMEOUT_MS: i32 = 2_000;
 const MISSING_CLIENT_TAGS: i8 = 6;
 
 pub(super) async fn handle(cx: &RequestContext, request: Request) -> Response {
-    serve(cx, request).await.unwrap_or_else(|(code, message)| {
-        Response::default()
-            .with_error_code(code.code())
-            .with_error_message(Some(message.into()))
-    })
+    serve(cx, request)
+        .await
+        .unwrap_or_else(|Rejection { code, message }| {
+            Response::default()
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into()))
+        })
 }
 
 async fn serve(cx: &RequestContext, request: Request) -> Result<Response, Rejection> {

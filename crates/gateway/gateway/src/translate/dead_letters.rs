@@ -25,13 +25,30 @@ const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The hidden group config with the owner's `ADDRESS PRINCIPAL`. Version 0.2 appended `.SOURCE:TARGET`.
 const OWNER: &str = "ottla.share.dead.letter.owner";
 
+/// Why a topic cannot receive the dead letters of a share group.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeadLetterTopicError {
+    #[error("topic {name} does not exist, and {DEAD_LETTER_CREATION} is false")]
+    Missing { name: String },
+    #[error(
+        "whoever named the dead-letter topic lacks {operation} on topic {topic}: grant it, or set {DEAD_LETTER_TOPIC}"
+    )]
+    NotAuthorized { operation: Operation, topic: String },
+    #[error("the name of topic {name} lacks {DEAD_LETTER_PREFIX}={prefix}")]
+    LacksPrefix { name: String, prefix: String },
+    #[error("topic {name} lacks {TOPIC_ENABLE}=true")]
+    NotEnabled { name: String },
+    #[error("topic {name} is compacted, which would discard dead letters")]
+    Compacted { name: String },
+}
+
 /// Returns the dead-letter topic for the records of `source`, or why it cannot be written now.
 pub(crate) fn target(
     image: &Image,
     server: &ServerConfig,
     group_id: &str,
     source: &str,
-) -> Result<Option<DeadLetterTopic>, String> {
+) -> Result<Option<DeadLetterTopic>, DeadLetterTopicError> {
     let settings = group_settings(image, server, group_id);
     let stored = image.configs_of(&ConfigResource::Group(group_id.to_owned()));
     let owner_in = |key: &str| {
@@ -90,9 +107,9 @@ pub(crate) fn target(
         let (partitions, replication_factor) = default_topic_size(image, server);
         target.creation = Some(creation(name, partitions, replication_factor, owner));
     } else {
-        return Err(format!(
-            "topic {name} does not exist, and {DEAD_LETTER_CREATION} is false"
-        ));
+        return Err(DeadLetterTopicError::Missing {
+            name: name.to_owned(),
+        });
     }
     Ok(Some(target))
 }
@@ -103,7 +120,7 @@ fn authorize(
     owner: Option<Subject<'_>>,
     source: &str,
     target: &DeadLetterTopic,
-) -> Result<(), String> {
+) -> Result<(), DeadLetterTopicError> {
     let Some(authorizer) = &server.authorizer else {
         return Ok(());
     };
@@ -120,31 +137,50 @@ fn authorize(
     Ok(())
 }
 
-fn require(is_allowed: bool, operation: Operation, topic: &str) -> Result<(), String> {
-    is_allowed.then_some(()).ok_or_else(|| {
-        format!("whoever named the dead-letter topic lacks {operation} on topic {topic}: grant it, or set {DEAD_LETTER_TOPIC}")
-    })
+fn require(
+    is_allowed: bool,
+    operation: Operation,
+    topic: &str,
+) -> Result<(), DeadLetterTopicError> {
+    is_allowed
+        .then_some(())
+        .ok_or_else(|| DeadLetterTopicError::NotAuthorized {
+            operation,
+            topic: topic.to_owned(),
+        })
 }
 
 /// Checks that a dead-letter topic has the cluster's prefix.
 ///
 /// # Errors
-/// A message that names the prefix.
-pub fn check_name(image: &Image, server: &ServerConfig, name: &str) -> Result<(), String> {
+/// The name lacks the prefix.
+pub fn check_name(
+    image: &Image,
+    server: &ServerConfig,
+    name: &str,
+) -> Result<(), DeadLetterTopicError> {
     let settings = group_settings(image, server, "");
     let prefix = settings.text(DEAD_LETTER_PREFIX);
-    (name.starts_with(prefix).then_some(()))
-        .ok_or_else(|| format!("the name of topic {name} lacks {DEAD_LETTER_PREFIX}={prefix}"))
+    (name.starts_with(prefix).then_some(())).ok_or_else(|| DeadLetterTopicError::LacksPrefix {
+        name: name.to_owned(),
+        prefix: prefix.to_owned(),
+    })
 }
 
-fn check_topic(image: &Image, server: &ServerConfig, name: &str) -> Result<(), String> {
+fn check_topic(
+    image: &Image,
+    server: &ServerConfig,
+    name: &str,
+) -> Result<(), DeadLetterTopicError> {
     let config = ClusterConfigs::new(image, server).topic(image.topic_configs(name).as_deref());
     if !config.accepts_dead_letters {
-        Err(format!("topic {name} lacks {TOPIC_ENABLE}=true"))
+        Err(DeadLetterTopicError::NotEnabled {
+            name: name.to_owned(),
+        })
     } else if config.cleanup_policy.compact || image.internal_topics.contains_key(name) {
-        Err(format!(
-            "topic {name} is compacted, which would discard dead letters"
-        ))
+        Err(DeadLetterTopicError::Compacted {
+            name: name.to_owned(),
+        })
     } else {
         Ok(())
     }

@@ -5,19 +5,27 @@
 //!
 //! Handlers ignore which codes an API version lacks: every response passes through [`for_api`].
 
-use ottla_access::ResourceType;
+use ottla_access::{AclError, QuotaError, ResourceType};
 use ottla_broker::{
     ControllerError, DeleteRecordsError, DescribeProducersError, FetchError, LeaderHint,
     ListOffsetsError, MoveError, NotServed, ProduceError, StrayError,
 };
-use ottla_config::{AlterBrokerError, SubscriptionError};
-use ottla_coordinator_runtime::{groups::GroupError, share::ShareError, transactions::TxnError};
+use ottla_config::{AlterBrokerError, ConfigError, SubscriptionError};
+use ottla_coordinator_runtime::{
+    groups::{GroupError, streams::TopologyError},
+    share::ShareError,
+    transactions::TxnError,
+};
 use ottla_metadata::{CommandError, Image};
 use ottla_records::InvalidBatch;
-use ottla_types::PartitionId;
+use ottla_remote::RemoteError;
+use ottla_types::{PartitionId, TopicNameError};
 use ottla_wire::{Api, ErrorCode};
 
-use crate::{fetch_session::SessionError, telemetry::TelemetryError};
+use crate::{
+    fetch_session::SessionError, schema_source::RegistryUnavailable, telemetry::TelemetryError,
+    translate::dead_letters::DeadLetterTopicError,
+};
 
 /// Replaces a code that the clients of this API version do not know, or would mishandle.
 #[rustfmt::skip]
@@ -245,6 +253,55 @@ pub fn command(error: &CommandError) -> ErrorCode {
         CommandError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
         CommandError::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
     }
+}
+
+/// Returns the Kafka error code for a failed restore of a topic.
+pub fn remote(error: &RemoteError) -> ErrorCode {
+    match error {
+        RemoteError::Command(error) => command(error),
+        RemoteError::Refused(_) | RemoteError::Member { .. } => ErrorCode::InvalidRequest,
+        RemoteError::Interrupted(_)
+        | RemoteError::Controller(_)
+        | RemoteError::Change(_)
+        | RemoteError::Stopping => ErrorCode::RequestTimedOut,
+        RemoteError::Bucket(_) | RemoteError::Local(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns the Kafka error code for an illegal topic name.
+pub fn topic_name(_: TopicNameError) -> ErrorCode {
+    ErrorCode::InvalidTopicException
+}
+
+/// Returns the Kafka error code for a malformed ACL.
+pub fn acl(_: AclError) -> ErrorCode {
+    ErrorCode::InvalidRequest
+}
+
+/// Returns the Kafka error code for an invalid client quota.
+pub fn quota(_: QuotaError) -> ErrorCode {
+    ErrorCode::InvalidRequest
+}
+
+/// Returns the Kafka error code for a rejected topic or group config.
+pub fn config(_: &ConfigError) -> ErrorCode {
+    ErrorCode::InvalidConfig
+}
+
+/// Returns the Kafka error code for a group config that names an unusable dead-letter topic.
+pub fn dead_letter_topic(_: &DeadLetterTopicError) -> ErrorCode {
+    ErrorCode::InvalidConfig
+}
+
+/// Returns the Kafka error code for an invalid topology of a streams group.
+pub fn topology(_: TopologyError) -> ErrorCode {
+    ErrorCode::StreamsInvalidTopology
+}
+
+/// Returns the Produce error code for a batch that cannot be validated against its schemas now.
+pub fn registry(_: &RegistryUnavailable) -> ErrorCode {
+    // Producers retry this code, and know that nothing was written.
+    ErrorCode::NotEnoughReplicas
 }
 
 /// Returns the Kafka error code for a rejected dynamic broker config.

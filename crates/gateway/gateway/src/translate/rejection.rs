@@ -9,15 +9,35 @@ pub const DENIED: &str = "authorization failed";
 
 /// The error code and the error message that a response carries for a request, or for one of its
 /// items.
-pub type Rejection = (ErrorCode, String);
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Rejection {
+    pub code: ErrorCode,
+    pub message: String,
+}
+
+impl Rejection {
+    /// Creates a rejection. The code of a domain error comes from [`super::error_code`].
+    pub fn new(code: ErrorCode, message: impl ToString) -> Rejection {
+        Rejection {
+            code,
+            message: message.to_string(),
+        }
+    }
+
+    /// Returns the values of a response's two error fields.
+    pub fn into_parts(self) -> (ErrorCode, String) {
+        (self.code, self.message)
+    }
+}
 
 /// Returns an `Err` with the given Kafka error code and message.
-pub fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejection> {
-    Err((code, message.into()))
+pub fn reject<T>(code: ErrorCode, message: impl ToString) -> Result<T, Rejection> {
+    Err(Rejection::new(code, message))
 }
 
 pub fn denial(code: ErrorCode) -> Rejection {
-    (code, DENIED.to_owned())
+    Rejection::new(code, DENIED)
 }
 
 pub fn find_duplicates<K: Ord + Clone>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {

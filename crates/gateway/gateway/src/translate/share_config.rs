@@ -58,7 +58,7 @@ fn share_config(image: &Image, server: &Arc<ServerConfig>, group_id: &str) -> Sh
             }
         },
         dead_letter_topic: Box::new(move |image, source| {
-            dead_letters::target(image, &server, &group_id, source)
+            Ok(dead_letters::target(image, &server, &group_id, source)?)
         }),
     }
 }

@@ -225,6 +225,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "config",
             "broker",
             "coordinator-runtime",
+            "remote",
         ],
     ),
     (

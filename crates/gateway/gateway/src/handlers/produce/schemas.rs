@@ -31,7 +31,8 @@ use super::{
 use crate::{
     connection::MemoryPermit,
     context::RequestContext,
-    schema_source::{BatchScope, RecordPart, SchemaSource},
+    schema_source::{BatchScope, RecordPart, RegistryUnavailable, SchemaSource},
+    translate::error_code,
 };
 
 /// Maximum decompressed size of a batch, which is held in memory while it is checked.
@@ -84,12 +85,12 @@ impl Produce {
             }
             let source = match &cx.config().schemas {
                 Some(source) => source.refresh(current).await.map(|()| source),
-                None => Err("this broker has no schema registry".to_owned()),
+                None => Err(RegistryUnavailable::NoRegistry),
             };
             for pending in self.schema_checks() {
-                // Producers retry this code, and know that nothing was written.
-                let unavailable = |reason| Rejection::new(ErrorCode::NotEnoughReplicas, reason);
-                pending.rejection = source.clone().err().map(unavailable);
+                let unavailable =
+                    |error| Rejection::new(error_code::registry(error), error.to_string());
+                pending.rejection = source.as_ref().err().map(unavailable);
                 (pending.checked, pending.errors) = (0, Vec::new());
             }
             let Ok(source) = source else { break };
@@ -247,9 +248,9 @@ impl SchemaCheck {
                 Ok(()) => {}
                 // The verdict on an interrupted record means nothing.
                 Err(_) if is_stopped.get() => break,
-                Err(message) => self.errors.push(RecordError {
+                Err(violation) => self.errors.push(RecordError {
                     batch_index,
-                    message: format!("{message:.512}").into(),
+                    message: format!("{:.512}", violation.to_string()).into(),
                 }),
             }
             self.checked += 1;

@@ -38,12 +38,25 @@ pub(super) fn parse(request: &ShareFetchRequest) -> BTreeMap<(Uuid, i32), Parsed
     all
 }
 
+/// Why the acknowledgements of a partition are malformed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum AckError {
+    #[error("acknowledgement batches must be ascending and disjoint")]
+    OutOfOrder,
+    #[error("a batch needs one acknowledgement type, or one for each offset")]
+    WrongTypeCount,
+    #[error("invalid acknowledgement type")]
+    UnknownType,
+    #[error("the request has too many acknowledgements")]
+    TooMany,
+}
+
 fn append(
     acks: &mut Vec<AckBatch>,
     batch: &AcknowledgementBatch,
     may_renew: bool,
     budget: &mut usize,
-) -> Result<(), &'static str> {
+) -> Result<(), AckError> {
     let previous_end = acks.last().map_or(0, |(offsets, _)| offsets.end.get());
     if ![
         previous_end,
@@ -53,13 +66,13 @@ fn append(
     ]
     .is_sorted()
     {
-        return Err("acknowledgement batches must be ascending and disjoint");
+        return Err(AckError::OutOfOrder);
     }
     let offsets = batch.last_offset - batch.first_offset + 1;
     let offsets_per_type = match batch.acknowledge_types.len() {
         1 => offsets,
         types if i64::try_from(types) == Ok(offsets) => 1,
-        _ => return Err("a batch needs one acknowledgement type, or one for each offset"),
+        _ => return Err(AckError::WrongTypeCount),
     };
     let mut start = Offset::saturating(batch.first_offset);
     for code in &batch.acknowledge_types {
@@ -69,15 +82,13 @@ fn append(
             2 => AckType::Release,
             3 => AckType::Reject,
             4 if may_renew => AckType::Renew,
-            _ => return Err("invalid acknowledgement type"),
+            _ => return Err(AckError::UnknownType),
         };
         let end = start.plus(offsets_per_type);
         match acks.last_mut() {
             Some((last, last_ack)) if (last.end, *last_ack) == (start, ack) => last.end = end,
             _ => {
-                *budget = budget
-                    .checked_sub(1)
-                    .ok_or("the request has too many acknowledgements")?;
+                *budget = budget.checked_sub(1).ok_or(AckError::TooMany)?;
                 acks.push((start..end, ack));
             }
         }

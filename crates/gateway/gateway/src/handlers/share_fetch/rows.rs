@@ -42,14 +42,14 @@ impl Rows {
         for (id, outcome) in outcomes {
             let row = self.row(id.topic_id.uuid(), id.partition.get());
             if let Some(Err(error)) = outcome.acknowledged {
-                row.acknowledge_error = Some(rejection(&error));
+                row.acknowledge_error = Some(rejection(&error).into_parts());
             }
             match outcome.fetched {
                 Some(Ok(delivery)) => {
                     row.records = wire_records(delivery.records);
                     row.acquired = delivery.acquired.iter().map(acquired).collect();
                 }
-                Some(Err(error)) => row.fetch_error = Some(rejection(&error)),
+                Some(Err(error)) => row.fetch_error = Some(rejection(&error).into_parts()),
                 None => {}
             }
             let mut errors = row.fetch_error.iter().chain(&row.acknowledge_error);
@@ -83,7 +83,7 @@ fn acquired(acquired: &Acquired) -> AcquiredRecords {
 fn rejection(error: &PartitionError) -> Rejection {
     match error {
         // Share consumers know the error codes of every Fetch version.
-        PartitionError::Log(error) => (error_code::fetch(error), error.to_string()),
-        PartitionError::Share(error) => (error_code::share(*error), error.to_string()),
+        PartitionError::Log(error) => Rejection::new(error_code::fetch(error), error),
+        PartitionError::Share(error) => Rejection::new(error_code::share(*error), error),
     }
 }

@@ -11,7 +11,7 @@ use ottla_wire::{
 
 use crate::{
     context::RequestContext,
-    translate::{Rejection, denial, reject, topic_names},
+    translate::{Rejection, denial, error_code, reject, topic_names},
 };
 
 const REFERENCES_MAX: usize = 10_000;
@@ -30,7 +30,9 @@ pub(super) fn parse(cx: &RequestContext, sent: &wire::Topology) -> Result<Topolo
         cx.authorize(Operation::Describe, Resource::topic(name))
             .map_err(denial)?;
     }
-    topology.validate().map_err(invalid)?;
+    topology
+        .validate()
+        .map_err(|error| Rejection::new(error_code::topology(error), error))?;
     Ok(topology)
 }
 
@@ -40,8 +42,8 @@ pub(super) fn key_values(rows: &[wire::KeyValue]) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn invalid(message: impl Into<String>) -> Rejection {
-    (ErrorCode::StreamsInvalidTopology, message.into())
+fn invalid(message: impl ToString) -> Rejection {
+    Rejection::new(ErrorCode::StreamsInvalidTopology, message)
 }
 
 struct Parser {

@@ -9,7 +9,7 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::*;
-use crate::schema_source::RecordCheck;
+use crate::schema_source::{RecordCheck, SchemaViolation};
 
 /// Rejects the value `bad`. For `long` it runs the hook, then asks whether to proceed.
 struct Source(Arc<dyn Fn() + Send + Sync>);
@@ -21,22 +21,26 @@ impl std::fmt::Debug for Source {
 }
 
 impl SchemaSource for Source {
-    fn refresh(&self, _: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn refresh(&self, _: bool) -> BoxFuture<'_, Result<(), RegistryUnavailable>> {
         Box::pin(async { Ok(()) })
     }
 
     fn check<'a>(
         &self,
         scope: BatchScope<'a>,
-        _: RecordPart,
+        part: RecordPart,
         _: SchemaValidation,
     ) -> RecordCheck<'a> {
         let hook = Arc::clone(&self.0);
+        let violation = move |reason: &str| SchemaViolation {
+            part,
+            reason: reason.into(),
+        };
         Box::new(move |record| match record.value {
-            Some(b"bad") => Err("bad".to_owned()),
+            Some(b"bad") => Err(violation("bad")),
             Some(b"long") => {
                 hook();
-                (scope.proceed)().then_some(()).ok_or("stopped".to_owned())
+                (scope.proceed)().then_some(()).ok_or(violation("stopped"))
             }
             _ => Ok(()),
         })
