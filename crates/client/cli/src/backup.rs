@@ -85,7 +85,8 @@ struct RestoreArguments {
 }
 
 /// Reads a bucket, and blocks meanwhile. An error must hold no credentials.
-pub type ReadBucket = fn(&BucketArguments, Reading) -> Result<BucketReport, String>;
+pub type ReadBucket =
+    fn(&BucketArguments, Reading) -> Result<BucketReport, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How much of a bucket a backup command reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +129,7 @@ pub(crate) async fn run(arguments: BackupArguments, read: ReadBucket) -> Outcome
     let report = tokio::task::spawn_blocking(move || read(&bucket, reading))
         .await
         .map_err(|error| Failure::failed(error.to_string()))?
-        .map_err(Failure::failed)?;
+        .map_err(|error| Failure::failed(error.to_string()))?;
     let shown = match reading {
         Reading::List => show_list(&report, arguments.common.output),
         Reading::Verify => show_verified(&report, arguments.common.output),

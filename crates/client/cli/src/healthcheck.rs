@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: &HealthcheckArguments) -> Outcome {
     let error = match runtime.block_on(security.http(request)) {
         Ok((200, body)) => return print(&body),
         Ok((status, body)) => one_line(&format!("{status}: {}", body.trim())),
-        Err(error) => error,
+        Err(error) => error.to_string(),
     };
     Err(Failure::failed(error).context(&arguments.url))
 }

@@ -101,7 +101,8 @@ fn parse_quota(text: &str) -> Result<(QuotaKind, f64), String> {
         .ok()
         .filter(|number: &f64| number.is_finite() && *number > 0.0);
     Ok((
-        key.parse()?,
+        key.parse::<QuotaKind>()
+            .map_err(|error| error.to_string())?,
         number.ok_or_else(|| format!("{value:?} is not a positive number"))?,
     ))
 }

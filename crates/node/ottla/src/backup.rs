@@ -2,38 +2,54 @@
 
 use std::collections::BTreeSet;
 
-use ottla_bucket::{Bucket, BucketError};
+use ottla_bucket::{Bucket, BucketError, OpenError};
 use ottla_cli::{BucketArguments, BucketReport, Reading, RestorePoint};
-use ottla_config::ServerConfig;
+use ottla_config::{ConfigErrors, ServerConfig};
+use ottla_server::ExitReason;
 
 /// The options are secret, so they have no argument, which other users of the machine could see.
 const OPTIONS_VARIABLE: &str = "OTTLA_REMOTE_STORAGE_OPTIONS";
 const CACHE_BYTES: usize = 64 << 20;
 
-pub(crate) fn read(arguments: &BucketArguments, reading: Reading) -> Result<BucketReport, String> {
+/// Why a backup command cannot read its bucket.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error("{0}")]
+    Sources(ExitReason),
+    #[error("invalid configuration:\n{0}")]
+    Config(ConfigErrors),
+    #[error("no bucket is named: use --url, or --config with ottla.remote.storage.url")]
+    NoBucket,
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
+
+pub(crate) fn read(
+    arguments: &BucketArguments,
+    reading: Reading,
+) -> Result<BucketReport, ReadError> {
     let (url, options) = locate(arguments)?;
     let store = ottla_bucket::open(url.trim_end_matches('/'), &options)?;
     let bucket = Bucket::new(store, CACHE_BYTES);
     let report = ottla_bucket::runtime().block_on(inspect(&bucket, arguments.time, reading));
-    report.map_err(|error| error.to_string())
+    Ok(report?)
 }
 
 /// Returns the URL and the options of the bucket.
-fn locate(arguments: &BucketArguments) -> Result<(String, String), String> {
+fn locate(arguments: &BucketArguments) -> Result<(String, String), ReadError> {
     if let Some(url) = &arguments.url {
         let options = std::env::var(OPTIONS_VARIABLE).unwrap_or_default();
         return Ok((url.clone(), options));
     }
     let sources = ottla_server::read_sources(arguments.config.clone(), Vec::new())
-        .map_err(|reason| reason.to_string())?;
-    let loaded = ServerConfig::load(&sources)
-        .map_err(|errors| format!("invalid configuration:\n{errors}"))?;
+        .map_err(ReadError::Sources)?;
+    let loaded = ServerConfig::load(&sources).map_err(ReadError::Config)?;
     let remote = loaded.config.remote;
     remote
         .map(|remote| (remote.url, remote.options))
-        .ok_or_else(|| {
-            "no bucket is named: use --url, or --config with ottla.remote.storage.url".to_owned()
-        })
+        .ok_or(ReadError::NoBucket)
 }
 
 async fn inspect(

@@ -66,9 +66,12 @@ fn run_client(command: ottla_cli::Command, matches: &ArgMatches) -> ExitCode {
         );
         return recovered.map_or_else(|reason| exit(&reason), |()| ExitCode::SUCCESS);
     }
-    ottla_cli::run(command, matches, backup::read, |source| {
-        Box::pin(mirror::survey(source))
-    })
+    ottla_cli::run(
+        command,
+        matches,
+        |bucket, reading| Ok(backup::read(bucket, reading)?),
+        |source| Box::pin(async { Ok(mirror::survey(source).await?) }),
+    )
 }
 
 fn print_completion(arguments: &CompletionArguments) -> ExitCode {

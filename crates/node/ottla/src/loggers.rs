@@ -10,7 +10,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use ottla_server::{LogLevel, Loggers, ROOT_LOGGER};
+use ottla_server::{LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
@@ -51,7 +51,7 @@ const LOGGERS: [&str; 33] = [
 ];
 
 /// Callback that installs a new string of log filter directives.
-type Apply = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+type Apply = Box<dyn Fn(&str) -> Result<(), LogLevelError> + Send + Sync>;
 
 pub(crate) struct ProcessLoggers {
     /// Log filter directives given at startup.
@@ -119,12 +119,12 @@ impl Loggers for ProcessLoggers {
             || (LOGGERS.contains(&top) && modules.split("::").all(module))
     }
 
-    fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), String> {
+    fn change(&self, changes: &[(String, Option<LogLevel>)]) -> Result<(), LogLevelError> {
         let mut changed = self.changed();
         let mut after = changed.clone();
         for (name, level) in changes {
             if name == "audit" && level.is_some_and(|level| level < LogLevel::Info) {
-                return Err("the audit log can be turned off only at startup".to_owned());
+                return Err(LogLevelError::AuditOff);
             }
             if is_kafka_logger(name) {
                 tracing::warn!(logger = name, "accepted a log level without effect");
@@ -225,7 +225,7 @@ mod tests {
         let applied = Arc::new(Mutex::new(String::new()));
         let seen = Arc::clone(&applied);
         let apply = move |directives: &str| {
-            EnvFilter::try_new(directives).map_err(|error| error.to_string())?;
+            EnvFilter::try_new(directives).map_err(LogLevelError::backend)?;
             *seen.lock().unwrap() = directives.to_owned();
             Ok(())
         };

@@ -16,6 +16,8 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
+use ottla_server::LogLevelError;
+
 use crate::{
     arguments::{LogFormat, Logging},
     loggers::ProcessLoggers,
@@ -58,8 +60,8 @@ fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers
         .with(filter)
         .init();
     let apply = move |directives: &str| {
-        let filter = EnvFilter::try_new(directives).map_err(|error| error.to_string())?;
-        handle.reload(filter).map_err(|error| error.to_string())
+        let filter = EnvFilter::try_new(directives).map_err(LogLevelError::backend)?;
+        handle.reload(filter).map_err(LogLevelError::backend)
     };
     Ok(Arc::new(ProcessLoggers::new(directives, Box::new(apply))))
 }

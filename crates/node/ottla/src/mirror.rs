@@ -2,9 +2,10 @@
 
 use ottla_cli::{MirrorSource, SourceReport, SourceTopic};
 use ottla_metadata::MirrorOptions;
+use ottla_mirror::MirrorError;
 use ottla_types::SecretBytes;
 
-pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, String> {
+pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, MirrorError> {
     let properties = source
         .properties
         .iter()
@@ -19,8 +20,7 @@ pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, String>
         skips_access: source.skips_access,
         ..MirrorOptions::default()
     };
-    let survey = ottla_mirror::survey(&options).await;
-    let survey = survey.map_err(|error| error.to_string())?;
+    let survey = ottla_mirror::survey(&options).await?;
     let topics = survey.topics.into_iter().map(|topic| SourceTopic {
         name: topic.name,
         partitions: topic.partitions,

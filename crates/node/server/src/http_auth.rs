@@ -35,7 +35,6 @@ use crate::{
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// The time for which a verified `Authorization` header needs no new password hash.
 const HEADER_LIFETIME: Duration = Duration::from_secs(60);
-const UNAUTHORIZED: Refusal = (StatusCode::UNAUTHORIZED, "missing or invalid credentials");
 
 pub(crate) struct HttpAuth {
     pub(crate) listener: Arc<ListenerSecurity>,
@@ -47,7 +46,7 @@ pub(crate) struct HttpAuth {
     public_metrics: Option<bool>,
     hides_names: bool,
     /// Why anonymous clients get only the public endpoints, if they could bypass Kafka's logins.
-    anonymous_refusal: Option<&'static str>,
+    anonymous_refusal: Option<Refusal>,
     /// Allows one password hash at a time, so that a login flood uses at most one core.
     hashing: Budget,
 }
@@ -69,9 +68,9 @@ impl HttpAuth {
             .iter()
             .any(|listener| Some(&listener.name) == name);
         let anonymous_refusal = match name {
-            None => Some("set ottla.http.security.listener.name to enable this endpoint"),
+            None => Some(Refusal::NoListenerSecurity),
             Some(_) if serves_kafka || config.console.anonymous_full_access => None,
-            Some(_) => Some("a secured node needs a client certificate or a login"),
+            Some(_) => Some(Refusal::Anonymous),
         };
         let named = name.map(|name| security.listener(name));
         HttpAuth {
@@ -103,9 +102,7 @@ impl HttpAuth {
     ) -> Result<Principal, Refusal> {
         if self.listener.sasl().is_none() {
             return match self.anonymous_refusal {
-                Some(reason) if client.principal == Principal::anonymous() => {
-                    Err((StatusCode::FORBIDDEN, reason))
-                }
+                Some(reason) if client.principal == Principal::anonymous() => Err(reason),
                 Some(_) | None => Ok(client.principal.clone()),
             };
         }
@@ -113,7 +110,7 @@ impl HttpAuth {
         let header = headers
             .get(AUTHORIZATION)
             .and_then(|value| value.to_str().ok())
-            .ok_or(UNAUTHORIZED)?;
+            .ok_or(Refusal::InvalidCredentials)?;
         if let Some(principal) = self.verified_headers.get(header, &users) {
             client.record_login(&principal);
             return Ok(principal);
@@ -157,10 +154,7 @@ impl HttpAuth {
 
     pub(crate) fn users(&self) -> Result<Arc<ScramUsers>, Refusal> {
         let users = self.access.is_loaded().then(|| self.access.scram_users());
-        users.flatten().ok_or((
-            StatusCode::SERVICE_UNAVAILABLE,
-            "the users are not loaded yet",
-        ))
+        users.flatten().ok_or(Refusal::UsersNotLoaded)
     }
 
     async fn log_in(
@@ -169,7 +163,7 @@ impl HttpAuth {
         users: &Arc<ScramUsers>,
         address: IpAddr,
     ) -> Result<Login, Refusal> {
-        let sasl = self.listener.sasl().ok_or(UNAUTHORIZED)?;
+        let sasl = self.listener.sasl().ok_or(Refusal::InvalidCredentials)?;
         let (server, users) = (Arc::clone(sasl), Arc::clone(users));
         let turn = self.hashing.acquire(&Tenant::address(address), 1).await;
         let verifying = tokio::task::spawn_blocking(move || {
@@ -182,13 +176,13 @@ impl HttpAuth {
                 None => Err(AuthError::new("malformed Authorization header")),
             }
         });
-        let login = verifying.await.map_err(|_| UNAUTHORIZED)?;
+        let login = verifying.await.map_err(|_| Refusal::InvalidCredentials)?;
         let principal = login.as_ref().map(|login| &login.principal);
         audit_login(self.listener.name(), address, "HTTP", principal);
         if login.is_err() {
             tokio::time::sleep(sasl.failure_delay()).await;
         }
-        login.map_err(|_| UNAUTHORIZED)
+        login.map_err(|_| Refusal::InvalidCredentials)
     }
 }
 
@@ -211,7 +205,8 @@ pub(crate) async fn check(
     }
     let (principal, address) = match auth.authenticate(&client, request.headers()).await {
         Ok(principal) => (principal, client.address),
-        Err((status, reason)) => {
+        Err(reason) => {
+            let status = reason.status();
             let challenge = (status == StatusCode::UNAUTHORIZED)
                 .then_some([(WWW_AUTHENTICATE, "Basic realm=\"ottla\"")]);
             return (status, challenge, format!("{reason}\n")).into_response();

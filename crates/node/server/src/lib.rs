@@ -42,7 +42,7 @@ pub use credentials::DevCredentials;
 pub use dev::{DevOptions, dev_sources};
 pub use exit::ExitReason;
 pub use hostname::hostname;
-pub use ottla_admin::{LogLevel, Loggers, ROOT_LOGGER};
+pub use ottla_admin::{LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
 pub use ottla_tasks::panics_are_caught;
 pub use recover::recover_quorum;
 pub use run::{read_sources, run_dev, run_server};

@@ -39,7 +39,7 @@ use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
 pub(crate) use clients::ClientMetrics;
 pub(crate) use mirror::MirrorMetrics;
-pub(crate) use named::NamedMetrics;
+pub(crate) use named::{ClusterMetricsError, NamedMetrics};
 pub(crate) use pages::Pages;
 pub(crate) use recent::Recent;
 pub(crate) use remote::RemoteMetrics;

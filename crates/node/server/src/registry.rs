@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use ottla_broker::BrokerHandle;
 use ottla_config::ServerConfig;
-use ottla_registry::Host;
+use ottla_registry::{Host, MetadataUnavailable};
 use ottla_types::TopicId;
 use tokio::time::Instant;
 
@@ -27,12 +27,17 @@ pub(crate) struct BrokerHost {
 }
 
 impl Host for BrokerHost {
-    fn topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<TopicId>, String>> {
+    fn topic<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<TopicId>, MetadataUnavailable>> {
         Box::pin(async move {
             let find = || self.broker.image().topic(name).map(|topic| topic.topic_id);
             if find().is_none() {
                 let caught_up = self.broker.barrier(Instant::now() + BARRIER_TIMEOUT).await;
-                caught_up.map_err(|error| error.to_string())?;
+                caught_up.map_err(|error| MetadataUnavailable {
+                    reason: error.to_string(),
+                })?;
             }
             Ok(find())
         })

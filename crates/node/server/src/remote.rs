@@ -41,8 +41,8 @@ impl NodeBucket {
         let refused = |reason: &str| {
             ExitReason::Start(format!("cannot use the bucket {}: {reason}", config.url))
         };
-        let store =
-            ottla_bucket::open(&config.url, &config.options).map_err(|reason| refused(&reason))?;
+        let store = ottla_bucket::open(&config.url, &config.options)
+            .map_err(|error| refused(&error.to_string()))?;
         let bucket = Bucket::new(store, config.cache_bytes);
         // A drill must not write. Its brokers never claim the bucket, and all others test it first.
         let may_be_drill = config

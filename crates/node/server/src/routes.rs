@@ -15,14 +15,14 @@ use serde_json::json;
 use crate::{
     http::Connection,
     http_auth::WithoutNames,
-    metrics::{NamedMetrics, NodeMetrics, Pages},
+    metrics::{ClusterMetricsError, NamedMetrics, NodeMetrics, Pages},
 };
 
 /// Node state exposed by the HTTP endpoints.
 pub(crate) trait NodeStatus: Send + Sync + 'static {
     fn metrics(&self) -> NodeMetrics;
     /// Gathers the partition and group metrics of all brokers, or returns why it cannot.
-    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>>;
+    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, ClusterMetricsError>>;
     /// Returns why the node cannot serve traffic, or `None` if it can.
     fn not_serving_reason(&self) -> Option<String>;
     /// Returns why the node does not serve or has not caught up, or `None` if it is safe to take
@@ -71,7 +71,7 @@ async fn cluster_metrics(
     let page = pages.reserve(connection).await;
     match node.cluster_metrics().await {
         Ok(metrics) => page.respond(move || metrics).await,
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }
 
@@ -108,8 +108,8 @@ mod tests {
             NodeMetrics::default()
         }
 
-        fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>> {
-            Box::pin(async { Err("no broker".to_owned()) })
+        fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, ClusterMetricsError>> {
+            Box::pin(async { Err(ClusterMetricsError::NotABroker) })
         }
 
         fn not_serving_reason(&self) -> Option<String> {

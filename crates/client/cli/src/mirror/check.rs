@@ -33,7 +33,8 @@ pub(super) struct CheckArguments {
 }
 
 /// Reads a source without changing it. An error must hold no credentials.
-pub type SurveySource = fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, String>>;
+pub type SurveySource =
+    fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, Box<dyn std::error::Error>>>;
 
 /// How to reach the cluster that a mirror would copy, and which parts of it to copy.
 #[derive(Debug, Default)]
@@ -78,7 +79,9 @@ pub(super) async fn run(
         skips_access: arguments.selection.skip_access,
         ..arguments.source.load()?
     };
-    let report = survey(source).await.map_err(Failure::failed)?;
+    let report = survey(source)
+        .await
+        .map_err(|error| Failure::failed(error.to_string()))?;
     let shown = match format {
         Format::Json => print_json(&report),
         Format::Table => show(&report),

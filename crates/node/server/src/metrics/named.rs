@@ -18,6 +18,17 @@ pub(crate) struct NamedMetrics {
     pub(super) exporter: Option<Exporter>,
 }
 
+/// Why `/metrics/cluster` cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClusterMetricsError {
+    #[error("{reason}")]
+    NotServing { reason: String },
+    #[error("this node is not a broker")]
+    NotABroker,
+    #[error("brokers {0:?} did not respond")]
+    Unreachable(Vec<i32>),
+}
+
 impl NamedMetrics {
     /// Reads a broker's share of `/metrics`.
     pub(crate) fn local(
@@ -50,13 +61,10 @@ impl NamedMetrics {
         config: MetricsConfig,
         broker: BrokerHandle,
         monitor: Monitor,
-    ) -> Result<NamedMetrics, String> {
+    ) -> Result<NamedMetrics, ClusterMetricsError> {
         let gathered = monitor.cluster_offsets().await;
         if !gathered.unreachable.is_empty() {
-            return Err(format!(
-                "brokers {:?} did not respond",
-                gathered.unreachable
-            ));
+            return Err(ClusterMetricsError::Unreachable(gathered.unreachable));
         }
         let exporter = Exporter {
             image: broker.image(),

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use axum::{Router, http::HeaderMap};
 use futures::future::BoxFuture;
 use ottla_access::{Operation, Resource, Subject};
-use ottla_console::{BucketState, ConsoleConfig, Credentials, HttpClient, Refusal};
+use ottla_console::{BucketState, ConsoleConfig, Credentials, HttpClient, NoMetadata, Refusal};
 use ottla_metadata::Image;
 use ottla_registry::Registry;
 use ottla_security::Principal;
@@ -57,16 +57,14 @@ struct ConsoleNode {
 }
 
 impl ottla_console::Node for ConsoleNode {
-    fn image(&self) -> Result<Arc<Image>, String> {
+    fn image(&self) -> Result<Arc<Image>, NoMetadata> {
         let broker = self.state.broker();
         if let Some(broker) = broker.filter(|_| self.auth.access.is_loaded()) {
             return Ok(broker.image());
         }
         Err(match self.state.not_ready_reason() {
-            Some(reason) => format!("This node is not ready: {reason}."),
-            None => {
-                "This controller is healthy. Open the console on a broker's HTTP port.".to_owned()
-            }
+            Some(reason) => NoMetadata::NotReady { reason },
+            None => NoMetadata::NotABroker,
         })
     }
 

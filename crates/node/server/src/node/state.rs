@@ -28,7 +28,10 @@ use ottla_types::{Level, PartitionId};
 
 use super::{backlog, staleness::QuorumContact};
 use crate::{
-    metrics::{ClientMetrics, MirrorMetrics, NamedMetrics, NodeMetrics, Recent, RemoteMetrics},
+    metrics::{
+        ClientMetrics, ClusterMetricsError, MirrorMetrics, NamedMetrics, NodeMetrics, Recent,
+        RemoteMetrics,
+    },
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
 };
@@ -287,12 +290,13 @@ impl NodeStatus for NodeState {
         }
     }
 
-    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, String>> {
+    fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, ClusterMetricsError>> {
         Box::pin(async {
             if let Some(reason) = self.not_serving_reason() {
-                return Err(reason);
+                return Err(ClusterMetricsError::NotServing { reason });
             }
-            let role = self.broker_role.get().ok_or("this node is not a broker")?;
+            let role = self.broker_role.get();
+            let role = role.ok_or(ClusterMetricsError::NotABroker)?;
             let (broker, monitor) = (role.broker.clone(), role.monitor.clone());
             NamedMetrics::cluster(self.metrics_config.clone(), broker, monitor).await
         })

@@ -11,7 +11,7 @@ use axum::{
 };
 use ottla_access::{Operation, Resource, Subject};
 use ottla_budget::Tenant;
-use ottla_console::{is_allowed_host, is_same_origin};
+use ottla_console::{Refusal, is_allowed_host, is_same_origin};
 use ottla_registry::{Caller, Error, Registry};
 use ottla_security::Principal;
 
@@ -37,9 +37,9 @@ async fn identify(
     let is_cross_site = !is_same_origin(request.headers());
     let is_known_host = hosts.is_none_or(|hosts| is_allowed_host(request.headers(), &hosts));
     let principal = if !auth.access.is_loaded() {
-        Err((StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
+        Err(Refusal::Starting)
     } else if is_cross_site && !request.method().is_safe() {
-        Err((StatusCode::FORBIDDEN, "cross-site requests are not allowed"))
+        Err(Refusal::CrossSite)
     } else {
         auth.authenticate(&client, request.headers()).await
     };
@@ -60,7 +60,8 @@ async fn identify(
                 .insert::<Arc<dyn Caller>>(Arc::new(user));
             next.run(request).await
         }
-        Err((status, reason)) => {
+        Err(reason) => {
+            let status = reason.status();
             let challenge = (status == StatusCode::UNAUTHORIZED)
                 .then_some([(WWW_AUTHENTICATE, "Basic realm=\"ottla\"")]);
             (challenge, Error::http(status, reason)).into_response()

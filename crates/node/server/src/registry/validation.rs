@@ -2,7 +2,9 @@
 
 use futures::future::BoxFuture;
 use ottla_config::{SchemaValidation, SubjectStrategy};
-use ottla_gateway::{BatchScope, RecordCheck, RecordPart, SchemaSource};
+use ottla_gateway::{
+    BatchScope, RecordCheck, RecordPart, RegistryUnavailable, SchemaSource, SchemaViolation,
+};
 use ottla_registry::{
     KEY_SCHEMA_ID_HEADER, Registry, SubjectName, VALUE_SCHEMA_ID_HEADER, Validator,
 };
@@ -11,10 +13,16 @@ use ottla_registry::{
 pub(crate) struct Validation(pub(crate) Registry);
 
 impl SchemaSource for Validation {
-    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn refresh(&self, current: bool) -> BoxFuture<'_, Result<(), RegistryUnavailable>> {
         Box::pin(async move {
             if current {
-                return self.0.refresh().await.map_err(|error| error.to_string());
+                return self
+                    .0
+                    .refresh()
+                    .await
+                    .map_err(|error| RegistryUnavailable::Refresh {
+                        reason: error.to_string(),
+                    });
             }
             self.0.refresh_if_due().await;
             Ok(())
@@ -32,12 +40,12 @@ impl SchemaSource for Validation {
             may_describe,
             proceed,
         } = scope;
-        let (name, header) = match part {
-            RecordPart::Key => ("key", KEY_SCHEMA_ID_HEADER),
-            RecordPart::Value => ("value", VALUE_SCHEMA_ID_HEADER),
+        let header = match part {
+            RecordPart::Key => KEY_SCHEMA_ID_HEADER,
+            RecordPart::Value => VALUE_SCHEMA_ID_HEADER,
         };
         let subject = match rule.strategy {
-            SubjectStrategy::Topic => SubjectName::Fixed(format!("{topic}-{name}")),
+            SubjectStrategy::Topic => SubjectName::Fixed(format!("{topic}-{part}")),
             SubjectStrategy::Record => SubjectName::RecordName(String::new()),
             SubjectStrategy::TopicRecord => SubjectName::RecordName(format!("{topic}-")),
         };
@@ -63,7 +71,10 @@ impl SchemaSource for Validation {
                 .rfind(|found| found.key == header.as_bytes());
             validator
                 .check(data, header.and_then(|header| header.value))
-                .map_err(|reason| format!("invalid {name}: {reason}"))
+                .map_err(|reason| SchemaViolation {
+                    part,
+                    reason: reason.to_string().into(),
+                })
         })
     }
 }
