@@ -1,6 +1,7 @@
 //! Structural checks of the workspace that the compiler and clippy do not cover.
 
 mod edges;
+mod errors;
 mod files;
 pub(crate) mod modules;
 
@@ -9,6 +10,7 @@ use anyhow::{Result, bail};
 /// Runs all checks and prints every problem found.
 pub(crate) fn run() -> Result<()> {
     let mut problems = edges::check()?;
+    problems.extend(errors::check()?);
     problems.extend(files::check()?);
     problems.extend(modules::check()?);
     for problem in &problems {

@@ -29,7 +29,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
 }
 
 /// Returns the directory of each crate in `crates/*/` and `tests/crates/`.
-fn packages() -> Result<Vec<PathBuf>> {
+pub(super) fn packages() -> Result<Vec<PathBuf>> {
     let mut parents = vec![crate::root().join("tests/crates")];
     for group in fs::read_dir(crate::root().join("crates"))? {
         parents.push(group?.path());
@@ -139,7 +139,7 @@ fn exporters<'a>(root_paths: &'a [(usize, Vec<String>)], name: &str) -> Vec<&'a 
 }
 
 /// Removes everything under `#[cfg(test)]`, and reports the names of the modules among it.
-fn without_tests(tokens: TokenStream, on_module: &mut dyn FnMut(String)) -> TokenStream {
+pub(super) fn without_tests(tokens: TokenStream, on_module: &mut dyn FnMut(String)) -> TokenStream {
     let mut kept = Vec::new();
     let mut tokens = tokens.into_iter();
     while let Some(token) = tokens.next() {
