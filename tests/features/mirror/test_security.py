@@ -55,15 +55,15 @@ def shared_cluster(request: pytest.FixtureRequest, binary: Path) -> Iterator[_Se
 
 @pytest.fixture(scope="module")
 def source(shared_cluster: _Secured) -> Site:
-    """Kafka, where `mirror` may do what a mirror needs, `reader` may not block writers, and `viewer` may not read."""
+    """Kafka, where `mirror` may do what a mirror needs, and `viewer` may not read."""
     site = Site(shared_cluster)
-    for user in ("mirror", "reader", "viewer"):
+    for user in ("mirror", "viewer"):
         done = ottla(site, f"user set {user} --password-stdin -b {site.bootstrap}", user + _SECRET)
         assert done.returncode == 0, done.stderr
         site.operator.run(f"acl add {user} describe,describe-configs --topic * --group * --cluster")
     for line in (
-        "acl add mirror read --topic *", "acl add mirror alter --cluster", "acl add alice write --topic *",
-        "acl add reader read --topic *", "quota set --user viewer consumer_byte_rate=5000000",
+        "acl add mirror read --topic *", "acl add alice write --topic *",
+        "quota set --user viewer consumer_byte_rate=5000000",
     ):
         site.operator.run(line)
     until("the last change", lambda: site.operator.json("quota list"))
@@ -90,7 +90,7 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
             shown += done.stdout + done.stderr
     controllers = f"{config} --source-controllers {theirs.controller}"
     report = json.loads(ottla(here, f"mirror check {selection} {controllers} -o json").stdout)
-    assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 3, []]
+    assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 2, []]
 
     mirror = Mirror(theirs.users, here, topic, options=config)
     mirror.check(topic)
@@ -105,7 +105,7 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
     assert _SECRET not in shown and "admin-secret" not in shown
 
 
-def test_block_writers_denies_writes_on_the_source_until_resume(source: Site, here: Site) -> None:
+def test_the_acl_that_stops_the_writers_of_the_source_is_not_copied(source: Site, here: Site) -> None:
     topic, theirs, producer = Topic(source), source.cluster, Producer(source, V2).start()
     acls = theirs.count_acls()
 
@@ -114,25 +114,15 @@ def test_block_writers_denies_writes_on_the_source_until_resume(source: Site, he
 
     producer.send(topic, "open")
     mirror = Mirror(theirs.users, here, topic, options=f"--source-config {theirs.login('mirror')}").wait()
-    mirror.run("promote", "--block-writers --no-wait --yes")
+    mirror.run("promote", "--no-wait --yes")
     mirror.reports("waiting_for", "an open transaction")
-    until("the block", lambda: write(source) == _DENIED)
     mirror.run("resume")
-    until("the end of the block", lambda: not write(source))
-    assert theirs.count_acls() == acls
     producer.commit()
-    mirror.promote("--block-writers")
+    source.operator.run(f"acl add * write --deny --topic {topic.topic}")
+    until("the block", lambda: write(source) == _DENIED)
+    mirror.promote()
     assert topic.at(here).read() == topic.read()
     assert (write(source), write(here), here.cluster.count_acls()) == (_DENIED, set(), acls)
-
-
-def test_a_block_that_the_source_refuses_can_be_cancelled(source: Site, here: Site) -> None:
-    topic, theirs = Topic(source), source.cluster
-    mirror = Mirror(theirs.users, here, topic, options=f"--source-config {theirs.login('reader')}").wait()
-    mirror.run("promote", "--block-writers --no-wait --yes")
-    mirror.reports("problems", "cannot block the writers on the source: CLUSTER_AUTHORIZATION_FAILED']")
-    mirror.run("resume")
-    mirror.wait().promote()
 
 
 def test_a_tenant_can_neither_create_a_mirror_nor_harm_one(

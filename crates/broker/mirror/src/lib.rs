@@ -5,7 +5,7 @@
 //! the groups as of those, and carries out a promotion.
 //!
 //! # Invariants
-//! * The source is only read, unless a promotion is asked to block its writers.
+//! * The source is only read.
 //! * Log starts and group offsets follow the source only as far as the last cut, to which a forced
 //!   promotion returns (P-65).
 //!

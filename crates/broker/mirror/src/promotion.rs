@@ -1,10 +1,10 @@
 //! The steps of a promotion that concern the source and the last cut.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use ottla_client::{AdminError, IsolationLevel, TopicPartition};
+use ottla_client::{IsolationLevel, TopicPartition};
 use ottla_metadata::{Bounds, Image, Mirror, MirrorChange, PromotionMode};
 use ottla_records::{BatchHeader, batches};
 use ottla_types::{PartitionId, PartitionIndex};
@@ -16,67 +16,10 @@ use crate::{
     groups::Groups,
     member,
     pull::is_same_batch,
-    settings::write_block,
-    source::{Mark, Partitions, Source, is_data, partitions},
+    source::{Mark, Partitions, Source, partitions},
 };
 
 const COMPARISONS_AT_A_TIME: usize = 16;
-const ACLS_PER_REQUEST: usize = 1_000;
-
-/// Creates or deletes the ACLs on the source that deny all writes to the mirrored topics.
-pub(crate) async fn set_blocked(
-    source: &Source,
-    name: &str,
-    image: &Image,
-    blocks: bool,
-) -> Result<(), MirrorError> {
-    let topics = image
-        .topics_of_mirror(name)
-        .map(|(_, topic)| topic.source_name.as_str());
-    let acls = Vec::from_iter(topics.filter(|topic| is_data(topic)).map(write_block));
-    let action = if blocks {
-        "block the writers"
-    } else {
-        "unblock the writers"
-    };
-    // A principal that may not delete them has not been able to create them either.
-    if !blocks
-        && source
-            .admin
-            .acls()
-            .await
-            .is_ok_and(|all| BTreeSet::from_iter(&all).is_disjoint(&acls.iter().collect()))
-    {
-        return Ok(());
-    }
-    for part in acls.chunks(ACLS_PER_REQUEST) {
-        let change = async {
-            if blocks {
-                source
-                    .admin
-                    .create_acls(part)
-                    .await?
-                    .into_iter()
-                    .try_for_each(|result| result)?
-            } else {
-                source
-                    .admin
-                    .delete_acls(part)
-                    .await?
-                    .into_iter()
-                    .try_for_each(|result| result.map(drop))?
-            }
-            Ok::<_, AdminError>(())
-        };
-        match change.await {
-            // Without an authorizer, none was created.
-            Err(AdminError::Rejected(error))
-                if !blocks && error.code == ottla_client::ErrorCode::SecurityDisabled => {}
-            result => result.map_err(|error| MirrorError::of_source(action, &error))?,
-        }
-    }
-    Ok(())
-}
 
 /// Compares the last batch of each partition with the source's. All others were checked when they were
 /// appended: by their CRC, and by the leader epoch of their predecessor.
@@ -150,7 +93,7 @@ pub(crate) async fn promote(
         ));
     }
     let image = cx.broker.image();
-    let is_final = matches!(mode, PromotionMode::Planned | PromotionMode::BlockWriters);
+    let is_final = mode == PromotionMode::Planned;
     let (committed, producer_id) = groups.finish(cx, name, &image, is_final).await?;
     let (state, version) = (mirror.state, image.mirror_cut(name).version);
     cx.change(

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
-use ottla_metadata::{Image, Mirror, MirrorChange, MirrorState, PromotionMode};
+use ottla_metadata::{Image, Mirror, MirrorState, PromotionMode};
 use ottla_types::{PartitionId, WallClockMs};
 
 use crate::{
@@ -53,8 +53,6 @@ struct Runner<'a> {
     cut_at: Option<Instant>,
     moved_at: Instant,
     last_group: Option<String>,
-    /// The number of topics whose writers are blocked.
-    blocked: usize,
     failing_since: Option<Instant>,
     settings: Synced,
 }
@@ -70,7 +68,6 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
         cut_at: None,
         moved_at: Instant::now(),
         last_group: None,
-        blocked: 0,
         failing_since: None,
         settings: Synced::default(),
     };
@@ -117,21 +114,6 @@ impl Runner<'_> {
             }
         };
         let source = source.map_err(Clone::clone)?;
-        let has_blocked = cx
-            .broker
-            .image()
-            .mirrors
-            .get(self.name)
-            .is_some_and(|mirror| mirror.has_blocked_writers);
-        if has_blocked && mode != Some(PromotionMode::BlockWriters) {
-            match promotion::set_blocked(source, name, &cx.broker.image(), false).await {
-                Ok(()) => drop(
-                    cx.change(name, mirror, MirrorChange::WritersUnblocked)
-                        .await?,
-                ),
-                Err(error) => status.problems.push(error.to_string()),
-            }
-        }
         let image = cx.broker.image();
         let expected = Vec::from_iter(
             image
@@ -177,11 +159,6 @@ impl Runner<'_> {
         }
         self.last_group = moved?.or(self.last_group.take());
         let Some(mode) = mode else { return Ok(()) };
-        let count = image.topics_of_mirror(self.name).count();
-        if mode == PromotionMode::BlockWriters && self.blocked != count {
-            promotion::set_blocked(source, name, &image, true).await?;
-            (self.blocked, self.moved_at) = (count, Instant::now());
-        }
         let is_quiet = self.cut_at.is_some_and(|at| at >= self.moved_at + QUIET);
         status.waiting_for = open
             .or((!status.problems.is_empty()).then(|| "the problems to be solved".to_owned()))

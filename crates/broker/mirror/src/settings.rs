@@ -236,7 +236,7 @@ async fn read_groups(
 }
 
 /// Returns the ACL that stops all producers of a topic, except super users.
-pub(crate) fn write_block(topic: &str) -> Acl {
+fn write_block(topic: &str) -> Acl {
     Acl {
         resource_type: ResourceType::Topic,
         resource_name: topic.to_owned(),

@@ -20,8 +20,6 @@ pub struct Mirror {
     pub id: Uuid,
     pub options: MirrorOptions,
     pub state: MirrorState,
-    /// Whether the source may have ACLs that a promotion created.
-    pub has_blocked_writers: bool,
     /// The settings that came from the source. Only these follow its changes.
     pub copied: Settings,
     /// The topics that the promotion made writable.
@@ -63,8 +61,6 @@ pub enum MirrorState {
 pub enum PromotionMode {
     /// Waits until the source is quiet.
     Planned,
-    /// Like `Planned`, after denying all writes to the source's topics.
-    BlockWriters,
     /// Takes the last cut, without the source.
     Forced,
     /// Like `Forced`, but takes whatever has been copied.
@@ -74,10 +70,9 @@ pub enum PromotionMode {
 impl MirrorState {
     /// Returns whether the brokers fetch from the source.
     pub fn is_pulling(self) -> bool {
-        use PromotionMode::{BlockWriters, Planned};
         matches!(
             self,
-            Self::Copying | Self::Promoting(Planned | BlockWriters)
+            Self::Copying | Self::Promoting(PromotionMode::Planned)
         )
     }
 

@@ -129,8 +129,7 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                     .as_mut()
                     .filter(|mirror| mirror.state != MirrorState::Promoted)
                 {
-                    (unpromoted.state, unpromoted.has_blocked_writers) =
-                        (MirrorState::Paused, false);
+                    unpromoted.state = MirrorState::Paused;
                 }
                 Some(Record::Mirror(name, mirror))
             }

@@ -20,7 +20,6 @@ loses nothing. Ctrl-C does not cancel it; `ottla mirror resume` does.
 
 Examples:
   ottla mirror promote old
-  ottla mirror promote old --block-writers
   ottla mirror promote old --force --yes";
 
 /// The problem that every mirror has for a moment after a failover or a change of its state.
@@ -31,9 +30,6 @@ const NOT_CHECKED: &str = "not checked yet";
 pub(super) struct PromoteArguments {
     /// Name of the mirror
     name: String,
-    /// First add ACLs on the source that deny all writes to the mirrored topics
-    #[arg(long, conflicts_with_all = ["force", "accept_incomplete"])]
-    block_writers: bool,
     /// Do without the source: return to the last consistent cut, and lose all later records
     #[arg(long)]
     force: bool,
@@ -49,11 +45,12 @@ pub(super) struct PromoteArguments {
 
 pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outcome {
     let name = &arguments.name;
-    let mode = match (arguments.force, arguments.block_writers) {
-        (true, _) if arguments.accept_incomplete => "incomplete",
-        (true, _) => "forced",
-        (false, true) => "block-writers",
-        (false, false) => "planned",
+    let mode = if arguments.accept_incomplete {
+        "incomplete"
+    } else if arguments.force {
+        "forced"
+    } else {
+        "planned"
     };
     if arguments.force {
         let loss = loss(&find(session, name).await?, arguments.accept_incomplete);

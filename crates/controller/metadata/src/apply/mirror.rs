@@ -74,7 +74,6 @@ impl Draft<'_> {
             id,
             options: options.clone(),
             state: MirrorState::Copying,
-            has_blocked_writers: false,
             copied: Default::default(),
             promoted: Vec::new(),
         };
@@ -108,17 +107,12 @@ impl Draft<'_> {
             MirrorChange::AddTopics(_) | MirrorChange::SetState(MirrorState::Promoted) => {
                 return Err(invalid("not a change of this state".to_owned()));
             }
-            // Repeating the command without its option must not let the writers go on.
-            MirrorChange::SetState(MirrorState::Promoting(PromotionMode::Planned))
-                if blocks_writers(&mirror) => {}
             MirrorChange::SetState(state) => {
                 if *state == MirrorState::Promoting(PromotionMode::Forced) {
                     self.require_cut(name)?;
                 }
                 mirror.state = *state;
-                mirror.has_blocked_writers |= blocks_writers(&mirror);
             }
-            MirrorChange::WritersUnblocked => mirror.has_blocked_writers = blocks_writers(&mirror),
             MirrorChange::Advance(partitions) => self.advance_mirrored(name, partitions)?,
             MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror.copied, settings),
             MirrorChange::Cut {
@@ -189,11 +183,6 @@ impl Draft<'_> {
         if matches!(mirror.state, MirrorState::Promoting(_)) {
             return Err(invalid(format!(
                 "mirror {name} is being promoted: resume it first"
-            )));
-        }
-        if mirror.has_blocked_writers && !is_promoted(&mirror) {
-            return Err(invalid(format!(
-                "the source of mirror {name} may still deny writes: try again, or force a promotion if it is lost"
             )));
         }
         for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|topic| topic.0)) {
@@ -479,10 +468,6 @@ impl Draft<'_> {
 
 fn is_promoted(mirror: &Mirror) -> bool {
     mirror.state == MirrorState::Promoted
-}
-
-fn blocks_writers(mirror: &Mirror) -> bool {
-    mirror.state == MirrorState::Promoting(PromotionMode::BlockWriters)
 }
 
 fn check_epoch(epoch: LeaderEpoch) -> Result<(), CommandError> {

@@ -26,8 +26,6 @@ pub enum MirrorChange {
     SetOptions(MirrorOptions),
     /// Any state but `Promoted`, and only before it.
     SetState(MirrorState),
-    /// The source no longer has the ACLs of a cancelled promotion.
-    WritersUnblocked,
     /// Also deletes the copied topics and settings, unless they were promoted.
     Delete(Option<DeleteDelay>),
     /// Creates or grows topics. The outcome is that of [`crate::Command::CreatePartitions`].

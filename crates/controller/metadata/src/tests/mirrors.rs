@@ -147,7 +147,7 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
 }
 
 #[test]
-fn a_mirror_goes_with_its_settings_but_not_while_it_blocks_writers() {
+fn a_mirror_goes_with_its_settings_but_not_during_a_promotion() {
     let mut world = mirroring();
     let key = Setting::Config(
         ConfigResource::Group("g".to_owned()),
@@ -159,17 +159,13 @@ fn a_mirror_goes_with_its_settings_but_not_while_it_blocks_writers() {
         MirrorChange::Sync(vec![(key.clone(), value.clone())])
     ));
     assert_eq!(world.folded.setting(&key), value);
-    let blocking = MirrorState::Promoting(PromotionMode::BlockWriters);
-    for state in [blocking, MirrorState::Promoting(PromotionMode::Planned)] {
-        assert!(accepts(&mut world, MirrorChange::SetState(state)));
-        assert_eq!(world.folded.mirrors["m"].state, blocking);
-    }
+    let planned = MirrorState::Promoting(PromotionMode::Planned);
+    assert!(accepts(&mut world, MirrorChange::SetState(planned)));
+    assert!(!accepts(&mut world, MirrorChange::Delete(None)));
     assert!(accepts(
         &mut world,
         MirrorChange::SetState(MirrorState::Copying)
     ));
-    assert!(!accepts(&mut world, MirrorChange::Delete(None)));
-    assert!(accepts(&mut world, MirrorChange::WritersUnblocked));
     assert!(accepts(&mut world, MirrorChange::Delete(None)));
     assert_eq!(world.folded.setting(&key), None);
 }

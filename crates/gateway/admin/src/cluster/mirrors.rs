@@ -59,7 +59,6 @@ pub(crate) async fn alter(
         ("promote", _) => {
             MirrorChange::SetState(MirrorState::Promoting(match request.mode.as_str() {
                 "planned" => PromotionMode::Planned,
-                "block-writers" => PromotionMode::BlockWriters,
                 "forced" => PromotionMode::Forced,
                 "incomplete" => PromotionMode::Incomplete,
                 _ => return reject(ErrorCode::InvalidRequest, "unknown mode"),
