@@ -4,7 +4,7 @@ use ottla_types::BrokerId;
 use ottla_wire::{ClientCodecError, ErrorCode};
 
 /// A request to a broker received no usable response.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// No connection could be made; nothing was sent.
     #[error("connect to {address}: {reason}")]

@@ -12,7 +12,7 @@ use ottla_wire::ErrorCode;
 use crate::error::RequestError;
 
 /// A failed request to a group or transaction coordinator.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// The coordinator returned an error code.
     #[error("{0}")]

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The failure of a request for one partition.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionError {
     /// The leader returned a non-retriable error code.
     #[error("{0}")]

@@ -41,6 +41,8 @@ pub struct Loaded {
     pub config: ServerConfig,
     /// Warnings, such as unknown or ignored keys.
     pub warnings: Vec<String>,
+    /// Those of the `warnings` that report a key as unknown or without effect.
+    pub ignored: Vec<String>,
     /// Informational messages about settings that were chosen automatically.
     pub notes: Vec<String>,
 }
@@ -61,15 +63,17 @@ impl ServerConfig {
             mut unknown,
             mut errors,
             mut warnings,
+            mut ignored,
         } = reader;
         security::image_variables(&mut statics, &mut unknown)?;
         let single_node = implied::is_single_node(&statics);
         for (key, setting) in unknown.iter() {
             match unknown::check(key, &setting.origin, single_node) {
-                Ok(warning) => warnings.push(warning),
+                Ok(warning) => ignored.push(warning),
                 Err(error) => errors.push(error),
             }
         }
+        warnings.extend_from_slice(&ignored);
         implied::listeners(&mut statics);
         errors.extend(zookeeper::check(&statics, &unknown).err());
         if !errors.is_empty() {
@@ -94,6 +98,7 @@ impl ServerConfig {
         Ok(Loaded {
             config,
             warnings,
+            ignored,
             notes,
         })
     }
@@ -105,6 +110,7 @@ struct Reader {
     unknown: StaticConfig,
     errors: Vec<ConfigError>,
     warnings: Vec<String>,
+    ignored: Vec<String>,
 }
 
 impl Reader {
@@ -224,7 +230,7 @@ impl Reader {
             }
         }
         if !ignored.is_empty() {
-            self.warnings
+            self.ignored
                 .push(format!("accepted without effect: {}", ignored.join(", ")));
         }
     }
@@ -341,7 +347,7 @@ controller.listener.names=CONTROLLER
     #[test]
     fn an_unknown_variable_is_one_warning() {
         let loaded = ServerConfig::load(&load("", &[("KAFKA_NUM_PARTITION", "4")], &[])).unwrap();
-        assert_eq!(loaded.warnings.len(), 1);
+        assert_eq!((loaded.warnings.len(), loaded.ignored.len()), (1, 1));
         assert!(loaded.warnings[0].contains("num.partitions"));
     }
 

@@ -308,7 +308,7 @@ async fn envelopes_of_another_identity_are_rejected_and_a_newer_level_is_fatal()
         let status = net.raft_client(1).append_entries(empty).await.unwrap_err();
         assert!(status.message().contains(reason), "{status}");
     }
-    let failure = net.handle(1).failure().await;
+    let failure = net.handle(1).failure().await.to_string();
     assert!(failure.contains("ottla.version 8"), "{failure}");
     net.stop_all().await;
 }

@@ -19,7 +19,7 @@ use crate::{
     cluster::Cluster,
     contact::Contact,
     leadership::ActiveWatch,
-    raft::{Quorum, RaftTraffic, Role},
+    raft::{ControllerFailure, Quorum, RaftTraffic, Role},
     sessions::SessionHub,
 };
 
@@ -183,12 +183,14 @@ impl ControllerHandle {
         self.active.clone().wait_for(Option::is_some).await.is_ok()
     }
 
-    /// Waits for a fatal raft error and returns its message. The controller must then stop.
-    pub async fn failure(&self) -> String {
+    /// Waits for a fatal raft error and returns it. The controller must then stop.
+    pub async fn failure(&self) -> ControllerFailure {
         let mut changes = self.quorum.changes();
-        match changes.wait_for(|state| state.failure.is_some()).await {
-            Ok(state) => state.failure.clone().unwrap_or_default(),
-            Err(_) => std::future::pending().await,
+        let failed = changes.wait_for(|state| state.failure.is_some());
+        let failure = failed.await.ok().and_then(|state| state.failure.clone());
+        match failure {
+            Some(failure) => failure,
+            None => std::future::pending().await,
         }
     }
 

@@ -10,6 +10,7 @@
 //! * [`quorum`], [`membership`], [`quorum_state`]: the interface for the rest of the crate.
 
 mod disk;
+mod failure;
 mod freshness;
 mod guards;
 mod latency;
@@ -35,12 +36,12 @@ mod election_tests;
 #[cfg(test)]
 mod store_tests;
 
+pub use failure::ControllerFailure;
 pub(crate) use probe::Probe;
 pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::{QuorumState, Role};
 pub(crate) use salvage::Salvage;
 pub use sequence::has_store;
-pub use service::is_copy_refusal;
 pub(crate) use service::{RaftService, other_cluster};
 pub(crate) use store::StoreError;
 pub use traffic::RaftTraffic;

@@ -415,11 +415,11 @@ impl Node {
             let Some(controller) = &self.controller else {
                 return std::future::pending().await;
             };
-            let reason = controller.handle().failure().await;
-            if ottla_controller::is_copy_refusal(&reason) {
+            let failure = controller.handle().failure().await;
+            if let ottla_controller::ControllerFailure::CopiedStore(_) = failure {
                 self.mark_logs_as_copy().await;
             }
-            reason
+            failure.to_string()
         };
         let broker = async {
             match &self.broker {

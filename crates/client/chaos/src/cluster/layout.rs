@@ -167,8 +167,6 @@ fn check(settings: &[String]) -> Result {
         ..Sources::default()
     };
     let loaded = ServerConfig::load(&sources).context("configure the nodes")?;
-    let mut warnings = loaded.warnings.into_iter();
-    let ignored =
-        warnings.find(|warning| warning.contains("ignored") || warning.contains("without effect"));
+    let ignored = loaded.ignored.into_iter().next();
     ignored.map_or(Ok(()), Err).context("configure the nodes")
 }

@@ -1,7 +1,7 @@
 //! `ottla mirror promote`. The brokers carry out the promotion, and this command only watches.
 
 use clap::Args;
-use ottla_client::DescribedMirror;
+use ottla_client::{AdminError, DescribedMirror, ErrorCode};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -21,9 +21,6 @@ loses nothing. Ctrl-C does not cancel it; `ottla mirror resume` does.
 Examples:
   ottla mirror promote old
   ottla mirror promote old --force --yes";
-
-/// The problem that every mirror has for a moment after a failover or a change of its state.
-const NOT_CHECKED: &str = "not checked yet";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -52,8 +49,12 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
     } else {
         "planned"
     };
+    let mut lacks_cut = false;
     if arguments.force {
-        let loss = loss(&find(session, name).await?, arguments.accept_incomplete);
+        let mirror = find(session, name).await?;
+        lacks_cut =
+            mode == "forced" && mirror.state.as_str() != "promoted" && cut_age(&mirror).is_none();
+        let loss = loss(&mirror, arguments.accept_incomplete);
         arguments.confirm.require(&loss)?;
         if arguments.confirm.is_given() {
             eprintln!("ottla: warning: this will {loss}");
@@ -61,11 +62,13 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
     }
     let request = request(name, "promote").with_mode(mode.to_owned().into());
     let begun = session.admin.alter_mirror(request).await;
-    begun.map_err(|error| match Failure::from(error) {
-        failure if failure.message.contains("no consistent cut") => {
-            failure.hint("--accept-incomplete takes whatever has been copied")
+    begun.map_err(|error| match error {
+        AdminError::Rejected(rejection)
+            if lacks_cut && rejection.code == ErrorCode::InvalidRequest =>
+        {
+            Failure::from(rejection).hint("--accept-incomplete takes whatever has been copied")
         }
-        failure => failure,
+        error => error.into(),
     })?;
     if arguments.no_wait {
         return report(session.format, name, "is being promoted");
@@ -104,10 +107,7 @@ async fn wait(session: &Session, name: &str) -> Outcome {
         let state = match mirrors.iter().find(|mirror| mirror.name.as_str() == name) {
             Some(mirror) if mirror.state.as_str() == "promoted" => return Ok(()),
             Some(mirror) if mirror.state.as_str() == "promoting" => {
-                let problems = mirror
-                    .problems
-                    .iter()
-                    .filter(|problem| problem.as_str() != NOT_CHECKED);
+                let problems = mirror.problems.iter().filter(|_| !mirror.unchecked);
                 let problems = problems.map(|problem| format!("problem: {problem}"));
                 let waiting = mirror
                     .waiting_for

@@ -25,7 +25,7 @@ impl Errors {
 fn replaces(error: &ConsumerError, waiting: &ConsumerError) -> bool {
     match (error.partition(), waiting.partition()) {
         (Some(partition), Some(other)) => partition == other,
-        (None, None) => error.to_string() == waiting.to_string(),
+        (None, None) => error == waiting,
         (Some(_), None) | (None, Some(_)) => false,
     }
 }

@@ -57,7 +57,7 @@ pub enum RebalanceEvent {
 }
 
 /// An error from a consumer operation.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumerError {
     /// The partition has no committed offset, and the reset policy is `None`.
     #[error("no committed offset and no reset policy for {0}")]

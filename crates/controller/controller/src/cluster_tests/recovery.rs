@@ -37,7 +37,7 @@ async fn inspect(net: &TestQuorum, id: i32) -> Survivor {
 
 async fn failure(net: &TestQuorum, id: i32) -> String {
     let failed = tokio::time::timeout(LIMIT, net.handle(id).failure()).await;
-    failed.expect("the controller should stop")
+    failed.expect("the controller should stop").to_string()
 }
 
 #[tokio::test]

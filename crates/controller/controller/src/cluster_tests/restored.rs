@@ -117,6 +117,7 @@ async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
     net.start(complete).await;
     let handle = net.handle(complete);
     let failure = tokio::time::timeout(LIMIT, handle.failure()).await.unwrap();
+    let failure = failure.to_string();
     assert!(
         failure.contains("contradicts metadata committed here"),
         "{failure}"

@@ -22,6 +22,7 @@ use ottla_tasks::{Task, TaskGroup};
 use ottla_types::{BrokerId, Level};
 
 use super::disk::Disk;
+use super::failure::ControllerFailure;
 use super::freshness::{Freshness, Report};
 use super::guards::Acknowledged;
 use super::latency::Latency;
@@ -73,7 +74,7 @@ pub(crate) struct Quorum {
     pub(super) shared: Arc<Shared>,
     cluster: Arc<Cluster>,
     me: ReplicaKey,
-    failures: mpsc::Sender<String>,
+    failures: mpsc::Sender<ControllerFailure>,
     lease: Duration,
     commit_latency: Latency,
 }
@@ -198,9 +199,18 @@ impl Quorum {
 
     /// Reports a fatal controller error, which makes the process exit.
     pub(super) fn fail(&self, reason: String) {
+        self.report_failure(ControllerFailure::Other(reason));
+    }
+
+    /// Fails this controller because it runs on a copy of a running controller's store (C-14).
+    pub(super) fn fail_as_copy(&self, reason: String) {
+        self.report_failure(ControllerFailure::CopiedStore(reason));
+    }
+
+    fn report_failure(&self, failure: ControllerFailure) {
         self.shared.freshness.lock().halt();
         // If the channel is full, an earlier failure is already being reported.
-        let _ = self.failures.try_send(reason);
+        let _ = self.failures.try_send(failure);
     }
 
     /// Fails this controller if a peer of its quorum has applied a level that it does not support.
@@ -405,7 +415,7 @@ fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>) {
 async fn follow_metrics(
     raft: Raft,
     publish: watch::Sender<Arc<QuorumState>>,
-    mut failed: mpsc::Receiver<String>,
+    mut failed: mpsc::Receiver<ControllerFailure>,
     shutdown: CancellationToken,
 ) {
     let mut metrics = raft.metrics();
@@ -414,8 +424,8 @@ async fn follow_metrics(
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = metrics.changed() => if changed.is_err() { return },
-            Some(reason) = failed.recv() => {
-                publish.send_modify(|state| Arc::make_mut(state).failure = Some(reason));
+            Some(failure) = failed.recv() => {
+                publish.send_modify(|state| Arc::make_mut(state).failure = Some(failure));
             }
         }
     }

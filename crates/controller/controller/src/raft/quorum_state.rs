@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use ottla_types::BrokerId;
 
+use super::failure::ControllerFailure;
 use super::types::{Address, LogId, ReplicaKey, TypeConfig};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub(crate) struct QuorumState {
     pub(crate) addresses: BTreeMap<BrokerId, Address>,
     /// On the leader, the last index that each member is known to have replicated.
     pub(crate) matched: BTreeMap<ReplicaKey, Option<u64>>,
-    pub(crate) failure: Option<String>,
+    pub(crate) failure: Option<ControllerFailure>,
 }
 
 impl QuorumState {
@@ -87,7 +88,7 @@ impl QuorumState {
                 }),
             failure: match &metrics.running_state {
                 Ok(()) | Err(openraft::errors::Fatal::Stopped) => before.failure.clone(),
-                Err(fatal) => Some(fatal.to_string()),
+                Err(fatal) => Some(ControllerFailure::Other(fatal.to_string())),
             },
         }
     }

@@ -150,19 +150,11 @@ impl RaftService {
 /// Returns the error of a process whose identity is in use at `address`.
 pub(super) fn copy_refused(key: ReplicaKey, address: &Address) -> String {
     format!(
-        "controller {} is already running at {address} with this directory id: {IS_COPY}",
+        "controller {} is already running at {address} with this directory id: this node's \
+         __cluster_metadata is a copy of its store, and must not run beside it",
         key.node_id
     )
 }
-
-/// Returns whether a controller failed because its original is running (C-14). The reason may come
-/// from a peer, so it is only known as text.
-pub fn is_copy_refusal(failure: &str) -> bool {
-    failure.contains(IS_COPY)
-}
-
-const IS_COPY: &str =
-    "this node's __cluster_metadata is a copy of its store, and must not run beside it";
 
 fn unavailable(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())

@@ -154,12 +154,10 @@ pub(crate) async fn describe(
             cut_time: image.mirror_cut(name).time,
             ..MirrorStatus::default()
         };
-        let mut row = row(
-            name,
-            mirror,
-            statuses.remove(name).unwrap_or_else(unknown),
-            now,
-        );
+        let status = statuses.remove(name);
+        let is_unchecked = status.is_none();
+        let mut row =
+            row(name, mirror, status.unwrap_or_else(unknown), now).with_unchecked(is_unchecked);
         row.topics
             .retain(|topic| cx.allows_item(Resource::topic(&topic.name)));
         row
