@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_client::{AdminError, BalancedPartition, BalancerScope, BalancerStatus};
+use ottla_client::{AdminError, BalancedPartition, BalancerScope, BalancerStatus, MoveState};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -66,7 +66,7 @@ fn check(status: &BalancerStatus) -> Outcome {
     let blocked = status
         .partitions
         .iter()
-        .filter(|partition| &*partition.state == "blocked");
+        .filter(|partition| partition.state.parse() == Ok(MoveState::Blocked));
     for row in blocked.take(ROWS_MAX) {
         let line = format!("{}-{}: {}", row.topic, row.partition, row.reason);
         eprintln!("ottla: {}", one_line(&line));

@@ -1,7 +1,7 @@
 //! `ottla broker`: decommission and maintenance.
 
 use clap::{Args, Subcommand, ValueEnum};
-use ottla_client::{BalancerScope, BalancerStatus, BrokerId};
+use ottla_client::{BalancerScope, BalancerStatus, BrokerCondition, BrokerId};
 
 use crate::{
     arguments::{Common, EXIT_CODES},
@@ -115,25 +115,24 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
     let Some(row) = status.brokers.iter().find(|row| row.id == broker.get()) else {
         return Ok("is decommissioned".to_owned());
     };
-    let is = |condition: &str| {
-        row.conditions
-            .iter()
-            .any(|reported| reported.as_str() == condition)
-    };
+    let is = |condition: BrokerCondition| condition.is_in(&row.conditions);
     warn_of_last_in_rack(&status, broker);
-    if is("has deleted topics") {
+    if is(BrokerCondition::HasDeletedTopics) {
         eprintln!(
             "ottla: warning: the logs of deleted topics are not moved, so undelete what you need first"
         );
     }
-    let state = match (is("decommissioning"), is("drained")) {
+    let state = match (
+        is(BrokerCondition::Decommissioning),
+        is(BrokerCondition::Drained),
+    ) {
         (false, _) => return Err(Failure::failed("the decommission was cancelled")),
         (true, false) if arguments.wait => return Err(Failure::failed("it still has replicas")),
         (true, false) => format!("is being drained: {} replicas are left", row.replicas),
-        (true, true) if is("down") => "is drained".to_owned(),
+        (true, true) if is(BrokerCondition::Down) => "is drained".to_owned(),
         (true, true) => "is drained and can be stopped".to_owned(),
     };
-    Ok(if is("voter") {
+    Ok(if is(BrokerCondition::Voter) {
         format!("{state}; it stays registered until `ottla quorum remove {broker}`")
     } else {
         state
@@ -149,8 +148,12 @@ fn warn_of_last_in_rack(status: &BalancerStatus, broker: BrokerId) {
         .brokers
         .iter()
         .filter(|row| row.rack.as_ref() == Some(rack));
-    let leaves = |condition: &str| ["decommissioning", "lost"].contains(&condition);
-    if mates.all(|mate| mate.conditions.iter().any(|condition| leaves(condition))) {
+    let leaving = [BrokerCondition::Decommissioning, BrokerCondition::Lost];
+    if mates.all(|mate| {
+        leaving
+            .iter()
+            .any(|condition| condition.is_in(&mate.conditions))
+    }) {
         let rack = crate::text::one_line(rack);
         eprintln!(
             "ottla: warning: no broker stays in rack {rack}, so replicas may have to share a rack"

@@ -8,7 +8,7 @@ mod status;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ottla_client::{MirrorRequest, SourceProperty};
+use ottla_client::{MirrorAction, MirrorRequest, MirrorStage, SourceProperty};
 
 pub use check::{MirrorSource, SourceReport, SourceTopic, SurveySource};
 
@@ -129,7 +129,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
     match arguments.command {
         MirrorCommand::Check(options) => check::run(options, common.output, survey).await,
         MirrorCommand::Create { options, selection } => {
-            let request = request(&options.name, "create")
+            let request = request(&options.name, MirrorAction::Create)
                 .with_topics(selection.topics.map(Into::into))
                 .with_skip_access(selection.skip_access);
             configure(common, &options, request, "created").await?;
@@ -145,33 +145,44 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         )
         .hint("use --source, --source-config, --source-controllers, --topics or --throttle")),
         MirrorCommand::Alter { options, topics } => {
-            let request = request(&options.name, "alter").with_topics(topics.map(Into::into));
+            let request =
+                request(&options.name, MirrorAction::Alter).with_topics(topics.map(Into::into));
             configure(common, &options, request, "altered").await
         }
         MirrorCommand::Status(options) => status::run(&open().await?, &options).await,
         MirrorCommand::Pause(options) => {
-            send(&open().await?, request(&options.name, "pause"), "paused").await
+            send(
+                &open().await?,
+                request(&options.name, MirrorAction::Pause),
+                "paused",
+            )
+            .await
         }
         MirrorCommand::Resume(options) => {
-            send(&open().await?, request(&options.name, "resume"), "resumed").await
+            send(
+                &open().await?,
+                request(&options.name, MirrorAction::Resume),
+                "resumed",
+            )
+            .await
         }
         MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
             let (session, name) = (open().await?, &mirror.name);
-            if status::find(&session, name).await?.state.as_str() != "promoted" {
+            if status::find(&session, name).await?.state.parse() != Ok(MirrorStage::Promoted) {
                 confirm.require(&format!(
                     "delete mirror {name} and all topics, ACLs, quotas and users that it has copied"
                 ))?;
             }
-            send(&session, request(name, "delete"), "deleted").await
+            send(&session, request(name, MirrorAction::Delete), "deleted").await
         }
     }
 }
 
-fn request(name: &str, action: &str) -> MirrorRequest {
+fn request(name: &str, action: MirrorAction) -> MirrorRequest {
     MirrorRequest::default()
         .with_name(name.to_owned().into())
-        .with_action(action.to_owned().into())
+        .with_action(action.name().into())
 }
 
 /// Sends `request` with the options that are given.

@@ -65,7 +65,10 @@ pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::Codec;
 pub use ottla_security::{ClientSecurity, HttpRequest, Properties};
-pub use ottla_types::{BrokerId, ScramMechanism, TopicId};
+pub use ottla_types::{
+    BrokerCondition, BrokerId, MirrorAction, MirrorStage, MoveState, PromotionMode, ScramMechanism,
+    TopicId,
+};
 pub use ottla_wire::{
     ErrorCode,
     forwarding::Identity,

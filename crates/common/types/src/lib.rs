@@ -6,6 +6,7 @@
 
 #![warn(missing_docs)]
 
+mod admin;
 mod epoch;
 mod flush;
 mod id;
@@ -17,6 +18,9 @@ mod stray;
 mod time;
 mod topic_name;
 
+pub use admin::{
+    BrokerCondition, BrokerFlag, MirrorAction, MirrorStage, MoveState, PromotionMode, UnknownName,
+};
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use flush::FlushMode;
 pub use id::{BrokerId, ParseTopicIdError, PartitionId, PartitionIndex, ProducerId, TopicId};

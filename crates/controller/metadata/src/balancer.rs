@@ -24,10 +24,9 @@ use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use self::disk_faults::DiskFaults;
 pub use self::inputs::{BalancerSettings, ReplicaUsage, Usage};
-pub use self::status::{
-    BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status, Survey, Totals,
-};
+pub use self::status::{BrokerBalance, PartitionBalance, Request, Scope, Status, Survey, Totals};
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image};
+pub use ottla_types::MoveState;
 
 /// How long all moves wait for a broker that has just come into service to report and be reached.
 const USAGE_WAIT: Duration = Duration::from_secs(10);

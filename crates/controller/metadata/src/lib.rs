@@ -64,12 +64,13 @@ pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use mirror::{
     Bounds, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState, MirroredTopic,
-    Promotion, PromotionMode, Setting, SettingValue, Settings,
+    Promotion, Setting, SettingValue, Settings,
 };
+pub use ottla_types::{BrokerFlag, PromotionMode};
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{
-    AbsentLog, BrokerFlag, BrokerRecord, DirectoryEpoch, Endpoint, InternalTopic, LogEnd,
-    PartitionRecord, QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
+    AbsentLog, BrokerRecord, DirectoryEpoch, Endpoint, InternalTopic, LogEnd, PartitionRecord,
+    QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
 };
 pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
 pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};

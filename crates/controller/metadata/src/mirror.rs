@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
-use ottla_types::{LeaderEpoch, Offset, ProducerId, ScramUser, SecretBytes, TopicId, WallClockMs};
+use ottla_types::{
+    LeaderEpoch, MirrorStage, Offset, ProducerId, PromotionMode, ScramUser, SecretBytes, TopicId,
+    WallClockMs,
+};
 
 use crate::ConfigResource;
 
@@ -56,17 +59,6 @@ pub enum MirrorState {
     Promoted,
 }
 
-/// Whether a promotion waits for the source, and which of the copied records it keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PromotionMode {
-    /// Waits until the source is quiet.
-    Planned,
-    /// Takes the last cut, without the source.
-    Forced,
-    /// Like `Forced`, but takes whatever has been copied.
-    Incomplete,
-}
-
 impl MirrorState {
     /// Returns whether the brokers fetch from the source.
     pub fn is_pulling(self) -> bool {
@@ -76,12 +68,13 @@ impl MirrorState {
         )
     }
 
-    pub fn as_str(self) -> &'static str {
+    /// Returns the state without the mode of a promotion.
+    pub fn stage(self) -> MirrorStage {
         match self {
-            Self::Copying => "copying",
-            Self::Paused => "paused",
-            Self::Promoting(_) => "promoting",
-            Self::Promoted => "promoted",
+            Self::Copying => MirrorStage::Copying,
+            Self::Paused => MirrorStage::Paused,
+            Self::Promoting(_) => MirrorStage::Promoting,
+            Self::Promoted => MirrorStage::Promoted,
         }
     }
 }

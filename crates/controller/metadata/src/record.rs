@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use ottla_access::{Acl, QuotaEntity, QuotaKind, QuotaValue};
 use ottla_types::{
-    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Levels, Offset, PartitionEpoch, PartitionId,
-    PartitionIndex, ProducerId, ScramUser, SecretBytes, TopicId,
+    BrokerCondition, BrokerEpoch, BrokerFlag, BrokerId, FlushMode, LeaderEpoch, Levels, Offset,
+    PartitionEpoch, PartitionId, PartitionIndex, ProducerId, ScramUser, SecretBytes, TopicId,
 };
 
 use crate::{ConfigResource, DeleteDelay, Deletion, MissedMarker};
@@ -312,20 +312,6 @@ pub struct BrokerRecord {
     pub flags: BTreeSet<BrokerFlag>,
 }
 
-/// A condition of a broker that placement and elections respect. It outlasts restarts, also on new
-/// disks, which cannot be told from disks that are not mounted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum BrokerFlag {
-    /// It leads only if no other replica can, and is not declared lost.
-    Maintenance,
-    /// Its replicas move away. It is removed once it has none and has stopped.
-    Decommissioning,
-    /// It has been down for `ottla.balancer.repair.delay.ms`. Ends when it is unfenced.
-    Lost,
-    /// `cordoned.log.dirs` covers all its working directories (KIP-1066). The broker sets this.
-    Cordoned,
-}
-
 /// The broker epoch stored in a log directory, which identifies an older copy of that directory
 /// (R-22; the previous broker epoch of KIP-966).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -351,23 +337,16 @@ impl BrokerRecord {
         self.flags.contains(&flag)
     }
 
-    /// Returns the words that describe the broker to an operator; none if it is simply up.
-    pub fn conditions(&self) -> Vec<&'static str> {
-        let down = (!self.in_service()).then_some("down");
-        let full = self.no_space.then_some("full");
-        down.into_iter()
-            .chain(full)
-            .chain(self.flag_names())
-            .collect()
+    /// Returns what describes the broker to an operator; nothing if it is simply up.
+    pub fn conditions(&self) -> Vec<BrokerCondition> {
+        let down = (!self.in_service()).then_some(BrokerCondition::Down);
+        let full = self.no_space.then_some(BrokerCondition::Full);
+        let flags = self.flags.iter().copied().map(BrokerCondition::from);
+        down.into_iter().chain(full).chain(flags).collect()
     }
 
     pub fn flag_names(&self) -> impl Iterator<Item = &'static str> {
-        self.flags.iter().map(|flag| match flag {
-            BrokerFlag::Maintenance => "maintenance",
-            BrokerFlag::Decommissioning => "decommissioning",
-            BrokerFlag::Lost => "lost",
-            BrokerFlag::Cordoned => "cordoned",
-        })
+        self.flags.iter().map(|flag| flag.name())
     }
 
     /// Returns whether the broker's replicas are to be rebuilt on other brokers.

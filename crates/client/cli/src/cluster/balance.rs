@@ -1,7 +1,9 @@
 //! `cluster balance`: shows, starts, pauses and resumes the balancer.
 
 use clap::{Args, Subcommand};
-use ottla_client::{AlterConfig, BalancerScope, BalancerStatus, ConfigChange, ConfigResource};
+use ottla_client::{
+    AlterConfig, BalancerScope, BalancerStatus, BrokerCondition, ConfigChange, ConfigResource,
+};
 
 use crate::{
     balancer::{follow, show},
@@ -95,13 +97,8 @@ pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outco
 /// Fails if planned moves wait for a maintenance, which only an operator ends.
 fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
     let resting = status.brokers.iter().find(|broker| {
-        let is = |condition: &str| {
-            broker
-                .conditions
-                .iter()
-                .any(|reported| reported.as_str() == condition)
-        };
-        is("maintenance") && !is("decommissioning")
+        BrokerCondition::Maintenance.is_in(&broker.conditions)
+            && !BrokerCondition::Decommissioning.is_in(&broker.conditions)
     });
     match resting
         .map(|broker| broker.id)

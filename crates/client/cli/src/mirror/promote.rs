@@ -1,7 +1,9 @@
 //! `ottla mirror promote`. The brokers carry out the promotion, and this command only watches.
 
 use clap::Args;
-use ottla_client::{AdminError, DescribedMirror, ErrorCode};
+use ottla_client::{
+    AdminError, DescribedMirror, ErrorCode, MirrorAction, MirrorStage, PromotionMode,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -43,24 +45,25 @@ pub(super) struct PromoteArguments {
 pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outcome {
     let name = &arguments.name;
     let mode = if arguments.accept_incomplete {
-        "incomplete"
+        PromotionMode::Incomplete
     } else if arguments.force {
-        "forced"
+        PromotionMode::Forced
     } else {
-        "planned"
+        PromotionMode::Planned
     };
     let mut lacks_cut = false;
     if arguments.force {
         let mirror = find(session, name).await?;
-        lacks_cut =
-            mode == "forced" && mirror.state.as_str() != "promoted" && cut_age(&mirror).is_none();
+        lacks_cut = mode == PromotionMode::Forced
+            && mirror.state.parse() != Ok(MirrorStage::Promoted)
+            && cut_age(&mirror).is_none();
         let loss = loss(&mirror, arguments.accept_incomplete);
         arguments.confirm.require(&loss)?;
         if arguments.confirm.is_given() {
             eprintln!("ottla: warning: this will {loss}");
         }
     }
-    let request = request(name, "promote").with_mode(mode.to_owned().into());
+    let request = request(name, MirrorAction::Promote).with_mode(mode.name().into());
     let begun = session.admin.alter_mirror(request).await;
     begun.map_err(|error| match error {
         AdminError::Rejected(rejection)
@@ -105,19 +108,21 @@ async fn wait(session: &Session, name: &str) -> Outcome {
             }
         };
         let state = match mirrors.iter().find(|mirror| mirror.name.as_str() == name) {
-            Some(mirror) if mirror.state.as_str() == "promoted" => return Ok(()),
-            Some(mirror) if mirror.state.as_str() == "promoting" => {
-                let problems = mirror.problems.iter().filter(|_| !mirror.unchecked);
-                let problems = problems.map(|problem| format!("problem: {problem}"));
-                let waiting = mirror
-                    .waiting_for
-                    .iter()
-                    .map(|condition| format!("waiting for {condition}"));
-                progress.show(problems.chain(waiting).collect());
-                doubted_at = None;
-                continue;
-            }
-            other => other.map_or("deleted", |mirror| mirror.state.as_str()),
+            None => "deleted",
+            Some(mirror) => match mirror.state.parse() {
+                Ok(MirrorStage::Promoted) => return Ok(()),
+                Ok(MirrorStage::Promoting) => {
+                    progress.show(obstacles(mirror));
+                    doubted_at = None;
+                    continue;
+                }
+                Ok(stage @ (MirrorStage::Copying | MirrorStage::Paused)) => stage.name(),
+                Err(error) => {
+                    return Err(Failure::failed(format!(
+                        "the state of mirror {name}: {error}"
+                    )));
+                }
+            },
         };
         // The broker that responded may not know of the promotion yet.
         if let Some(reason) = session.admin.staleness().await {
@@ -129,4 +134,13 @@ async fn wait(session: &Session, name: &str) -> Outcome {
             )));
         }
     }
+}
+
+/// Returns a line for everything that holds up a promotion.
+fn obstacles(mirror: &DescribedMirror) -> Vec<String> {
+    let problems = mirror.problems.iter().filter(|_| !mirror.unchecked);
+    let problems = problems.map(|problem| format!("problem: {problem}"));
+    let waiting = mirror.waiting_for.iter();
+    let waiting = waiting.map(|condition| format!("waiting for {condition}"));
+    problems.chain(waiting).collect()
 }

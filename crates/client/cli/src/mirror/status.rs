@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::{AdminError, DescribedMirror, RequestError};
+use ottla_client::{AdminError, DescribedMirror, MirrorStage, RequestError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -112,11 +112,13 @@ async fn wait(
 fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
     let is_recent =
         known(mirror.lag_ms).is_some_and(|lag_ms| Duration::from_millis(lag_ms) < waited);
-    let reason = match (mirror.problems.first(), mirror.state.as_str()) {
+    let reason = match (mirror.problems.first(), mirror.state.parse()) {
         (Some(problem), _) => problem.as_str(),
-        (None, state) if is_recent || state == "promoted" => return None,
-        (None, "paused") => "it is paused",
-        (None, _) => "it is catching up",
+        (None, Err(_)) => "its state is unknown to this version of Ottla",
+        (None, Ok(MirrorStage::Promoted)) => return None,
+        (None, Ok(_)) if is_recent => return None,
+        (None, Ok(MirrorStage::Paused)) => "it is paused",
+        (None, Ok(MirrorStage::Copying | MirrorStage::Promoting)) => "it is catching up",
     };
     Some(format!("waiting: mirror {}: {reason}", mirror.name))
 }

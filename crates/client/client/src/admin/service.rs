@@ -4,7 +4,7 @@
 
 use futures::future::join_all;
 
-use ottla_types::BrokerId;
+use ottla_types::{BrokerFlag, BrokerId};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -270,7 +270,7 @@ impl Admin {
     /// # Errors
     /// The broker is unknown, or too few brokers would remain.
     pub async fn set_decommissioning(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
-        let request = self.flag_request(broker, "decommissioning", on);
+        let request = self.flag_request(broker, BrokerFlag::Decommissioning, on);
         call!(self, any Always, request).map(drop)
     }
 
@@ -285,7 +285,7 @@ impl Admin {
         broker: BrokerId,
     ) -> Result<(Vec<String>, i16), AdminError> {
         let request = self
-            .flag_request(broker, "decommissioning", true)
+            .flag_request(broker, BrokerFlag::Decommissioning, true)
             .with_force(true);
         let response = call!(self, any Always, request)?;
         let topics = response.lowered_topics.iter().map(ToString::to_string);
@@ -298,15 +298,15 @@ impl Admin {
     /// The cluster rejected the request, or no broker responded in time. After a timeout the change may
     /// have been made; the call is safe to repeat.
     pub async fn set_maintenance(&self, broker: BrokerId, on: bool) -> Result<(), AdminError> {
-        let request = self.flag_request(broker, "maintenance", on);
+        let request = self.flag_request(broker, BrokerFlag::Maintenance, on);
         call!(self, any Always, request).map(drop)
     }
 
-    fn flag_request(&self, broker: BrokerId, flag: &str, on: bool) -> AlterBrokerFlagRequest {
+    fn flag_request(&self, broker: BrokerId, flag: BrokerFlag, on: bool) -> AlterBrokerFlagRequest {
         AlterBrokerFlagRequest::default()
             .with_timeout_ms(self.timeout_ms())
             .with_broker(broker.get())
-            .with_flag(flag.to_owned().into())
+            .with_flag(flag.name().into())
             .with_enable(on)
     }
 

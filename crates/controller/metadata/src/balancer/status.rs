@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
-use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerCondition, BrokerId, MoveState, PartitionId, PartitionIndex, TopicId};
 
 use super::{Balancer, Hold, Usage, outlook::within, round::View};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
@@ -67,23 +67,14 @@ pub struct Totals {
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
-    /// See [`BrokerRecord::conditions`], to which this adds `unreachable`, `failed disk`, `drained`,
-    /// `voter` and `has deleted topics`.
-    pub conditions: Vec<String>,
+    /// Those of [`BrokerRecord::conditions`], and those that only the balancer knows.
+    pub conditions: Vec<BrokerCondition>,
     pub replicas: u64,
     pub leaders: u64,
     pub bytes: u64,
     pub disk_percent: Option<u64>,
     /// What will become of its replicas, if it is down and not lost yet.
     pub outlook: Option<String>,
-}
-
-/// Whether a partition's move cannot be made, is in progress, or has yet to start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum MoveState {
-    Blocked,
-    Moving,
-    Planned,
 }
 
 /// One partition that the balancer moves, plans to move or cannot move, with the reason.
@@ -250,8 +241,7 @@ impl Survey {
             scope == Scope::Broker(broker.broker_id)
                 && broker
                     .conditions
-                    .iter()
-                    .any(|condition| condition == "decommissioning")
+                    .contains(&BrokerCondition::Decommissioning)
         });
         let preview = self.preview.as_ref().filter(|_| scope == Scope::Cluster);
         (preview.unwrap_or(&self.rows).iter()).filter(move |row| match (scope, row.cause) {
@@ -309,20 +299,20 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
         conditions.extend(
             balancer
                 .is_unreachable(broker_id, view.now)
-                .then_some("unreachable"),
+                .then_some(BrokerCondition::Unreachable),
         );
         let has_failed_disk = balancer
             .usage_of(broker)
             .is_some_and(|usage| usage.has_failed_disk);
-        conditions.extend(has_failed_disk.then_some("failed disk"));
+        conditions.extend(has_failed_disk.then_some(BrokerCondition::FailedDisk));
         if broker.has(BrokerFlag::Decommissioning) {
-            conditions.extend((replicas == 0).then_some("drained"));
+            conditions.extend((replicas == 0).then_some(BrokerCondition::Drained));
             let is_voter = view.image.quorum.voters.contains_key(&broker_id);
-            conditions.extend(is_voter.then_some("voter"));
+            conditions.extend(is_voter.then_some(BrokerCondition::Voter));
             let retained = view.image.retained_topics.values();
             let mut retained = retained.flat_map(|topic| topic.partitions.values());
             let has_deleted = retained.any(|record| record.replicas.contains(&broker_id));
-            conditions.extend(has_deleted.then_some("has deleted topics"));
+            conditions.extend(has_deleted.then_some(BrokerCondition::HasDeletedTopics));
         }
         let disk_percent = balancer.usage_of(broker).and_then(|usage| {
             let used = usage.total_bytes.saturating_sub(usage.usable_bytes);
@@ -331,7 +321,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
         BrokerBalance {
             broker_id,
             rack: broker.rack.clone(),
-            conditions: conditions.into_iter().map(str::to_owned).collect(),
+            conditions,
             replicas,
             leaders,
             bytes,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_types::{BrokerId, Level, PartitionId};
+use ottla_types::{BrokerCondition, BrokerId, Level, PartitionId};
 use uuid::Uuid;
 
 use super::world::{World, ids, new_topic, part, topic_id};
@@ -328,7 +328,7 @@ fn p57_a_decommissioned_broker_returns_only_with_a_new_directory() {
     assert!(site.world.reassign(part(1, 0), Some(&[4])).is_err());
     assert_eq!(
         site.settle(MINUTE).brokers[3].conditions,
-        ["decommissioning", "drained"]
+        [BrokerCondition::Decommissioning, BrokerCondition::Drained]
     );
     site.world.fence(4);
     assert_eq!(site.settle(MINUTE).brokers.len(), 3);

@@ -9,7 +9,7 @@ use ottla_gateway::{
 };
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, CommandError, Image,
-    balancer::{BrokerBalance, MoveState, PartitionBalance, Request, Scope, Status},
+    balancer::{BrokerBalance, PartitionBalance, Request, Scope, Status},
 };
 use ottla_types::{BrokerId, Level, TopicId};
 use ottla_wire::{
@@ -63,10 +63,14 @@ fn broker_row(broker: BrokerBalance) -> BalancedBroker {
     let percent = broker
         .disk_percent
         .and_then(|percent| percent.try_into().ok());
+    let conditions = broker
+        .conditions
+        .iter()
+        .map(|condition| condition.name().into());
     BalancedBroker::default()
         .with_id(broker.broker_id.get())
         .with_rack(broker.rack.map(Into::into))
-        .with_conditions(broker.conditions.into_iter().map(Into::into).collect())
+        .with_conditions(conditions.collect())
         .with_replicas(broker.replicas.cast_signed())
         .with_leaders(broker.leaders.cast_signed())
         .with_size_bytes(broker.bytes.cast_signed())
@@ -76,16 +80,11 @@ fn broker_row(broker: BrokerBalance) -> BalancedBroker {
 
 fn partition_row(image: &Image, row: PartitionBalance) -> Option<BalancedPartition> {
     let ids = |ids: Vec<BrokerId>| ids.into_iter().map(BrokerId::get).collect();
-    let state = match row.state {
-        MoveState::Blocked => "blocked",
-        MoveState::Moving => "moving",
-        MoveState::Planned => "planned",
-    };
     Some(
         BalancedPartition::default()
             .with_topic(image.topic_name(row.id.topic_id)?.to_owned().into())
             .with_partition(row.id.partition.get())
-            .with_state(state.to_owned().into())
+            .with_state(row.state.name().into())
             .with_replicas(ids(row.replicas))
             .with_target(ids(row.target))
             .with_copy_bytes(row.bytes.cast_signed())
@@ -107,10 +106,11 @@ pub(crate) async fn alter_flag(
     cx: &RequestContext,
     request: AlterBrokerFlagRequest,
 ) -> Result<AlterBrokerFlagResponse, Rejection> {
-    let flag = match request.flag.as_str() {
-        "maintenance" => BrokerFlag::Maintenance,
-        "decommissioning" => BrokerFlag::Decommissioning,
-        _ => return reject(ErrorCode::InvalidRequest, "unknown flag"),
+    let flag = match request.flag.parse() {
+        Ok(flag @ (BrokerFlag::Maintenance | BrokerFlag::Decommissioning)) => flag,
+        Ok(BrokerFlag::Lost | BrokerFlag::Cordoned) | Err(_) => {
+            return reject(ErrorCode::InvalidRequest, "unknown flag");
+        }
     };
     let (broker_id, is_set) = (BrokerId(request.broker), request.enable);
     let (command, response) = match (request.force, flag, is_set) {

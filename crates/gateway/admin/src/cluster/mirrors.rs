@@ -7,11 +7,9 @@ use ottla_gateway::{
     RequestContext,
     translate::{Rejection, denial, reject},
 };
-use ottla_metadata::{
-    Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState, PromotionMode,
-};
+use ottla_metadata::{Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState};
 use ottla_mirror::{MirrorStatus, Mirrors};
-use ottla_types::{Level, SecretBytes, WallClockMs};
+use ottla_types::{Level, MirrorAction, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{
@@ -39,33 +37,31 @@ pub(crate) async fn alter(
     let (image, name) = (cx.image(), request.name.to_string());
     item_result(image.require_level(Level::V2))?;
     let known = image.mirrors.get(&name).map(AsRef::as_ref);
-    let change = match (request.action.as_str(), known) {
-        ("create", None) => {
+    let Ok(action) = request.action.parse() else {
+        return reject(ErrorCode::InvalidRequest, "unknown action");
+    };
+    let change = match (action, known) {
+        (MirrorAction::Create, None) => {
             let options = MirrorOptions {
                 skips_access: request.skip_access,
                 ..MirrorOptions::default()
             };
             MirrorChange::Create(changed_options(cx, &request, options).await?)
         }
-        ("create", Some(_)) => {
+        (MirrorAction::Create, Some(_)) => {
             return reject(ErrorCode::InvalidRequest, format!("mirror {name} exists"));
         }
         (_, None) => return reject(ErrorCode::ResourceNotFound, "there is no such mirror"),
-        ("alter", Some(mirror)) => {
+        (MirrorAction::Alter, Some(mirror)) => {
             MirrorChange::SetOptions(changed_options(cx, &request, mirror.options.clone()).await?)
         }
-        ("pause", _) => MirrorChange::SetState(MirrorState::Paused),
-        ("resume", _) => MirrorChange::SetState(MirrorState::Copying),
-        ("promote", _) => {
-            MirrorChange::SetState(MirrorState::Promoting(match request.mode.as_str() {
-                "planned" => PromotionMode::Planned,
-                "forced" => PromotionMode::Forced,
-                "incomplete" => PromotionMode::Incomplete,
-                _ => return reject(ErrorCode::InvalidRequest, "unknown mode"),
-            }))
-        }
-        ("delete", _) => MirrorChange::Delete(delete_delay(cx, "")),
-        _ => return reject(ErrorCode::InvalidRequest, "unknown action"),
+        (MirrorAction::Pause, _) => MirrorChange::SetState(MirrorState::Paused),
+        (MirrorAction::Resume, _) => MirrorChange::SetState(MirrorState::Copying),
+        (MirrorAction::Promote, _) => match request.mode.parse() {
+            Ok(mode) => MirrorChange::SetState(MirrorState::Promoting(mode)),
+            Err(_) => return reject(ErrorCode::InvalidRequest, "unknown mode"),
+        },
+        (MirrorAction::Delete, _) => MirrorChange::Delete(delete_delay(cx, "")),
     };
     let id = known.map_or_else(Uuid::new_v4, |mirror| mirror.id);
     let command = Command::Mirror(MirrorCommand { name, id, change });
@@ -180,7 +176,7 @@ fn row(name: &str, mirror: &Mirror, status: MirrorStatus, now: WallClockMs) -> D
         .with_name(name.to_owned().into())
         .with_source(texts(mirror.options.bootstrap.clone()))
         .with_pattern(mirror.options.topics.clone().map(Into::into))
-        .with_state(mirror.state.as_str().to_owned().into())
+        .with_state(mirror.state.stage().name().into())
         .with_throttle_bytes(number(mirror.options.throttle).max(0))
         .with_lag_records(number(status.lag_records().filter(|_| is_open)))
         .with_lag_ms(number(status.lag_ms(now).filter(|_| is_open)))

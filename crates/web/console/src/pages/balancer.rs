@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::{extract::Query, response::Response};
 
-use ottla_client::{BalancerScope, BalancerStatus};
+use ottla_client::{BalancedPartition, BalancerScope, BalancerStatus, MoveState};
 
 use super::params::{Pager, Params};
 use crate::{
@@ -28,4 +28,8 @@ pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Re
         pager: params.paginate("page", &mut status.partitions),
         status,
     })
+}
+
+fn is_blocked(partition: &BalancedPartition) -> bool {
+    partition.state.parse() == Ok(MoveState::Blocked)
 }

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::{extract::Query, response::Response};
 
 use ottla_access::{Operation, Resource};
-use ottla_client::DescribedMirror;
+use ottla_client::{DescribedMirror, MirrorStage};
 
 use super::{
     params::Params,
@@ -39,6 +39,14 @@ const COLUMNS: &[Column<TopicRow>] = &[
     Column::Amount("partitions", |row| row.partitions.whole()),
     Column::Amount("lag", |row| row.lag.whole()),
 ];
+
+fn is_paused(mirror: &DescribedMirror) -> bool {
+    mirror.state.parse() == Ok(MirrorStage::Paused)
+}
+
+fn is_promoted(mirror: &DescribedMirror) -> bool {
+    mirror.state.parse() == Ok(MirrorStage::Promoted)
+}
 
 pub(super) async fn show(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
     params.allow(&["sort", "order", "page"])?;

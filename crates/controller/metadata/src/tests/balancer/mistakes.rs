@@ -160,7 +160,7 @@ fn a_broker_that_most_others_cannot_reach_gets_no_replica() {
     site.reaches = |from, to| Some(to != 4 || from == 1);
     let status = site.settle(60 * MINUTE);
     assert_eq!((site.held(4), status.totals.blocked), (0, 8));
-    assert_eq!(status.brokers[3].conditions, ["unreachable"]);
+    assert_eq!(status.brokers[3].conditions, [BrokerCondition::Unreachable]);
     assert!(status.waiting.unwrap().contains("cannot reach broker 4"));
 
     site.reaches = |from, _| Some(from != 1);
