@@ -42,7 +42,7 @@ pub use checkpoint::{DiskJob, DiskResult};
 pub use config::{RuntimeConfig, TopicSpec};
 pub use handle::{Handle, Rows};
 pub use machine::{Context, Entry, StateMachine};
-pub use peer_service::{ServeEncoded, peer_routes};
+pub use peer_service::{Serve, ServeEncoded, peer_routes};
 pub use peers::PeerStreams;
 pub use runtime::{ActivePartition, Runtime};
 pub use service::Service;

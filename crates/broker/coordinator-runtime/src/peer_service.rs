@@ -7,9 +7,10 @@ use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
 
 use ottla_rpc::peer::{
-    Call, Reply,
+    BackupCall, BackupReply, Call, MirrorCall, MirrorReply, Outcome, Reply,
     call::Body,
     peer_server::{Peer, PeerServer},
+    reply,
 };
 
 use crate::{
@@ -19,16 +20,19 @@ use crate::{
     transactions::TransactionsHandle,
 };
 
-/// Serves an encoded call of a higher layer, and returns the encoded reply.
-pub type ServeEncoded = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+/// Serves a call of a higher layer, and returns the reply; `None` if the call is malformed or fails.
+pub type Serve<C, R> = Arc<dyn Fn(C) -> BoxFuture<'static, Option<R>> + Send + Sync>;
+
+/// Serves a call whose messages the higher layer decodes and encodes itself.
+pub type ServeEncoded = Serve<Bytes, Bytes>;
 
 /// Returns the gRPC service that must be served on the inter-broker listener.
 pub fn peer_routes(
     groups: GroupsHandle,
     transactions: TransactionsHandle,
     statistics: ServeEncoded,
-    backup: Option<ServeEncoded>,
-    mirror: ServeEncoded,
+    backup: Option<Serve<BackupCall, BackupReply>>,
+    mirror: Serve<MirrorCall, MirrorReply>,
 ) -> Routes {
     let server = PeerServer::new(PeerService {
         groups,
@@ -45,8 +49,8 @@ struct PeerService {
     groups: GroupsHandle,
     transactions: TransactionsHandle,
     statistics: ServeEncoded,
-    backup: Option<ServeEncoded>,
-    mirror: ServeEncoded,
+    backup: Option<Serve<BackupCall, BackupReply>>,
+    mirror: Serve<MirrorCall, MirrorReply>,
 }
 
 #[tonic::async_trait]
@@ -71,33 +75,39 @@ impl PeerService {
     /// A malformed call, or one of a later release, gets an empty reply, which fails only that call.
     async fn serve(self, call: Result<Call, Status>) -> Result<Reply, Status> {
         let Call { id, body } = call?;
-        let (outcomes, encoded) = match body {
+        let numbers = |outcomes: Option<Vec<Outcome>>| {
+            outcomes.into_iter().flatten().map(i32::from).collect()
+        };
+        let broker = &self.transactions.peers.broker;
+        let mut reply = Reply {
+            id,
+            ..Reply::default()
+        };
+        match body {
             Some(Body::AddPartitions(message)) => {
-                (self.transactions.serve_add(message).await, None)
+                reply.outcomes = numbers(self.transactions.serve_add(message).await);
             }
             Some(Body::WriteMarkers(message)) => {
-                (self.transactions.serve_markers(&message).await, None)
+                reply.outcomes = numbers(self.transactions.serve_markers(&message).await);
             }
             Some(Body::Share(request)) => {
-                let broker = &self.transactions.peers.broker;
-                (
-                    None,
-                    share::serve_encoded(broker, &self.groups, &request).await,
-                )
+                reply.encoded = share::serve_level_1(broker, &self.groups, &request).await;
             }
-            Some(Body::Statistics(query)) => (None, (self.statistics)(query).await),
-            Some(Body::Backup(call)) => match &self.backup {
-                Some(serve) => (None, serve(call).await),
-                None => (None, None),
-            },
-            Some(Body::Mirror(call)) => (None, (self.mirror)(call).await),
-            None => (None, None),
-        };
-        let outcomes = outcomes.into_iter().flatten().map(i32::from).collect();
-        Ok(Reply {
-            id,
-            outcomes,
-            encoded,
-        })
+            Some(Body::ShareCall(call)) => {
+                let served = share::serve_message(broker, &self.groups, call).await;
+                reply.body = served.map(reply::Body::Share);
+            }
+            Some(Body::Statistics(query)) => reply.encoded = (self.statistics)(query).await,
+            Some(Body::Backup(call)) => {
+                if let Some(serve) = &self.backup {
+                    reply.body = serve(call).await.map(reply::Body::Backup);
+                }
+            }
+            Some(Body::Mirror(call)) => {
+                reply.body = (self.mirror)(call).await.map(reply::Body::Mirror);
+            }
+            None => {}
+        }
+        Ok(reply)
     }
 }

@@ -17,7 +17,7 @@ use tracing::debug;
 use ottla_broker::BrokerHandle;
 use ottla_rpc::{
     Connector,
-    peer::{Call, Outcome, Reply, call::Body, peer_client::PeerClient},
+    peer::{Call, Outcome, Reply, call::Body, peer_client::PeerClient, reply},
 };
 use ottla_types::BrokerId;
 
@@ -90,6 +90,16 @@ impl PeerStreams {
     ) -> impl Future<Output = Option<Bytes>> + use<> {
         let reply = self.send(peer, body);
         async { reply?.await.ok()?.encoded }
+    }
+
+    /// Like [`Self::call_encoded`], for a call whose reply is a message.
+    pub fn call_message(
+        &self,
+        peer: BrokerId,
+        body: Body,
+    ) -> impl Future<Output = Option<reply::Body>> + use<> {
+        let reply = self.send(peer, body);
+        async { reply?.await.ok()?.body }
     }
 
     /// Sends a call. The receiver fails if the stream breaks.

@@ -9,10 +9,11 @@ mod exchange;
 mod group;
 mod handle;
 mod host;
+mod messages;
 mod metrics;
 mod service;
 
-pub(crate) use self::service::serve_encoded;
+pub(crate) use self::service::{serve_level_1, serve_message};
 pub use self::{
     exchange::{Delivery, FetchLimits, PartitionError, PartitionOutcome, ShareRequest},
     handle::ShareHandle,

@@ -16,6 +16,7 @@ mod cut;
 mod groups;
 mod import;
 mod member;
+mod messages;
 mod promotion;
 mod protocol;
 mod pull;

@@ -8,14 +8,15 @@ use tokio::time::timeout;
 
 use ottla_broker::LedLog;
 use ottla_coordinator::GroupError;
-use ottla_metadata::{MirrorState, codec};
+use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
-use ottla_rpc::peer::call::Body;
+use ottla_rpc::peer::{call::Body, reply};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError},
     import,
+    messages::decode_reply,
     protocol::{Call, Fault, Progress, Reply},
     source::partitions,
 };
@@ -29,8 +30,11 @@ pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<R
         if broker == cx.broker.broker_id() {
             return Some(serve(cx, call).await.map_err(|error| error.to_string()));
         }
-        let body = Body::Mirror(codec::encode(&call).into());
-        codec::decode(&cx.peers.call_encoded(broker, body).await?).ok()
+        let reply = cx.peers.call_message(broker, Body::Mirror(call.into()));
+        let reply::Body::Mirror(reply) = reply.await? else {
+            return None;
+        };
+        decode_reply(reply).ok()
     };
     let reply = timeout(CALL_TIMEOUT, reply).await.ok().flatten();
     (reply.unwrap_or_else(|| Err("it does not respond".to_owned())))

@@ -1,16 +1,15 @@
-//! The calls between the broker that runs a mirror and the others, in the encoding of ADR 2.
+//! The calls between the broker that runs a mirror and the others. `messages.rs` encodes them.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use ottla_coordinator::transaction::ImportProducer;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, WallClockMs};
 
 const CLOCK_SKEW_MS: i64 = 2_000;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) enum Call {
     /// Asks for the [`Progress`] of the partitions of this mirror that the broker leads.
     Progress(String),
@@ -28,7 +27,7 @@ pub(crate) enum Call {
     Status,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Progress(Vec<Progress>),
     /// Empty if the log has no batch in the range.
@@ -38,7 +37,7 @@ pub(crate) enum Reply {
     Status(Vec<(String, MirrorStatus)>),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) enum Skipped {
     /// The group has committed here, and keeps its own offsets.
     InUse,
@@ -46,7 +45,7 @@ pub(crate) enum Skipped {
     Refused(String),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) id: PartitionId,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -59,7 +58,7 @@ pub(crate) struct Progress {
     pub(crate) fault: Option<Fault>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The source's log begins after the copy's end, or ends before it.
     OutOfRange,
@@ -68,7 +67,7 @@ pub(crate) enum Fault {
     Failing(String),
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct GroupImport {
     pub(crate) group_id: String,
     /// `None` deletes an offset.
@@ -77,7 +76,7 @@ pub(crate) struct GroupImport {
     pub(crate) shares: Vec<(PartitionId, Option<(Offset, Bytes)>)>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct SourceOffset {
     pub(crate) offset: i64,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
@@ -86,7 +85,7 @@ pub(crate) struct SourceOffset {
 }
 
 /// What the last round of a mirror has found.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorStatus {
     pub topics: Vec<TopicLag>,
     /// When the source was in the state that a forced promotion would return to.
@@ -100,7 +99,7 @@ pub struct MirrorStatus {
 }
 
 /// How far the copy of one topic is behind its source, summed over its partitions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicLag {
     pub name: String,
     pub partitions: usize,

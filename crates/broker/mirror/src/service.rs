@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use tokio::{sync::Mutex, task::AbortHandle};
 
 use ottla_broker::{BrokerHandle, cluster_job_broker};
@@ -11,12 +10,14 @@ use ottla_config::ServerConfig;
 use ottla_coordinator_runtime::{
     PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
 };
-use ottla_metadata::{Mirror, MirrorOptions, codec};
+use ottla_metadata::{Mirror, MirrorOptions};
+use ottla_rpc::peer::{MirrorCall, MirrorReply};
 use ottla_tasks::{Task, TaskGroup};
 
 use crate::{
     context::{Context, MirrorError},
     member,
+    messages::encode_reply,
     protocol::{Call, MirrorStatus, Reply},
     pull,
     runner::{self, Memory},
@@ -146,10 +147,9 @@ impl Mirrors {
     }
 
     /// Serves a call of another broker. `None` if it is malformed.
-    pub async fn serve(self, call: Bytes) -> Option<Bytes> {
-        let reply = member::serve(&self.0, codec::decode(&call).ok()?).await;
-        let reply = reply.map_err(|error| error.to_string());
-        Some(codec::encode(&reply).into())
+    pub async fn serve(self, call: MirrorCall) -> Option<MirrorReply> {
+        let reply = member::serve(&self.0, call.try_into().ok()?).await;
+        Some(encode_reply(reply))
     }
 
     /// Checks that the mirror `name` could run with these options, and returns the source's cluster id.

@@ -1,7 +1,7 @@
 //! The rounds of the continuous backup, which the first broker runs (ADR 49).
 
 pub(crate) mod member;
-mod protocol;
+pub(crate) mod protocol;
 mod tails;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -12,7 +12,7 @@ use tracing::warn;
 use ottla_bucket::{BucketError, Part, Point, names};
 use ottla_config::BACKUP_RETENTION_MS;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
-use ottla_metadata::{Image, PartitionRecord, PointId, Record, codec};
+use ottla_metadata::{Image, PartitionRecord, PointId, Record};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     ownership,
 };
 use member::Member;
-use protocol::{Call, Report, Step};
+use protocol::{Call, Report, Step, decode_reply};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(900);
@@ -302,7 +302,7 @@ impl<'a> Rounds<'a> {
                             .map_err(|error| error.to_string()),
                     );
                 }
-                codec::decode(&cx.peers.call(broker, codec::encode(&call).into()).await?).ok()
+                decode_reply(cx.peers.call(broker, call.into()).await?).ok()
             };
             let reply = cx
                 .broker

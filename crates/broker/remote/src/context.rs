@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -14,6 +12,7 @@ use ottla_bucket::{Bucket, BucketError, Owner};
 use ottla_budget::Tenant;
 use ottla_config::{BACKUP_RETENTION_MS, RemoteConfig, ServerConfig};
 use ottla_metadata::{CommandError, Image, RemoteCommand};
+use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_storage::ReadError;
 use ottla_types::{BrokerId, MonotonicMs, TopicId, WallClockMs};
 
@@ -65,14 +64,14 @@ impl RemoteError {
 /// The other brokers, and this one's transaction coordinator.
 pub trait Peers: Send + Sync + 'static {
     /// Delivers a call to [`crate::Remote::serve`] on another broker. `None` if that fails.
-    fn call(&self, broker: BrokerId, call: Bytes) -> BoxFuture<'static, Option<Bytes>>;
+    fn call(&self, broker: BrokerId, call: BackupCall) -> BoxFuture<'static, Option<BackupReply>>;
 
     /// Pauses the transaction coordinator until the result is dropped, or until the deadline.
     fn pause_transactions(&self, deadline: Instant) -> BoxFuture<'_, Box<dyn Send>>;
 }
 
 /// What the last backup round has found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackupStatus {
     /// The time of the newest complete restore point, if this broker knows of one.
     pub newest: Option<WallClockMs>,

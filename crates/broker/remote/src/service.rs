@@ -2,18 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 
 use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
 use ottla_budget::Usage;
 use ottla_config::ServerConfig;
-use ottla_metadata::{PointId, codec};
+use ottla_metadata::PointId;
+use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_tasks::Task;
 use ottla_types::WallClockMs;
 
 use crate::{
-    backup::{self, member::Member},
+    backup::{self, member::Member, protocol::encode_reply},
     collector,
     context::{BackupStatus, Context, Peers, RemoteError, is_drill},
     ownership, restore,
@@ -93,14 +93,9 @@ impl Remote {
     }
 
     /// Serves a call that another broker made through [`Peers::call`]. `None` if it is malformed.
-    pub async fn serve(self, call: Bytes) -> Option<Bytes> {
-        let reply = self
-            .0
-            .member
-            .serve(&self.0.cx, codec::decode(&call).ok()?)
-            .await
-            .map_err(|error| error.to_string());
-        Some(codec::encode(&reply).into())
+    pub async fn serve(self, call: BackupCall) -> Option<BackupReply> {
+        let reply = self.0.member.serve(&self.0.cx, call.try_into().ok()?).await;
+        Some(encode_reply(reply))
     }
 
     /// Creates the topic `target` from `source` in the newest complete point up to `time`, and returns

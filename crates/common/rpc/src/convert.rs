@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use ottla_types::{ClockReading, Level, PartitionId, PartitionIndex, TopicId, WallClockMs};
+use ottla_types::{
+    ClockReading, LeaderEpoch, Level, Offset, PartitionId, PartitionIndex, TopicId, WallClockMs,
+};
 
-use crate::controller;
+use crate::{controller, peer};
 
 /// The error for an invalid protobuf field, with the field's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +39,74 @@ pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malf
         topic_id,
         partition,
     })
+}
+
+/// Returns the value of a message field or a `oneof` that must be set.
+///
+/// # Errors
+/// It is absent, or is a variant of a later release. The error names `field`.
+pub fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Malformed> {
+    value.ok_or(Malformed(field))
+}
+
+/// Reads an offset.
+///
+/// # Errors
+/// It is negative.
+pub fn offset(field: i64) -> Result<Offset, Malformed> {
+    Offset::new(field).ok_or(Malformed("offset"))
+}
+
+/// Reads a leader epoch.
+///
+/// # Errors
+/// It is negative.
+pub fn leader_epoch(field: i32) -> Result<LeaderEpoch, Malformed> {
+    LeaderEpoch::new(field).ok_or(Malformed("leader_epoch"))
+}
+
+/// Reads a count, or a position in a list.
+///
+/// # Errors
+/// It does not fit a `usize`.
+pub fn count(field: u64) -> Result<usize, Malformed> {
+    usize::try_from(field).map_err(|_| Malformed("count"))
+}
+
+/// Reads a partition that must be set.
+///
+/// # Errors
+/// It is absent, or [`partition_id`] rejects it.
+pub fn partition(field: Option<peer::Partition>) -> Result<PartitionId, Malformed> {
+    required(field, "partition")?.try_into()
+}
+
+/// Reads every element of a repeated field.
+///
+/// # Errors
+/// The first error of `read`.
+pub fn each<M, T>(
+    field: Vec<M>,
+    read: impl FnMut(M) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    field.into_iter().map(read).collect()
+}
+
+impl From<PartitionId> for peer::Partition {
+    fn from(id: PartitionId) -> Self {
+        peer::Partition {
+            topic_id: uuid_bytes(id.topic_id.uuid()),
+            index: id.partition.get(),
+        }
+    }
+}
+
+impl TryFrom<peer::Partition> for PartitionId {
+    type Error = Malformed;
+
+    fn try_from(partition: peer::Partition) -> Result<Self, Malformed> {
+        partition_id(&partition.topic_id, partition.index)
+    }
 }
 
 impl From<ClockReading> for controller::ClockReading {

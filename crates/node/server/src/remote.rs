@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{sync::SetOnce, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
@@ -11,10 +10,10 @@ use tracing::warn;
 use ottla_bucket::{Bucket, BucketError, runtime};
 use ottla_config::{RemoteConfig, ServerConfig};
 use ottla_controller::Origin;
-use ottla_coordinator_runtime::{PeerStreams, ServeEncoded, transactions::TransactionsHandle};
+use ottla_coordinator_runtime::{PeerStreams, Serve, transactions::TransactionsHandle};
 use ottla_metadata::{Restoration, Restored};
 use ottla_remote::{Peers, Remote, RemoteError, prepare_restoration};
-use ottla_rpc::peer::call::Body;
+use ottla_rpc::peer::{BackupCall, BackupReply, call::Body, reply};
 use ottla_types::BrokerId;
 
 use crate::exit::ExitReason;
@@ -129,10 +128,15 @@ pub(crate) struct RemotePeers {
 }
 
 impl Peers for RemotePeers {
-    fn call(&self, broker: BrokerId, call: Bytes) -> BoxFuture<'static, Option<Bytes>> {
-        self.streams
-            .call_encoded(broker, Body::Backup(call))
-            .boxed()
+    fn call(&self, broker: BrokerId, call: BackupCall) -> BoxFuture<'static, Option<BackupReply>> {
+        let reply = self.streams.call_message(broker, Body::Backup(call));
+        async {
+            let reply::Body::Backup(reply) = reply.await? else {
+                return None;
+            };
+            Some(reply)
+        }
+        .boxed()
     }
 
     fn pause_transactions(&self, deadline: Instant) -> BoxFuture<'_, Box<dyn Send>> {
@@ -142,7 +146,7 @@ impl Peers for RemotePeers {
 }
 
 /// Serves the calls of other brokers away from client traffic.
-pub(crate) fn server(remote: Remote) -> ServeEncoded {
+pub(crate) fn server(remote: Remote) -> Serve<BackupCall, BackupReply> {
     Arc::new(move |call| {
         let task = AbortOnDropHandle::new(runtime().spawn(remote.clone().serve(call)));
         task.map(|reply| reply.ok().flatten()).boxed()

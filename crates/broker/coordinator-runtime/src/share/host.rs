@@ -72,6 +72,8 @@ pub trait ShareHost: Send + Sync + 'static {
 }
 
 /// A request that one broker sends to another, or to itself, on behalf of a share group.
+///
+/// It and its reply are serde types only for level 1. Later levels send them as protobuf messages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// To a group coordinator: load or store share partitions.

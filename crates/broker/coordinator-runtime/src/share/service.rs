@@ -7,9 +7,9 @@ use futures::{FutureExt, future::BoxFuture};
 
 use ottla_broker::BrokerHandle;
 use ottla_metadata::codec::{decode, encode};
-use ottla_rpc::peer::call::Body;
+use ottla_rpc::peer::{ShareCall, ShareReply, call::Body, reply};
 use ottla_tasks::Task;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use super::{
     handle::ShareHandle,
@@ -58,15 +58,36 @@ impl ShareHost for TokioHost {
         if broker == self.peers.broker.broker_id() {
             return serve(&self.peers.broker, &self.groups, request).boxed();
         }
+        if self.peers.broker.image().level() < Level::V2 {
+            let body = Body::Share(encode(&request).into());
+            let reply = self.peers.call_encoded(broker, body);
+            return async { decode(&reply.await?).ok() }.boxed();
+        }
         let reply = self
             .peers
-            .call_encoded(broker, Body::Share(encode(&request).into()));
-        async { decode(&reply.await?).ok() }.boxed()
+            .call_message(broker, Body::ShareCall(request.into()));
+        async {
+            let reply::Body::Share(reply) = reply.await? else {
+                return None;
+            };
+            reply.try_into().ok()
+        }
+        .boxed()
     }
 }
 
-/// Serves another broker's encoded [`PeerRequest`] and returns the encoded reply.
-pub(crate) async fn serve_encoded(
+/// Serves another broker's call. `None` if it is malformed or fails.
+pub(crate) async fn serve_message(
+    broker: &BrokerHandle,
+    groups: &GroupsHandle,
+    call: ShareCall,
+) -> Option<ShareReply> {
+    let reply = serve(broker, groups, call.try_into().ok()?).await?;
+    Some(reply.into())
+}
+
+/// Serves a [`PeerRequest`] in MessagePack, from a broker whose metadata is at level 1.
+pub(crate) async fn serve_level_1(
     broker: &BrokerHandle,
     groups: &GroupsHandle,
     request: &[u8],

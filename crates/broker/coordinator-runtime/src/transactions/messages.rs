@@ -58,7 +58,7 @@ pub(super) fn encode_add(request: &AddPartitions) -> Body {
         transactional_id: request.transactional_id.clone(),
         producer_id: request.producer.id.get(),
         producer_epoch: request.producer.epoch.get().into(),
-        partitions: request.partitions.iter().map(encode_partition).collect(),
+        partitions: request.partitions.iter().map(|&id| id.into()).collect(),
         verify_only: request.verify_only,
     })
 }
@@ -78,7 +78,7 @@ pub(super) fn decode_add(message: proto::AddPartitions) -> Option<AddPartitions>
 
 pub(super) fn encode_markers(markers: &[Marker]) -> Body {
     let markers = markers.iter().map(|marker| proto::Marker {
-        partition: Some(encode_partition(&marker.partition)),
+        partition: Some(marker.partition.into()),
         leader_epoch: marker.leader_epoch.get(),
         producer_id: marker.producer.id.get(),
         producer_epoch: marker.producer.epoch.get().into(),
@@ -103,13 +103,6 @@ pub(super) fn decode_markers(message: &proto::WriteMarkers) -> Option<Vec<Marker
         })
     });
     markers.collect()
-}
-
-fn encode_partition(id: &PartitionId) -> proto::Partition {
-    proto::Partition {
-        topic_id: convert::uuid_bytes(id.topic_id.uuid()),
-        index: id.partition.get(),
-    }
 }
 
 fn decode_partition(partition: &proto::Partition) -> Option<PartitionId> {

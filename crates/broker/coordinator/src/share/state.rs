@@ -13,22 +13,22 @@ use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes, put_s
 /// The identity of a share partition between two offset resets: the coordinator's leader epoch
 /// and a counter within it. It is never reused, not even after the group was deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateEpoch(pub(super) LeaderEpoch, pub(super) i64);
+pub struct StateEpoch(pub LeaderEpoch, pub i64);
 
 /// A complete snapshot of a share partition, without its locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareState {
-    pub(super) state_epoch: StateEpoch,
+    pub state_epoch: StateEpoch,
     /// The epoch of the last partition leader that loaded the state. Only that leader may store.
     pub leader_epoch: LeaderEpoch,
     /// Increases with every change, so that a delayed snapshot cannot replace a newer one.
-    pub(super) version: i64,
+    pub version: i64,
     /// All records below this offset are finished.
     pub start_offset: Offset,
     /// The topic's partition count when the group began to read the topic; 0 if it is unknown.
-    pub(super) first_partition_count: i32,
-    /// The encoded [`Window`].
-    pub(super) runs: Bytes,
+    pub first_partition_count: i32,
+    /// The encoded states of the records from the start offset on.
+    pub runs: Bytes,
 }
 
 impl ShareState {

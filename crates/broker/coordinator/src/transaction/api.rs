@@ -1,7 +1,5 @@
 //! The inputs, outputs and errors of the transaction coordinator.
 
-use serde::{Deserialize, Serialize};
-
 use ottla_budget::Tenant;
 use ottla_types::{
     BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs,
@@ -73,12 +71,12 @@ pub struct EndTxn {
 pub(super) const IMPORTED: &str = "mirror";
 
 /// Takes over a transactional id from the source of a mirror, unless it was used here since.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportProducer {
     pub transactional_id: String,
-    producer: (ProducerId, ProducerEpoch),
-    timeout_ms: i32,
-    updated_at: WallClockMs,
+    pub producer: Producer,
+    pub timeout_ms: i32,
+    pub updated_at: WallClockMs,
 }
 
 impl ImportProducer {
@@ -89,16 +87,18 @@ impl ImportProducer {
         let exhausted = ProducerEpoch::saturating(i16::MAX - 1);
         ImportProducer {
             transactional_id,
-            producer: (owner.id, if may_go_on { owner.epoch } else { exhausted }),
+            producer: Producer {
+                id: owner.id,
+                epoch: if may_go_on { owner.epoch } else { exhausted },
+            },
             timeout_ms: source.timeout_ms,
             updated_at: source.updated_at,
         }
     }
 
     pub(super) fn state(&self) -> TxnMetadata {
-        let (id, epoch) = self.producer;
         TxnMetadata {
-            producer: Producer { id, epoch },
+            producer: self.producer,
             previous: None,
             next_producer_id: None,
             timeout_ms: self.timeout_ms,

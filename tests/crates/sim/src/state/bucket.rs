@@ -19,6 +19,7 @@ use ottla_bucket::{Bucket, BucketError, Store, testing::MemoryStore};
 use ottla_config::ServerConfig;
 use ottla_metadata::{PointId, RemoteLog};
 use ottla_remote::{Peers, Remote};
+use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{params::Micros, rng::Rng};
@@ -63,7 +64,7 @@ impl Objects {
 pub(crate) enum Work {
     Task(BoxFuture<'static, ()>),
     Request(Request),
-    Call(BrokerId, Bytes, oneshot::Sender<Option<Bytes>>),
+    Call(BrokerId, BackupCall, oneshot::Sender<Option<BackupReply>>),
     /// Pauses the transaction coordinator until the deadline, or until the guard is dropped.
     Pause(Instant, Weak<()>),
 }
@@ -205,7 +206,7 @@ impl Store for Client {
 }
 
 impl Peers for Client {
-    fn call(&self, broker: BrokerId, call: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+    fn call(&self, broker: BrokerId, call: BackupCall) -> BoxFuture<'static, Option<BackupReply>> {
         let (sender, reply) = oneshot::channel();
         self.send(Work::Call(broker, call, sender));
         reply.map(Result::unwrap_or_default).boxed()

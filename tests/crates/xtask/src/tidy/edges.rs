@@ -107,6 +107,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "metadata",
             "coordinator",
             "storage",
+            "rpc",
             "config",
             "bucket",
             "broker",
