@@ -21,9 +21,9 @@ use tracing::debug;
 use ottla_metadata::{COMMAND_BYTES_MAX, Command, ControllerAddress, Image, Outcome, balancer};
 use ottla_rpc::{
     controller::{
-        BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest, LeaderHint,
-        QuorumReplica as WireReplica, balancer_reply, controller_client::ControllerClient,
-        execute_reply,
+        BalancerCall, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest, ExecuteRequest,
+        LeaderHint, QuorumReplica as WireReplica, balancer_reply,
+        controller_client::ControllerClient, execute_reply,
     },
     convert,
 };
@@ -305,16 +305,16 @@ impl Controllers {
         }
     }
 
-    /// Sends an encoded request to the balancer, retrying until the deadline.
+    /// Sends a call to the balancer, retrying until the deadline.
     pub(crate) async fn call_balancer(
         &self,
-        request: Bytes,
+        call: BalancerCall,
         deadline: Instant,
     ) -> Result<balancer::Status, ControllerError> {
         while let (Some((_, address)), Some(left)) = (self.target(), time_left(deadline)) {
             let request = BalancerRequest {
                 cluster_id: self.cluster_id(),
-                request: request.clone(),
+                call: Some(call.clone()),
             };
             let reply = self.call(
                 &address,
@@ -323,7 +323,7 @@ impl Controllers {
             );
             match reply.await.ok().and_then(|reply| reply.result) {
                 Some(balancer_reply::Result::Status(status)) => {
-                    let status = balancer::Status::decode(&status);
+                    let status = balancer::Status::try_from(status);
                     return status.map_err(|error| ControllerError::Unavailable(error.to_string()));
                 }
                 Some(balancer_reply::Result::NotActive(hint)) => self.follow_hint(&address, &hint),

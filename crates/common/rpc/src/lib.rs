@@ -3,6 +3,7 @@
 //! Independent of the Kafka protocol. [`convert`] converts fields to and from `ottla-types`.
 //! A [`Connector`] opens connections and a [`Gate`] admits them; both apply TLS and SASL below gRPC.
 
+mod balancer;
 mod connect;
 mod connection;
 pub mod convert;

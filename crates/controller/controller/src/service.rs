@@ -217,11 +217,11 @@ impl controller_server::Controller for ControllerService {
     ) -> Result<Response<BalancerReply>, Status> {
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
-        let request = balancer::Request::decode(&request.request)
+        let request = balancer::Request::try_from(request.call.unwrap_or_default())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.active().await {
             Some(_) => (self.balancer.call(request).await)
-                .map(|status| balancer_reply::Result::Status(status.encode().into())),
+                .map(|status| balancer_reply::Result::Status(status.into())),
             None => Some(balancer_reply::Result::NotActive(self.hint())),
         };
         Ok(Response::new(BalancerReply { result }))

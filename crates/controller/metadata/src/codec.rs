@@ -6,7 +6,6 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::balancer::{Request, Status};
 use crate::{ClusterState, Command, Image, Outcome, Record};
 
 /// The format version that [`encode`] writes.
@@ -45,7 +44,7 @@ macro_rules! codec {
     )*};
 }
 
-codec!(ClusterState, Command, Image, Outcome, Request, Status);
+codec!(ClusterState, Command, Image, Outcome);
 
 impl Record {
     pub fn encode_all(records: &[Record]) -> Vec<u8> {

@@ -119,7 +119,7 @@ impl Link {
         if let Some(transport) = self.inner.transport.get() {
             return transport.call_balancer(request).await;
         }
-        let (inner, request) = (self.inner.clone(), request.encode().into());
+        let (inner, request) = (self.inner.clone(), request.into());
         self.spawn(async move { inner.controllers.call_balancer(request, deadline).await })
             .await
     }

@@ -5,8 +5,6 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-
 use ottla_placement::{Broker, BrokerState, Disk, Mobility, Partition, Site};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 
@@ -53,7 +51,7 @@ impl Image {
 }
 
 /// One broker's disk space and replicas.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Usage {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,

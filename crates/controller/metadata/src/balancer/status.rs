@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
 use ottla_types::{BrokerCondition, BrokerId, MoveState, PartitionId, PartitionIndex, TopicId};
 
@@ -14,7 +12,7 @@ use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 const LISTED_MAX: usize = 1_000;
 
 /// A broker's call to the balancer of the active controller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// The response is an empty [`Status`].
     Report(Usage),
@@ -26,7 +24,7 @@ pub enum Request {
 }
 
 /// The part of the cluster that a balancer status covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Cluster,
     /// The partitions that keep this broker from being drained, or from giving up its leaders.
@@ -37,7 +35,7 @@ pub enum Scope {
 
 /// The balancer's report to an operator: the load of the brokers, and the moves that are blocked,
 /// in progress or planned.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Why some moves may not start.
     pub waiting: Option<String>,
@@ -51,7 +49,7 @@ pub struct Status {
 }
 
 /// Numbers of partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub blocked: u64,
     pub moving: u64,
@@ -63,7 +61,7 @@ pub struct Totals {
 }
 
 /// One broker's load and conditions in the balancer's status.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
@@ -78,7 +76,7 @@ pub struct BrokerBalance {
 }
 
 /// One partition that the balancer moves, plans to move or cannot move, with the reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionBalance {
     pub id: PartitionId,
     pub state: MoveState,

@@ -47,7 +47,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-invariants", &["types", "records"]),
     ("ottla-security", &["tasks", "budget", "types"]),
     ("ottla-storage", &["types", "format", "mutants", "records"]),
-    ("ottla-rpc", &["budget", "types", "records", "security"]),
+    (
+        "ottla-rpc",
+        &["budget", "types", "records", "security", "metadata"],
+    ),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
     ("ottla-events", &["budget", "types", "metadata"]),

@@ -311,7 +311,7 @@ impl Controller for FakeController {
         &self,
         request: Request<BalancerRequest>,
     ) -> Result<Response<BalancerReply>, Status> {
-        let request = balancer::Request::decode(&request.into_inner().request);
+        let request = balancer::Request::try_from(request.into_inner().call.unwrap_or_default());
         let Ok(balancer::Request::Sizes(broker_id)) = request else {
             return Err(Status::unimplemented("not in the fake"));
         };
@@ -323,7 +323,7 @@ impl Controller for FakeController {
                 topic.push((id.partition, bytes));
             }
         }
-        let result = Some(balancer_reply::Result::Status(status.encode().into()));
+        let result = Some(balancer_reply::Result::Status(status.into()));
         Ok(Response::new(BalancerReply { result }))
     }
 
