@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# base2histogram 0.2.4, which openraft 0.10 always uses: the first histogram builds the lookup tables of all bucket widths,
+# base2histogram 0.2.4, which openraft 0.10.0-alpha.37 always uses: the first histogram builds the lookup tables of all bucket widths,
 # although it uses one. They stay for the life of the process.
 # Output seen: the first histogram takes 25 MiB, the second 0 MiB. The script fails if that changes.
 set -euo pipefail

@@ -112,7 +112,11 @@ enum ScrubError {
     Stopping,
 }
 
-async fn scrub_log(shared: &Shared, log: &PartitionHandle, pace: &mut Pace) -> Result<(), ScrubError> {
+async fn scrub_log(
+    shared: &Shared,
+    log: &PartitionHandle,
+    pace: &mut Pace,
+) -> Result<(), ScrubError> {
     let (mut scrub, generation) = {
         let view = log.view.load();
         let Some(reader) = view.reader.as_ref().filter(|_| !view.is_unwritten) else {

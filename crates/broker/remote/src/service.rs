@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-
 use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
 use ottla_budget::Usage;

@@ -46,7 +46,8 @@ fn request(net: &TestQuorum, candidate: i32, term: u64) -> RaftMessage {
     let (me, state) = (net.handle(2).quorum.me(), net.handle(2).quorum.state());
     let mut voters = state.all_voters().into_iter();
     let from = voters.find(|key| key.node_id.get() == candidate).unwrap();
-    let request = VoteRequest::<TypeConfig>::new(Vote::new(term, from), state.last_log);
+    let request = VoteRequest::new(Vote::new(term, from), state.last_log);
+    let request = super::message::VoteMessage::from(&request);
     RaftMessage {
         from_node_id: candidate,
         from_directory_id: uuid_bytes(from.directory_id),

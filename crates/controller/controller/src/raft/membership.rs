@@ -41,7 +41,8 @@ impl Quorum {
             .await
     }
 
-    /// Completes a joint-consensus membership change that a crash interrupted.
+    /// Completes a joint-consensus membership change that a crash interrupted. Changes of one voter
+    /// take a single step, so only release 0.2.0 leaves such a configuration.
     pub(crate) async fn finish_change(&self) -> Result<(), ProposeError> {
         let Some(goal) = self.state().voters.last().cloned() else {
             return Ok(());

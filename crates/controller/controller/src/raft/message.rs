@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use openraft::raft::VoteRequest;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::Status;
 
-use super::types::{Snapshot, SnapshotMeta, Vote};
+use super::types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// Largest snapshot that a follower buffers.
@@ -19,6 +20,40 @@ pub(super) struct SnapshotHeader {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
     pub(super) size_bytes: usize,
+}
+
+/// A candidate's request for a vote or pre-vote.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct VoteMessage {
+    pub(super) vote: Vote,
+    pub(super) last_log_id: Option<LogId>,
+    /// Whether the leader of the previous term has handed over to the candidate, so that its lease
+    /// does not apply (Raft dissertation, section 4.2.3).
+    #[serde(default)]
+    pub(super) leadership_transfer: bool,
+}
+
+impl From<&VoteRequest<TypeConfig>> for VoteMessage {
+    fn from(request: &VoteRequest<TypeConfig>) -> VoteMessage {
+        VoteMessage {
+            vote: request.vote,
+            last_log_id: request.last_log_id,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+        }
+    }
+}
+
+impl VoteMessage {
+    /// Returns the request for a voter whose vote is `own`. A transfer overrides only the lease of
+    /// the leader that made it, and not that of a later one.
+    pub(super) fn for_voter(&self, own: Vote) -> VoteRequest<TypeConfig> {
+        let is_successor = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: (self.leadership_transfer && is_successor).then_some(own),
+        }
+    }
 }
 
 /// A follower's response to AppendEntries. A follower appends all entries or none.
@@ -87,10 +122,9 @@ mod tests {
     /// An upgrade of openraft must not change what controllers send to each other.
     #[test]
     fn golden_raft_messages() {
-        use crate::raft::types::{TypeConfig, log_id};
+        use crate::raft::types::log_id;
         use openraft::raft::{
-            AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-            VoteResponse,
+            AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse,
         };
 
         let (vote, id) = (Vote::new_committed(3, 1.into()), Some(log_id(3, 9)));
@@ -107,13 +141,28 @@ mod tests {
         ];
         let messages = (
             (append, appended),
-            VoteRequest::<TypeConfig>::new(vote, id),
+            VoteMessage::from(&VoteRequest::new(vote, id)),
             VoteResponse::<TypeConfig>::new(vote, id, true),
             SnapshotResponse::<TypeConfig>::new(vote),
             TransferLeaderRequest::<TypeConfig>::new(vote, 2.into(), id),
         );
         let encoded = ottla_metadata::codec::encode(&messages);
         ottla_golden::check_bytes(ottla_types::Level::V1, "raft-messages", &encoded);
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_previous_term() {
+        let message = VoteMessage {
+            vote: Vote::new(4, 2.into()),
+            last_log_id: None,
+            leadership_transfer: true,
+        };
+        let [previous, later] = [3, 4].map(|term| Vote::new_committed(term, 1.into()));
+        assert_eq!(
+            message.for_voter(previous).leadership_transfer_from,
+            Some(previous)
+        );
+        assert_eq!(message.for_voter(later).leadership_transfer_from, None);
     }
 
     #[tokio::test]

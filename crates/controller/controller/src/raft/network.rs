@@ -18,7 +18,7 @@ use tonic::{Response, Status, transport::Channel};
 use ottla_rpc::raft::{RaftMessage, raft_client::RaftClient};
 
 use super::freshness::Report;
-use super::message::{AppendEntriesResponse, decode_body, split_snapshot};
+use super::message::{AppendEntriesResponse, VoteMessage, decode_body, split_snapshot};
 use super::quorum::Shared;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{config::Voter, peers::Peers};
@@ -37,7 +37,7 @@ pub(super) struct Network {
 impl Network {
     /// Requests votes ahead of openraft, and waits up to `limit` until a majority has synced them.
     ///
-    /// openraft abandons a vote call within one lease, so a voter with a slower disk could never
+    /// A vote call of openraft has a deadline of one lease, so a voter with a slower disk could never
     /// elect anyone. After this call, openraft's request is a duplicate that needs no sync. Only
     /// the responses to that request are counted.
     pub(super) async fn request_votes_early(
@@ -223,7 +223,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let mut client = self.client()?;
-        let call = client.pre_vote(self.message(&(self.shared.report(), &rpc)));
+        let call = client.pre_vote(self.message(&(self.shared.report(), VoteMessage::from(&rpc))));
         let (report, response) = self.response(option.hard_ttl(), call).await?;
         Ok(self.count_vote(&rpc, report, response)?)
     }
@@ -234,7 +234,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let mut client = self.client()?;
-        let call = client.vote(self.message(&(self.shared.report(), &rpc)));
+        let call = client.vote(self.message(&(self.shared.report(), VoteMessage::from(&rpc))));
         let (report, response) = self.response(option.hard_ttl(), call).await?;
         Ok(self.count_vote(&rpc, report, response)?)
     }

@@ -421,6 +421,12 @@ async fn follow_metrics(
     let mut metrics = raft.metrics();
     loop {
         publish_state(&raft, &publish);
+        // openraft can report a failed state machine as a plain stop.
+        let has_stopped = publish.borrow().role == super::quorum_state::Role::Stopped;
+        if has_stopped && !shutdown.is_cancelled() && publish.borrow().failure.is_none() {
+            let failure = ControllerFailure::Other("raft has stopped unexpectedly".to_owned());
+            publish.send_modify(|state| Arc::make_mut(state).failure = Some(failure));
+        }
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = metrics.changed() => if changed.is_err() { return },

@@ -29,7 +29,7 @@ use ottla_types::TopicId;
 use super::freshness::Report;
 use super::guards::{check_log, check_sender, same_history};
 use super::message::{
-    AppendEntriesResponse, SnapshotHeader, collect_snapshot, decode_body, next_part,
+    AppendEntriesResponse, SnapshotHeader, VoteMessage, collect_snapshot, decode_body, next_part,
 };
 use super::quorum::Quorum;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
@@ -109,19 +109,25 @@ impl RaftService {
     }
 
     /// Decodes a vote or pre-vote request, and rejects it if this voter must abstain (C-15).
-    fn open_vote(
+    async fn open_vote(
         &self,
         message: &RaftMessage,
     ) -> Result<(ReplicaKey, VoteRequest<TypeConfig>), Status> {
         let from = self.open(message)?;
-        let (report, request): (Report, VoteRequest<TypeConfig>) = decode_body(&message.body)?;
+        let (report, request): (Report, VoteMessage) = decode_body(&message.body)?;
         check_sender(&request.vote, from, false)?;
         self.quorum.shared.on_report(from, report);
-        let freshness = self.quorum.shared.freshness.lock();
-        freshness
-            .check_candidate(request.last_log_id)
-            .map_err(unavailable)?;
-        Ok((from, request))
+        let freshness = &self.quorum.shared.freshness;
+        let allowed = freshness.lock().check_candidate(request.last_log_id);
+        allowed.map_err(unavailable)?;
+        if !request.leadership_transfer {
+            return Ok((from, VoteRequest::new(request.vote, request.last_log_id)));
+        }
+        let own_vote = self.quorum.raft.with_raft_state(|state| *state.vote_ref());
+        Ok((
+            from,
+            request.for_voter(own_vote.await.map_err(unavailable)?),
+        ))
     }
 
     /// Fails this controller if `ids`, from the current leader's log, contradict its committed log.
@@ -226,7 +232,7 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
-        let (from, request) = self.open_vote(request.get_ref())?;
+        let (from, request) = self.open_vote(request.get_ref()).await?;
         let mut response = (self.quorum.raft.pre_vote(request).await).map_err(unavailable)?;
         // openraft's lease protects only a leader that has been heard from. On slow disks, a
         // winner needs several syncs to get that far. A candidate may give up its own election.
@@ -238,7 +244,7 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let (from, request) = self.open_vote(request.get_ref())?;
+        let (from, request) = self.open_vote(request.get_ref()).await?;
         let response = self.quorum.raft.vote(request).await.map_err(unavailable)?;
         if response.vote_granted {
             self.contact.hold();

@@ -14,7 +14,6 @@ const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
 
 /// The workspace crates that each crate may depend on, from the lowest layer up.
 const EDGES: &[(&str, &[&str])] = &[
-    ("base2histogram", &[]),
     ("ottla-types", &[]),
     ("ottla-access", &[]),
     ("ottla-stats", &[]),
