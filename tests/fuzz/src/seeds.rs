@@ -8,8 +8,8 @@ use ottla_coordinator::{
     GenerationId, GroupMetadataValue, MemberMetadata, OffsetCommitValue, OffsetsRecord,
 };
 use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, Image, PartitionRecord,
-    Record, Registration, codec::encode,
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, Image, Record,
+    Registration, StoredPartition, codec::encode,
 };
 use ottla_records::{BatchBuilder, Codec};
 use ottla_rpc::{controller, raft, replication};
@@ -352,10 +352,12 @@ fn metadata() -> Vec<Seed> {
         },
         Record::Partition {
             id,
-            state: PartitionRecord {
+            state: StoredPartition {
                 replicas: vec![BrokerId(1)],
-                ..PartitionRecord::default()
-            },
+                ..Default::default()
+            }
+            .try_into()
+            .unwrap(),
         },
         Record::ProducerIds {
             next: ProducerId(1000),

@@ -85,7 +85,7 @@ impl Admission<'_> {
         }
         let image = self.image.load();
         let assigned = image.partition(id);
-        let elsewhere = assigned.is_some_and(|record| !record.replicas.contains(&self.broker_id));
+        let elsewhere = assigned.is_some_and(|record| !record.replicas().contains(&self.broker_id));
         elsewhere.then(|| NotServed::not_hosted(&image, id).into())
     }
 }

@@ -116,7 +116,11 @@ impl NotServed {
         image
             .partition(id)
             .map_or(NotServed::UnknownPartition, |record| {
-                NotServed::NotLeader(record.leader.map(|leader| (leader, record.leader_epoch)))
+                NotServed::NotLeader(
+                    record
+                        .leader()
+                        .map(|leader| (leader, record.leader_epoch())),
+                )
             })
     }
 

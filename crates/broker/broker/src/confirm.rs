@@ -119,7 +119,7 @@ impl BrokerHandle {
     ) -> bool {
         self.barrier(deadline).await.is_ok()
             && self.image().partition(id).is_some_and(|record| {
-                record.leader == Some(self.broker_id()) && record.leader_epoch == leader_epoch
+                record.leader() == Some(self.broker_id()) && record.leader_epoch() == leader_epoch
             })
     }
 }

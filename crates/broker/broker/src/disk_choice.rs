@@ -85,7 +85,7 @@ impl DiskChoice {
             let weight = |disk: &Arc<Disk>| is_fit(&disk.number).then(|| free(disk).max(1));
             let mut weights = Vec::from_iter(disks.iter().map(weight));
             let record = image.partition(id);
-            if record.is_some_and(|record| record.adding_replicas.contains(&config.broker_id)) {
+            if record.is_some_and(|record| record.adding_replicas().contains(&config.broker_id)) {
                 // A copy may be large, so it goes to one of the disks with the most free space.
                 let least = weights
                     .iter()

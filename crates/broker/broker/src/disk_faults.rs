@@ -67,7 +67,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         link.fed().await;
         let has_marks = |image: &Image| {
             let mut own = image.partitions_of(shared.config.broker_id);
-            own.any(|(_, record)| record.disk_faults.contains_key(&shared.config.broker_id))
+            own.any(|(_, record)| record.disk_fault(shared.config.broker_id).is_some())
         };
         let is_marked = has_marks(&link.metadata().load());
         if !has_several && !is_marked {
@@ -136,7 +136,7 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
             let partitions = reports.entry(condition).or_default().entry(id.topic_id);
             partitions
                 .or_default()
-                .push((id.partition, record.partition_epoch));
+                .push((id.partition, record.partition_epoch()));
         }
     }
     // A log that a shard has yet to adopt must not count as lost.
@@ -187,8 +187,8 @@ fn condition(
     disk: Option<&Disk>,
     dropped: &[bool],
 ) -> Option<ReplicaCondition> {
-    let fault = record.disk_faults.get(&shared.config.broker_id);
-    let lost = record.leader.map(|_| ReplicaCondition::Lost);
+    let fault = record.disk_fault(shared.config.broker_id);
+    let lost = record.leader().map(|_| ReplicaCondition::Lost);
     let Some(disk) = disk else {
         return lost.filter(|_| record.is_offline_on(shared.config.broker_id));
     };

@@ -216,7 +216,7 @@ impl BrokerHandle {
     /// A removed replica has no log, which must not be reported as a storage error.
     pub(crate) fn unless_removed<E: From<NotServed>>(&self, id: PartitionId, error: E) -> E {
         match self.image().partition(id) {
-            Some(record) if record.replicas.contains(&self.broker_id()) => error,
+            Some(record) if record.replicas().contains(&self.broker_id()) => error,
             _ => self.not_hosted(id).into(),
         }
     }
@@ -500,9 +500,9 @@ impl BrokerHandle {
                     // Replicas being added by a reassignment do not make a partition
                     // under-replicated.
                     let assigned = record
-                        .replicas
+                        .replicas()
                         .len()
-                        .saturating_sub(record.adding_replicas.len());
+                        .saturating_sub(record.adding_replicas().len());
                     snapshot.under_replicated_partitions += usize::from(in_sync < assigned);
                     snapshot.reassigning_partitions += usize::from(record.is_reassigning());
                 }

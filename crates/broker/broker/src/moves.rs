@@ -372,7 +372,7 @@ impl Mover {
             let is_in_sync = |id| {
                 image
                     .partition(id)
-                    .is_some_and(|record| record.isr.contains(&shared.config.broker_id))
+                    .is_some_and(|record| record.isr().contains(&shared.config.broker_id))
             };
             let replicas = replicas.filter(|handle| is_full || is_in_sync(handle.id));
             Some(DiskUse {

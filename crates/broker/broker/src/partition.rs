@@ -261,7 +261,7 @@ impl Partition {
         let Some(record) = image.partition(self.id) else {
             return;
         };
-        let registered = record.replicas.iter().filter_map(|id| {
+        let registered = record.replicas().iter().filter_map(|id| {
             let broker = image.brokers.get(id)?;
             let (epoch, eligible) = (
                 broker.epoch,
@@ -270,12 +270,12 @@ impl Partition {
             Some((*id, Registered { epoch, eligible }))
         });
         let assignment = Assignment {
-            replicas: record.replicas.clone(),
-            isr: record.isr.clone(),
-            leader: record.leader,
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
-            recovering: record.recovering,
+            replicas: record.replicas().to_vec(),
+            isr: record.isr().to_vec(),
+            leader: record.leader(),
+            leader_epoch: record.leader_epoch(),
+            partition_epoch: record.partition_epoch(),
+            recovering: record.recovering(),
             registered: registered.collect(),
         };
         let factor = record.replication_factor();
@@ -287,11 +287,11 @@ impl Partition {
                 settings.unwrap_or_else(|| Arc::clone(&self.settings)),
             );
         }
-        if self.health != Health::Healthy && record.isr.contains(&env.config.broker_id) {
+        if self.health != Health::Healthy && record.isr().contains(&env.config.broker_id) {
             self.forget_damage(env, record);
         }
         let local = env.config.broker_id;
-        if record.leader == Some(local)
+        if record.leader() == Some(local)
             && self
                 .metadata
                 .leader
@@ -299,28 +299,32 @@ impl Partition {
         {
             self.produces.rejected.on_takeover(now.at);
         }
-        self.metadata.leader = record.leader.map(|leader| (leader, record.leader_epoch));
-        let leader = record.leader.and_then(|leader| image.broker(leader));
+        self.metadata.leader = record
+            .leader()
+            .map(|leader| (leader, record.leader_epoch()));
+        let leader = record.leader().and_then(|leader| image.broker(leader));
         self.metadata.leader_flushes = leader.is_some_and(|leader| {
             let unset = leader.default_flush_mode;
             image.flush_mode(&self.handle.topic, leader.broker_id, unset) == FlushMode::Ack
         });
-        self.metadata.imported_epoch = record.imported_epoch;
+        self.metadata.imported_epoch = record.inherited().imported_epoch;
         if let Some(log) = &mut self.log {
-            log.set_imported_epoch(record.imported_epoch);
+            log.set_imported_epoch(record.inherited().imported_epoch);
         }
         self.metadata.is_internal = image.internal_topics.contains_key(&*self.handle.topic);
-        self.transactions.missed.clone_from(&record.missed_markers);
-        self.metadata.elr.clone_from(&record.elr);
+        self.transactions
+            .missed
+            .clone_from(&record.inherited().missed_markers);
+        self.metadata.elr = record.elr().to_vec();
         self.metadata.elections = divergence::elections(record, local);
-        let is_still_out = self.metadata.may_follow_outage && !record.isr.contains(&local);
+        let is_still_out = self.metadata.may_follow_outage && !record.isr().contains(&local);
         self.metadata.may_follow_outage =
-            (record.isr.len() == 1 || is_still_out) && image.level() < Level::V2;
-        self.metadata.is_electable = record.isr.contains(&env.config.broker_id)
-            || record.elr.contains(&env.config.broker_id);
+            (record.isr().len() == 1 || is_still_out) && image.level() < Level::V2;
+        self.metadata.is_electable = record.isr().contains(&env.config.broker_id)
+            || record.elr().contains(&env.config.broker_id);
         self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
         self.sessions
-            .retain(|follower, _| record.replicas.contains(follower));
+            .retain(|follower, _| record.replicas().contains(follower));
         self.on_mirror(env, now, image, record, &assignment);
         self.on_remote_log(env, now, image, record);
         let quarantine_damage = self.may_quarantine_damage(env, record);

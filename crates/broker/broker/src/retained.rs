@@ -204,7 +204,7 @@ fn disposal(
 ) -> Option<Disposal> {
     let is_assigned = image
         .partition(id)
-        .is_some_and(|record| record.replicas.contains(&broker_id));
+        .is_some_and(|record| record.replicas().contains(&broker_id));
     if is_assigned && is_elsewhere {
         // It was undeleted without this disk. A later undelete must not find this outdated log.
         Some(Disposal::KeepAsStray)

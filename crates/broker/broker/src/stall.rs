@@ -91,7 +91,7 @@ fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
     let settings = image.balancer_settings();
     let has_other_leader = |id| {
         let record = image.partition(id);
-        record.is_none_or(|record| record.leader.is_some_and(|leader| leader != broker_id))
+        record.is_none_or(|record| record.leader().is_some_and(|leader| leader != broker_id))
     };
     settings.is_enabled
         && Duration::from_millis(stalled_ms) >= settings.repair_delay

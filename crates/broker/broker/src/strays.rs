@@ -39,7 +39,12 @@ impl BrokerHandle {
     pub async fn purge_strays(&self, ids: Vec<Uuid>) -> Result<(), StrayError> {
         let importing = (self.image().partitions_of(self.broker_id()))
             .filter(|(id, _)| !self.shared.registry.contains(*id))
-            .find_map(|(_, record)| record.imported_from.filter(|stray| ids.contains(stray)));
+            .find_map(|(_, record)| {
+                record
+                    .inherited()
+                    .imported_from
+                    .filter(|stray| ids.contains(stray))
+            });
         if let Some(stray) = importing {
             return Err(StrayError::Importing(stray));
         }

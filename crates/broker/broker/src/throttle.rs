@@ -98,11 +98,14 @@ impl ReplicationThrottle {
         state.image_index = image.index;
         state.limits = limits(settings, local);
         if changed.all {
-            let moving = image.partitions().filter(|(_, record)| record.balancing);
+            let moving = image.partitions().filter(|(_, record)| record.balancing());
             state.balancing = moving.map(|(id, _)| id).collect();
         }
-        let is_balancing =
-            |id: &PartitionId| image.partition(*id).is_some_and(|record| record.balancing);
+        let is_balancing = |id: &PartitionId| {
+            image
+                .partition(*id)
+                .is_some_and(|record| record.balancing())
+        };
         state.balancing.retain(is_balancing);
         (state.balancing).extend(changed.partitions.iter().copied().filter(is_balancing));
         let mut growth = std::mem::take(&mut state.growth);
@@ -227,7 +230,7 @@ fn balancer_limits(
     let (mut own, mut leaders) = (Vec::new(), BTreeMap::<BrokerId, BTreeSet<BrokerId>>::new());
     for &id in balancing {
         if let (Some(record), Some(topic)) = (image.partition(id), image.topic_name(id.topic_id))
-            && let Some(leader) = record.leader
+            && let Some(leader) = record.leader()
             && !is_emergency(image, topic, record)
         {
             for follower in record.balancer_targets() {
@@ -256,7 +259,7 @@ fn balancer_limits(
 fn is_emergency(image: &Image, topic: &str, record: &PartitionRecord) -> bool {
     let has_failed = |id: &&BrokerId| image.is_replica_offline(**id) || record.is_offline_on(**id);
     let replicas = record.original_replicas();
-    record.isr.len() < image.min_insync_replicas(topic, record.replication_factor())
+    record.isr().len() < image.min_insync_replicas(topic, record.replication_factor())
         && replicas.iter().filter(has_failed).count() * 2 > replicas.len()
 }
 
@@ -298,7 +301,7 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
     for (list, topic) in lists {
         let is_listed = LazyCell::new(|| list.matcher());
         for (&partition, record) in &topic.partitions {
-            let Some(leader) = record.leader else {
+            let Some(leader) = record.leader() else {
                 continue;
             };
             let id = PartitionId {
@@ -306,9 +309,9 @@ fn listed_replicas(settings: &Settings, side: Side) -> Vec<(FollowerReplica, Bro
                 partition,
             };
             for &follower in record
-                .replicas
+                .replicas()
                 .iter()
-                .filter(|replica| !record.isr.contains(replica))
+                .filter(|replica| !record.isr().contains(replica))
             {
                 let broker = if side == Side::Leader {
                     leader

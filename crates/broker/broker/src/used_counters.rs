@@ -45,7 +45,7 @@ impl UsedCounters {
         leader_epochs.retain(|(id, used)| {
             image
                 .partition(*id)
-                .is_some_and(|record| record.leader_epoch < *used)
+                .is_some_and(|record| record.leader_epoch() < *used)
         });
         if producer_id.is_none() && leader_epochs.is_empty() {
             return;

@@ -299,7 +299,7 @@ impl<S: StateMachine> Runtime<S> {
     /// Returns the partition for a coordinator key if the metadata names this broker as its leader.
     fn led_partition(&self, key: &str) -> Option<PartitionId> {
         let (id, record) = self.topic().partition_for(&self.env.image, key)?;
-        (record.leader == Some(self.env.broker_id)).then_some(id)
+        (record.leader() == Some(self.env.broker_id)).then_some(id)
     }
 
     fn fire_timers(&mut self) {

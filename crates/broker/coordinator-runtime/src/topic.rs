@@ -28,7 +28,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_millis(500);
 impl TopicSpec {
     /// Returns the leader of the partition that stores `key`, unless that broker is fenced.
     pub fn coordinator_for(&self, image: &Image, key: &str) -> Option<BrokerId> {
-        let leader = self.partition_for(image, key)?.1.leader?;
+        let leader = self.partition_for(image, key)?.1.leader()?;
         (!image.brokers.get(&leader)?.fenced).then_some(leader)
     }
 
@@ -68,7 +68,7 @@ impl TopicSpec {
         topic
             .partitions
             .iter()
-            .filter(|(_, record)| record.replicas.contains(&broker_id))
+            .filter(|(_, record)| record.replicas().contains(&broker_id))
             .map(|(index, _)| PartitionId {
                 topic_id: topic.topic_id,
                 partition: *index,

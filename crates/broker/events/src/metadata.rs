@@ -93,7 +93,7 @@ fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
                 {
                     for change in partition_changes(old, state) {
                         let affected = changes.entry(change).or_default();
-                        affected.add(topic, id.partition, state.leader);
+                        affected.add(topic, id.partition, state.leader());
                     }
                 }
             }
@@ -173,28 +173,28 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
 }
 
 fn partition_changes(old: &PartitionRecord, new: &PartitionRecord) -> impl Iterator<Item = Change> {
-    let leader = match (old.leader, new.leader) {
-        _ if new.last_unclean_epoch > old.last_unclean_epoch => Some(Change::UncleanElection),
+    let leader = match (old.leader(), new.leader()) {
+        _ if new.last_unclean_epoch() > old.last_unclean_epoch() => Some(Change::UncleanElection),
         (Some(from), None) => Some(Change::Offline(from)),
         (Some(from), Some(to)) if from != to => Some(Change::Moved(from)),
         (None, Some(_)) => Some(Change::Online),
         _ => None,
     };
     // A replica that the balancer has moved away is no cause for a warning.
-    let is_moved = |id: &&BrokerId| old.balancing && !new.replicas.contains(id);
+    let is_moved = |id: &&BrokerId| old.balancing() && !new.replicas().contains(id);
     let left = old
-        .isr
+        .isr()
         .iter()
-        .filter(move |id| !new.isr.contains(id) && !is_moved(id));
-    let added = new.adding_replicas.iter();
-    let added = added.filter(|id| new.balancing && !old.replicas.contains(id));
-    let joined = new.isr.iter().filter(|id| !old.isr.contains(id));
+        .filter(move |id| !new.isr().contains(id) && !is_moved(id));
+    let added = new.adding_replicas().iter();
+    let added = added.filter(|id| new.balancing() && !old.replicas().contains(id));
+    let joined = new.isr().iter().filter(|id| !old.isr().contains(id));
     (leader.into_iter())
         .chain(left.copied().map(Change::LeftIsr))
         .chain(joined.copied().map(Change::JoinedIsr))
         .chain(added.copied().map(Change::Copying))
         .chain(
-            old.replicas
+            old.replicas()
                 .iter()
                 .filter(is_moved)
                 .copied()
@@ -294,11 +294,16 @@ mod tests {
 
     #[test]
     fn a_large_failover_is_a_few_small_events_and_an_unclean_election_stands_out() {
-        let state = |isr: &[i32], last_unclean_epoch| PartitionRecord {
-            leader: Some(BrokerId(isr[0])),
-            isr: isr.iter().copied().map(BrokerId).collect(),
-            last_unclean_epoch,
-            ..PartitionRecord::default()
+        let state = |isr: &[i32], last_unclean_epoch| {
+            ottla_metadata::StoredPartition {
+                replicas: [1, 2, 3].map(BrokerId).to_vec(),
+                leader: Some(BrokerId(isr[0])),
+                isr: isr.iter().copied().map(BrokerId).collect(),
+                last_unclean_epoch,
+                ..Default::default()
+            }
+            .try_into()
+            .unwrap()
         };
         let (mut before, mut records) = (Image::default(), Vec::new());
         for number in 1..=10_000 {

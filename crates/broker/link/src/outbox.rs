@@ -287,8 +287,8 @@ fn isr_result(
 ) -> IsrResponse {
     match result {
         Ok(record) => IsrResponse::Committed {
-            partition_epoch: record.partition_epoch,
-            isr: record.isr,
+            partition_epoch: record.partition_epoch(),
+            isr: record.isr().to_vec(),
         },
         Err(
             error @ (AlterPartitionError::IneligibleReplica(_) | AlterPartitionError::Invalid(_)),

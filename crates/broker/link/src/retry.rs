@@ -164,9 +164,9 @@ impl RetriedCommand {
         else {
             return Err(CommandError::OutcomeUnknown);
         };
-        if before.partition_epoch == now.partition_epoch {
+        if before.partition_epoch() == now.partition_epoch() {
             Err(CommandError::NoReassignmentInProgress)
-        } else if before.is_reassigning() && now.replicas == before.original_replicas() {
+        } else if before.is_reassigning() && now.replicas() == before.original_replicas() {
             Ok(())
         } else {
             Err(CommandError::OutcomeUnknown)
@@ -343,13 +343,15 @@ mod tests {
             let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
             let mut image = image(topic_id(1), 1);
             let topic = image.topics.get_mut(&topic_id(1)).unwrap();
-            let record = PartitionRecord {
+            let record = ottla_metadata::StoredPartition {
                 replicas: ids(replicas),
                 adding_replicas: ids(adding),
                 removing_replicas: ids(removing),
                 partition_epoch: PartitionEpoch::saturating(epoch),
-                ..PartitionRecord::default()
-            };
+                ..Default::default()
+            }
+            .try_into()
+            .unwrap();
             Arc::make_mut(topic)
                 .partitions
                 .insert(PartitionIndex(0), Arc::new(record));

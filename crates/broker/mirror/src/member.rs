@@ -55,7 +55,7 @@ pub(crate) async fn progress(cx: &Context, mirror: &str) -> BTreeMap<PartitionId
             let is_current = |progress: &Progress| {
                 image
                     .partition(progress.id)
-                    .is_some_and(|record| record.leader_epoch == progress.leader_epoch)
+                    .is_some_and(|record| record.leader_epoch() == progress.leader_epoch)
             };
             all.extend(
                 own.into_iter()
@@ -79,7 +79,7 @@ pub(crate) async fn scan(
             .broker
             .image()
             .partition(id)
-            .and_then(|record| record.leader);
+            .and_then(|record| record.leader());
         let leader =
             leader.ok_or_else(|| MirrorError::Interrupted("a copy has no leader".to_owned()))?;
         let read = call(cx, leader, Call::Read(id, offsets.start, offsets.end)).await?;

@@ -167,7 +167,7 @@ pub(crate) async fn stray_writes(
     for (id, end) in source.offsets(&all, Mark::End).await? {
         let copied = image
             .partition(id)
-            .and_then(|record| Some(record.promotion.as_ref()?.bounds.end));
+            .and_then(|record| Some(record.inherited().promotion.as_ref()?.bounds.end));
         *surplus.entry(id.topic_id).or_default() += end.since(copied.unwrap_or_default()).max(0);
     }
     let problems = surplus.into_iter().filter(|&(_, count)| count > 0).filter_map(|(id, count)| {

@@ -144,13 +144,13 @@ impl<'a> Puller<'a> {
         let is_current = |id: &PartitionId, epoch| {
             image
                 .partition(*id)
-                .is_some_and(|record| record.leader_epoch == epoch)
+                .is_some_and(|record| record.leader_epoch() == epoch)
         };
         self.idle
             .retain(|id, cursor| is_current(id, cursor.leader_epoch));
         let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
         let all = partitions(&image, self.name, |topic| self.source.selects(topic));
-        let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader);
+        let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader());
         let sharers = BTreeSet::from_iter(leaders).len().max(1) as u64;
         self.rate = self
             .source

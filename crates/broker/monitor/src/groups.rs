@@ -176,7 +176,10 @@ pub(crate) fn positions_by_leader(
     let mut by_leader = BTreeMap::<_, BTreeSet<_>>::new();
     let partitions = groups.values().flat_map(|group| &group.partitions);
     for position in partitions.filter_map(|partition| position(partition, image)) {
-        if let Some(leader) = image.partition(position.0).and_then(|record| record.leader) {
+        if let Some(leader) = image
+            .partition(position.0)
+            .and_then(|record| record.leader())
+        {
             by_leader.entry(leader).or_default().insert(position);
         }
     }

@@ -210,7 +210,7 @@ impl Monitor {
         let (image, sampled) = (self.broker.image(), self.state.groups.lock());
         let local = sampled.iter().filter(|(id, _)| {
             let partition = self.coordinator.topic().partition_for(&image, id);
-            partition.is_some_and(|(_, record)| record.leader == Some(self.broker.broker_id()))
+            partition.is_some_and(|(_, record)| record.leader() == Some(self.broker.broker_id()))
         });
         let copy = |group: &GroupLag| GroupLag {
             kind: group.kind.clone(),

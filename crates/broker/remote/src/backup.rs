@@ -86,13 +86,13 @@ fn check_restore(image: &Image) -> Result<(), RemoteError> {
     let is_live = |id: &BrokerId| image.live_brokers().any(|broker| broker.broker_id == *id);
     let mut waiting = image
         .partitions()
-        .filter(|(_, record)| record.restoring.is_some());
-    match waiting.find(|(_, record)| !record.replicas.iter().any(is_live)) {
+        .filter(|(_, record)| record.restoring().is_some());
+    match waiting.find(|(_, record)| !record.replicas().iter().any(is_live)) {
         Some((id, record)) => Err(RemoteError::Refused(format!(
             "{}-{} is not restored until one of the brokers {:?} starts: see ottla.restore.broker.ids",
             image.topic_name(id.topic_id).unwrap_or_default(),
             id.partition,
-            Vec::from_iter(record.replicas.iter().map(|replica| replica.get())),
+            Vec::from_iter(record.replicas().iter().map(|replica| replica.get())),
         ))),
         None => Ok(()),
     }
@@ -101,8 +101,7 @@ fn check_restore(image: &Image) -> Result<(), RemoteError> {
 fn is_being_restored(image: &Image) -> bool {
     let is_in_place = |(id, record): (PartitionId, &PartitionRecord)| {
         record
-            .restoring
-            .as_ref()
+            .restoring()
             .is_some_and(|source| source.topic_id == id.topic_id)
     };
     image.restored.is_some() && image.partitions().any(is_in_place)
@@ -217,7 +216,7 @@ impl<'a> Rounds<'a> {
         // A topic that is still being restored by itself would make every point incomplete.
         let copies = image
             .partitions()
-            .filter(|(_, record)| record.restoring.is_some());
+            .filter(|(_, record)| record.restoring().is_some());
         let deleted = image.deleted_topics.clone();
         for topic_id in BTreeSet::from_iter(copies.map(|(id, _)| id.topic_id)) {
             image.apply(&Record::RemoveTopic { topic_id });
@@ -331,7 +330,7 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
         part.partitions.retain(|partition| {
             let record = image.partition(partition.id);
             record.is_some_and(|record| {
-                (record.leader, record.leader_epoch) == (Some(broker), partition.leader_epoch)
+                (record.leader(), record.leader_epoch()) == (Some(broker), partition.leader_epoch)
             })
         });
         known.extend(part.partitions.iter().map(|partition| partition.id));
@@ -342,8 +341,10 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
     }
     // The first leader of a partition has no records before it has opened the log.
     let is_new = |id: &PartitionId, record: &PartitionRecord| {
-        record.leader_epoch == LeaderEpoch::ZERO
-            && record.leader.is_some_and(|leader| asked.contains(&leader))
+        record.leader_epoch() == LeaderEpoch::ZERO
+            && record
+                .leader()
+                .is_some_and(|leader| asked.contains(&leader))
             && !failed.contains(id)
             && image.topic_name(id.topic_id) != Some(TRANSACTIONS_TOPIC)
     };

@@ -41,7 +41,7 @@ pub(crate) async fn run(cx: &Context) {
         let is_restoring = || {
             image
                 .partitions()
-                .any(|(_, record)| record.restoring.is_some())
+                .any(|(_, record)| record.restoring().is_some())
         };
         if !cx.is_in_charge(&image) || is_restoring() {
             collector = Collector::default();

@@ -75,11 +75,11 @@ impl PartitionCounts {
 
     fn partition(&mut self, id: PartitionId, record: &PartitionRecord) {
         let now = Partition {
-            leader: record.leader,
-            preferred: record.replicas.first().copied(),
-            leader_epoch: record.leader_epoch,
-            recovering: record.recovering,
-            possible_loss: record.possible_loss,
+            leader: record.leader(),
+            preferred: record.replicas().first().copied(),
+            leader_epoch: record.leader_epoch(),
+            recovering: record.recovering(),
+            possible_loss: record.possible_loss(),
             wants_leader: record.wants_leader(),
         };
         let before = self.partitions.insert((id.topic_id, id.partition), now);
@@ -190,13 +190,15 @@ mod tests {
                 topic_id,
                 partition: PartitionIndex(0),
             },
-            state: PartitionRecord {
+            state: ottla_metadata::StoredPartition {
                 replicas: vec![BrokerId(1), BrokerId(2)],
                 isr: vec![BrokerId(1), BrokerId(2)],
                 leader: leader.map(BrokerId),
                 leader_epoch: LeaderEpoch::saturating(epoch),
-                ..PartitionRecord::default()
-            },
+                ..Default::default()
+            }
+            .try_into()
+            .unwrap(),
         }
     }
 
@@ -205,8 +207,12 @@ mod tests {
         let elected = |epoch, possible_loss| {
             let mut record = record(1, Some(1), epoch);
             if let Record::Partition { state, .. } = &mut record {
-                state.recovering = true;
-                state.possible_loss = possible_loss;
+                let stored = ottla_metadata::StoredPartition {
+                    recovering: true,
+                    possible_loss,
+                    ..(&*state).into()
+                };
+                *state = stored.try_into().unwrap();
             }
             record
         };

@@ -78,7 +78,7 @@ fn request(image: &Image, live: &BTreeSet<BrokerId>, preferred: bool) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{PartitionRecord, Record};
+    use ottla_metadata::{Record, StoredPartition};
     use ottla_types::{PartitionId, PartitionIndex, TopicId};
     use uuid::Uuid;
 
@@ -96,11 +96,13 @@ mod tests {
         });
         for (number, leader) in [(0, None), (1, Some(BrokerId(2)))] {
             let partition = PartitionIndex(number);
-            let state = PartitionRecord {
+            let state = StoredPartition {
                 replicas: vec![BrokerId(1), BrokerId(2)],
                 leader,
-                ..PartitionRecord::default()
-            };
+                ..Default::default()
+            }
+            .try_into()
+            .unwrap();
             let id = PartitionId {
                 topic_id,
                 partition,

@@ -40,15 +40,14 @@ use std::{
     hash::{DefaultHasher, Hasher},
 };
 
-use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, Level, PartitionId};
+use ottla_types::{BrokerId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 pub use counters::PRODUCER_ID_BLOCK;
 pub use partitions::PARTITIONS_PER_REQUEST_MAX;
 
-use crate::elections::comparison;
-use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record};
+use crate::partition::{Context, Electable, Event, ReplicaEvent};
+use crate::{Command, CommandError, Image, Outcome, PartitionRecord, Record, TopicImage};
 
 /// The state that all controllers agree on at one index of the metadata log.
 ///
@@ -267,20 +266,67 @@ impl<'a> Draft<'a> {
     }
 
     fn emit(&mut self, mut record: Record) {
-        if let Record::Partition { id, state } = &mut record
-            && self.compares_logs()
-        {
-            comparison::track(self.image.partition(*id), state);
+        let level = self.image.level();
+        if let Record::Partition { id, state } = &mut record {
+            let replaces = self.image.partition(*id);
+            if let Some(tracked) = state.after(Event::Committing { replaces, level }) {
+                *state = tracked;
+            }
         }
-        let (since, level) = (record.since(), self.image.level());
+        let since = record.since();
         assert!(since <= level, "a record of level {since} at level {level}");
         self.image.apply(&record);
         self.records.push(record);
     }
 
-    /// Returns whether logs are compared after an outage.
-    fn compares_logs(&self) -> bool {
-        self.image.level() >= Level::V2 && !active(Mutant::TailNotCompared)
+    /// Applies an event to one partition.
+    fn transition(&mut self, id: PartitionId, event: Event<'_>) {
+        let before = self.image.partition(id);
+        if let Some(state) = before.and_then(|before| before.after(event)) {
+            self.emit(Record::Partition { id, state });
+        }
+    }
+
+    /// Applies an event to one broker's replica of a partition.
+    fn on_replica(
+        &mut self,
+        id: PartitionId,
+        broker_id: BrokerId,
+        event: ReplicaEvent<'_>,
+        electable: &Electable,
+    ) {
+        if let Some(topic) = self.image.topic_name(id.topic_id) {
+            let cx = self.image.context(topic, electable);
+            self.transition(id, Event::Replica(broker_id, event, cx));
+        }
+    }
+
+    /// Returns the new states of the partitions that `concerns` selects and `after` changes.
+    fn changed_partitions(
+        &self,
+        electable: &Electable,
+        concerns: impl Fn(&PartitionRecord) -> bool,
+        after: impl Fn(
+            &TopicImage,
+            PartitionId,
+            &PartitionRecord,
+            Context<'_>,
+        ) -> Option<PartitionRecord>,
+    ) -> Vec<(PartitionId, PartitionRecord)> {
+        let mut changed = Vec::new();
+        for topic in self.image.topics.values() {
+            let mut cx = None;
+            let records = topic.partitions.iter();
+            for (&partition, record) in records.filter(|(_, record)| concerns(record)) {
+                let cx = *cx.get_or_insert_with(|| self.image.context(&topic.name, electable));
+                let id = PartitionId {
+                    topic_id: topic.topic_id,
+                    partition,
+                };
+                changed.extend(after(topic, id, record, cx).map(|state| (id, state)));
+            }
+        }
+        changed
     }
 
     fn emit_partitions(&mut self, changed: Vec<(PartitionId, PartitionRecord)>) {

@@ -48,16 +48,16 @@ impl CatchUp {
         }
         let mut backlog = Backlog::default();
         for (id, record) in image.partitions_of(broker_id) {
-            if record.replicas.len() > 1 && is_damaged(id) {
+            if record.replicas().len() > 1 && is_damaged(id) {
                 backlog.damaged.push(id);
-            } else if record.isr.contains(&broker_id) {
+            } else if record.isr().contains(&broker_id) {
                 self.joined.insert(id);
-            } else if self.joined.contains(&id) || record.adding_replicas.contains(&broker_id) {
+            } else if self.joined.contains(&id) || record.adding_replicas().contains(&broker_id) {
                 // No partition relies on a replica that a reassignment is still adding.
-            } else if record.leader.is_some() {
+            } else if record.leader().is_some() {
                 backlog.fetching.push(id);
-            } else if (record.refilling.contains(&broker_id) || record.is_offline_on(broker_id))
-                && record.replicas.len() > 1
+            } else if (record.refilling().contains(&broker_id) || record.is_offline_on(broker_id))
+                && record.replicas().len() > 1
             {
                 backlog.leaderless.push(id);
             }

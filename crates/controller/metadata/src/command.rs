@@ -15,14 +15,13 @@ use uuid::Uuid;
 
 use ottla_access::{Acl, AclFilter};
 use ottla_types::{
-    BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Levels, Offset, PartitionEpoch, PartitionId,
-    PartitionIndex, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, PartitionIndex,
+    ProducerId, TopicId,
 };
 
 use crate::{
-    AlterPartitionError, CommandError, ConfigResource, DeleteDelay, Deletion, DirectoryEpoch,
-    Endpoint, IntactLogs, InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord,
-    QuotaAlteration,
+    AlterPartitionError, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs,
+    InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord, QuotaAlteration, Registration,
 };
 pub use balance::{BalanceCommand, PlannedMove};
 pub use imports::{ImportTarget, StraySource};
@@ -253,51 +252,6 @@ impl Command {
                 | Command::AllocateProducerIds { .. }
         )
     }
-}
-
-/// What a broker declares when it joins the cluster: its identity, its addresses, and which of its
-/// logs may have lost data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Registration {
-    /// The broker's `node.id`.
-    pub broker_id: BrokerId,
-    /// The cluster id that the broker expects, if it has one. A mismatch rejects the registration.
-    pub cluster_id: Option<String>,
-    /// The id of the controller quorum that the broker joined earlier, if any.
-    pub formation_id: Option<Uuid>,
-    /// A random id that is regenerated on every process start and re-registration.
-    pub incarnation: Uuid,
-    /// The broker epoch that this registration replaces. It must be the current one, so that a
-    /// delayed request cannot replace a newer registration (C-8).
-    pub replaces: Option<BrokerEpoch>,
-    pub directory_ids: Vec<Uuid>,
-    /// Advertised Kafka listeners.
-    pub endpoints: Vec<Endpoint>,
-    /// The `host:port` of the broker's replication service.
-    pub replication_address: String,
-    /// The broker's `broker.rack`.
-    pub rack: Option<String>,
-    pub supported_levels: Levels,
-    /// Whether every replica on the broker may have lost acknowledged data, as with a new log
-    /// directory.
-    pub unclean: bool,
-    /// Replicas that lost durable records or whose log cannot be opened.
-    pub damaged: BTreeSet<PartitionId>,
-    /// Replicas in the ISR or ELR whose directory does not exist (P-34).
-    pub missing: BTreeSet<PartitionId>,
-    /// Set if the machine may have lost power since the broker last ran; holds the broker's default
-    /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
-    pub power_cut: Option<FlushMode>,
-    /// The broker's flush mode for topics that do not configure one.
-    pub default_flush_mode: FlushMode,
-    /// The last broker epoch persisted in the log directory; the highest, if there are several.
-    pub directory_epoch: DirectoryEpoch,
-    /// The epoch in each of `directory_ids`. Empty if the process started with one directory.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub directory_epochs: Vec<Option<BrokerEpoch>>,
-    /// The log directories that have failed since the process started.
-    pub offline_directories: Vec<Uuid>,
 }
 
 /// One topic to create, with either a partition count or a manual replica assignment.

@@ -10,6 +10,7 @@ use ottla_types::{
 };
 use uuid::Uuid;
 
+use crate::partition::{Event, InheritEvent};
 use crate::{
     BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, QuorumRecord, Record,
     Restored, RetainedTopic, Tombstones, remote::RemoteLogs,
@@ -153,9 +154,10 @@ impl Image {
                     .get_mut(&id.topic_id)
                     .map(Arc::make_mut);
                 if let Some(state) = topic.and_then(|topic| topic.partitions.get_mut(&id.partition))
-                    && !state.missed_markers.contains(marker)
+                    && let Some(next) =
+                        state.after(Event::Inherit(InheritEvent::MarkerMissed(*marker)))
                 {
-                    state.missed_markers.push(*marker);
+                    *state = next;
                 }
             }
             Record::RetainedPartition { id, state } => {
@@ -389,10 +391,11 @@ mod tests {
         };
         for index in 0..3 {
             let leader = Some(BrokerId(index % 2));
-            let state = PartitionRecord {
+            let state = crate::StoredPartition {
                 leader,
-                ..PartitionRecord::default()
+                ..Default::default()
             };
+            let state = state.try_into().unwrap();
             image.apply(&Record::Partition {
                 id: id(index),
                 state,
@@ -401,7 +404,7 @@ mod tests {
         for image in [Image::decode(&image.encode()).unwrap(), image] {
             let record = |index| image.partition(id(index)).unwrap();
             assert!(std::ptr::eq(record(0), record(2)));
-            assert_eq!(record(1).leader, Some(BrokerId(1)));
+            assert_eq!(record(1).leader(), Some(BrokerId(1)));
         }
     }
 }

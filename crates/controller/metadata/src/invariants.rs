@@ -1,6 +1,8 @@
 //! Invariant checks for one metadata image (C-7) and for consecutive images (C-6, C-8, R-1).
 //!
 //! Used by tests, the simulator and live cluster checks. Applying commands does not depend on them.
+//! That the ISR and ELR are disjoint, and that only a vacancy has reported logs, follows from the
+//! types of a partition's state.
 
 use std::collections::BTreeSet;
 
@@ -53,47 +55,36 @@ impl Image {
 
     fn partition_violations(&self, record: &PartitionRecord, min_isr: usize) -> Vec<&'static str> {
         let set = |members: &[BrokerId]| members.iter().copied().collect::<BTreeSet<_>>();
-        let (replicas, isr, elr) = (set(&record.replicas), set(&record.isr), set(&record.elr));
-        let last_known = set(&record.last_known_elr);
+        let replicas = set(record.replicas());
+        let (isr, elr) = (record.isr(), record.elr());
         let serves = |id: &BrokerId| self.broker(*id).is_some_and(BrokerRecord::in_service);
-        let reports_count = record.reported_logs.iter().all(|log| {
+        let reports_count = record.reported_logs().iter().all(|log| {
             let broker = self.broker(log.broker_id);
             record.candidates().contains(&log.broker_id)
                 && broker.is_some_and(|broker| broker.epoch == log.broker_epoch)
         });
         let is_outside =
             |id: &BrokerId| replicas.contains(id) && !isr.contains(id) && !elr.contains(id);
-        let adding = set(&record.adding_replicas);
-        let removing = set(&record.removing_replicas);
+        let adding = set(record.adding_replicas());
+        let removing = set(record.removing_replicas());
         let moves = adding.is_subset(&replicas)
             && removing.is_subset(&replicas)
             && adding.is_disjoint(&removing)
             && adding.len().max(removing.len()) < replicas.len().max(1);
-        let distinct = replicas.len() == record.replicas.len()
-            && isr.len() == record.isr.len()
-            && elr.len() == record.elr.len();
+        let distinct = replicas.len() == record.replicas().len();
         let registered = replicas.iter().all(|id| self.brokers.contains_key(id));
         let leader_serves = record
-            .leader
+            .leader()
             .is_none_or(|leader| isr.contains(&leader) && isr.iter().all(serves));
         [
             (!replicas.is_empty(), "no replicas"),
             (distinct, "a broker is named twice"),
             (registered, "a replica is not registered"),
             (
-                isr.is_subset(&replicas),
-                "the isr is not within the replicas",
-            ),
-            (
-                elr.is_subset(&replicas),
-                "the elr is not within the replicas",
-            ),
-            (
-                last_known.is_subset(&replicas),
-                "the last known are not within the replicas",
+                record.has_only_assigned_members(),
+                "a member is not within the replicas",
             ),
             (moves, "invalid adding or removing replicas"),
-            (isr.is_disjoint(&elr), "isr and elr overlap"),
             (
                 leader_serves,
                 "the leader is not in sync, or the isr has members out of service",
@@ -103,34 +94,26 @@ impl Image {
                 "an out-of-service broker shares the isr",
             ),
             (
-                elr.is_empty() || isr.len() < min_isr || record.leader.is_none(),
+                elr.is_empty() || isr.len() < min_isr || record.leader().is_none(),
                 "an elr beside a sufficient isr",
             ),
             (
-                !record.recovering || isr.len() < 2,
+                !record.recovering() || isr.len() < 2,
                 "in sync with a leader that recovers",
             ),
             (
-                record.leader.is_none() || record.reported_logs.is_empty(),
-                "reported logs beside a leader",
-            ),
-            (
                 record
-                    .absent_logs
+                    .absent_logs()
                     .iter()
-                    .all(|log| record.leader.is_none() && is_outside(&log.broker_id)),
+                    .all(|log| record.leader().is_none() && is_outside(&log.broker_id)),
                 "an absent log beside a leader, or of an eligible replica",
             ),
             (
-                record.refilling.iter().all(is_outside),
-                "a refilling replica is eligible or not assigned",
-            ),
-            (
-                record.disk_faults.keys().all(|id| replicas.contains(id)),
+                record.disk_faults().all(|(id, _)| replicas.contains(&id)),
                 "a disk fault of a broker without a replica",
             ),
             (
-                (record.leader.is_none() && isr.len() < 2)
+                (record.leader().is_none() && isr.len() < 2)
                     || !isr.iter().any(|id| record.is_offline_on(*id)),
                 "an offline replica leads or shares the isr",
             ),
@@ -201,47 +184,48 @@ fn partition_violations(
     record: &PartitionRecord,
 ) -> Vec<String> {
     let mut found = Vec::new();
-    if record.leader_epoch < former.leader_epoch || record.partition_epoch < former.partition_epoch
+    if record.leader_epoch() < former.leader_epoch()
+        || record.partition_epoch() < former.partition_epoch()
     {
         found.push(format!(
             "C-6: an epoch of {id} fell: {former:?} to {record:?}"
         ));
     }
-    if former.needs_new_epoch(record) && record.partition_epoch <= former.partition_epoch {
+    if former.needs_new_epoch(record) && record.partition_epoch() <= former.partition_epoch() {
         found.push(format!(
             "C-6: {id} changed in one partition epoch: {former:?} to {record:?}"
         ));
     }
-    let same_epoch = record.leader_epoch == former.leader_epoch;
-    if same_epoch && record.leader != former.leader {
+    let same_epoch = record.leader_epoch() == former.leader_epoch();
+    if same_epoch && record.leader() != former.leader() {
         found.push(format!(
             "R-1: two leaders of {id} in one epoch: {former:?} to {record:?}"
         ));
     }
     if same_epoch
         && !former
-            .replicas
+            .replicas()
             .iter()
-            .all(|id| record.replicas.contains(id))
+            .all(|id| record.replicas().contains(id))
     {
         found.push(format!(
             "R-20: a replica of {id} was dropped within a leader epoch: {former:?} to {record:?}"
         ));
     }
-    let arrived = |id: &BrokerId| record.isr.contains(id);
+    let arrived = |id: &BrokerId| record.isr().contains(id);
     if former.is_reassigning()
         && !record.is_reassigning()
-        && former.target_replicas() == record.replicas
-        && !former.adding_replicas.iter().all(arrived)
+        && former.target_replicas() == record.replicas()
+        && !former.adding_replicas().iter().all(arrived)
     {
         found.push(format!(
             "R-21: the move of {id} ended early: {former:?} to {record:?}"
         ));
     }
     let epoch_of = |image: &Image, leader| image.broker(leader).map(|broker| broker.epoch);
-    if let Some(leader) = record.leader
+    if let Some(leader) = record.leader()
         && same_epoch
-        && record.leader == former.leader
+        && record.leader() == former.leader()
         && epoch_of(before, leader) != epoch_of(after, leader)
     {
         found.push(format!(

@@ -140,22 +140,11 @@ impl Record {
                 ..
             }
             | Record::Bucket(_) => Level::V2,
-            Record::Partition { state, .. }
-                if state.restoring.is_some() || state.promotion.is_some() =>
-            {
-                Level::V2
-            }
-            Record::Partition { state, .. }
-                if !state.uncompared.is_empty() || state.challenge.is_some() =>
-            {
-                Level::V2
-            }
             Record::Quorum(quorum) if !quorum.unregistered.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
-            Record::Partition { state, .. } if state.has_balancer_fields() => Level::V2,
-            Record::Partition { state, .. } if !state.disk_faults.is_empty() => Level::V2,
-            Record::RetainedPartition { state, .. } if !state.disk_faults.is_empty() => Level::V2,
+            Record::Partition { state, .. } if state.has_level_2_fields() => Level::V2,
+            Record::RetainedPartition { state, .. } if state.has_disk_faults() => Level::V2,
             Record::Cluster { .. }
             | Record::History(..)
             | Record::Quorum(..)

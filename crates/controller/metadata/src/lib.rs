@@ -9,10 +9,11 @@
 //! * Replaying the records of every command reproduces the controller's image.
 //! * [`Image::violations`] and [`violations_between`] always return an empty list.
 //!
-//! Start at [`ClusterState::apply`]. The leader election rules are in `elections.rs`.
+//! Start at [`ClusterState::apply`]. A partition's state and rules are in `partition.rs`.
 
 mod apply;
 pub mod balancer;
+mod broker;
 mod catch_up;
 mod challenge;
 mod changed;
@@ -30,9 +31,9 @@ mod internal;
 mod invariants;
 mod level;
 mod mirror;
+mod partition;
 mod queries;
 mod quorum;
-mod reassignment;
 mod record;
 mod remote;
 mod retained;
@@ -45,6 +46,7 @@ mod tombstones;
 
 pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
+pub use broker::{BrokerRecord, DirectoryEpoch, Endpoint, Registration, SecurityProtocol};
 pub use catch_up::{Backlog, CatchUp};
 pub use challenge::{Challenge, ComparedLog, Comparison, MissedOutage};
 pub use changed::Changed;
@@ -52,8 +54,8 @@ pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
     AlterConfigOp, AlterPartition, BalanceCommand, Command, ConfigAlteration, CreatePartitions,
     CreateTopic, CreatedTopic, DeleteTopic, ElectLeaders, ElectionKind, ImportTarget, LogReport,
-    MirrorChange, MirrorCommand, Outcome, PlannedMove, Reassignment, Registration, RemoteCommand,
-    Restoration, SourceTopic, StraySource, TopicRef,
+    MirrorChange, MirrorCommand, Outcome, PlannedMove, Reassignment, RemoteCommand, Restoration,
+    SourceTopic, StraySource, TopicRef,
 };
 pub use config_resource::ConfigResource;
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
@@ -67,11 +69,12 @@ pub use mirror::{
     Promotion, Setting, SettingValue, Settings,
 };
 pub use ottla_types::{BrokerFlag, PromotionMode};
-pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
-pub use record::{
-    AbsentLog, BrokerRecord, DirectoryEpoch, Endpoint, InternalTopic, LogEnd, PartitionRecord,
-    QuotaAlteration, Record, ReportedLog, RetainedTopic, SecurityProtocol,
+pub use partition::{
+    AbsentLog, Inherited, InvalidPartition, LogEnd, Members, PartitionRecord, ReportedLog,
+    StoredPartition,
 };
+pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
+pub use record::{InternalTopic, QuotaAlteration, Record, RetainedTopic};
 pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
 pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use scram::ScramChange;

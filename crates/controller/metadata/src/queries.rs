@@ -9,7 +9,7 @@ use ottla_placement::{Site, Striping};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
-use crate::elections::Electable;
+use crate::partition::Electable;
 use crate::quorum::ERA_BITS;
 use crate::{
     BrokerFlag, BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record,
@@ -218,7 +218,7 @@ impl Image {
 
     /// Returns the leader epoch in which a reassignment last removed the broker from the partition.
     pub fn last_removal(&self, id: PartitionId, broker_id: BrokerId) -> Option<LeaderEpoch> {
-        self.partition(id)?.removals.get(&broker_id).copied()
+        self.partition(id)?.removals().get(&broker_id).copied()
     }
 
     /// Iterates over all partitions, ordered by topic id.
@@ -241,7 +241,7 @@ impl Image {
         broker_id: BrokerId,
     ) -> impl Iterator<Item = (PartitionId, &PartitionRecord)> {
         self.partitions()
-            .filter(move |(_, record)| record.leader == Some(broker_id))
+            .filter(move |(_, record)| record.leader() == Some(broker_id))
     }
 
     pub fn partitions_of(
@@ -249,20 +249,20 @@ impl Image {
         broker_id: BrokerId,
     ) -> impl Iterator<Item = (PartitionId, &PartitionRecord)> {
         self.partitions()
-            .filter(move |(_, record)| record.replicas.contains(&broker_id))
+            .filter(move |(_, record)| record.replicas().contains(&broker_id))
     }
 
     /// Counts the partitions without a leader.
     pub fn offline_partitions(&self) -> usize {
         self.partitions()
-            .filter(|(_, record)| record.leader.is_none())
+            .filter(|(_, record)| record.leader().is_none())
             .count()
     }
 
     /// Counts the under-replicated partitions, ignoring replicas that a reassignment is adding.
     pub fn under_replicated_partitions(&self) -> usize {
         self.partitions()
-            .filter(|(_, record)| record.isr.len() < record.original_replicas().len())
+            .filter(|(_, record)| record.isr().len() < record.original_replicas().len())
             .count()
     }
 
@@ -278,7 +278,7 @@ impl Image {
             let rules = self.topic_rules(&topic.name);
             let records = topic.partitions.values();
             records
-                .filter(|record| record.isr.len() < rules.min_isr_of(record))
+                .filter(|record| record.isr().len() < rules.min_isr_of(record))
                 .count()
         });
         under.sum()

@@ -8,34 +8,13 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerId, FlushMode, Level};
 
-use crate::{ConfigResource, Image, PartitionRecord};
+use crate::partition::TopicRules;
+use crate::{ConfigResource, Image};
 
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(crate) const UNCLEAN_LEADER_ELECTION_ENABLE: &str = "unclean.leader.election.enable";
 const FLUSH_MESSAGES: &str = "flush.messages";
 const LOG_FLUSH_INTERVAL_MESSAGES: &str = "log.flush.interval.messages";
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TopicRules {
-    min_insync_replicas: Option<usize>,
-    /// Whether an out-of-sync replica may be elected if no in-sync one is available.
-    pub(crate) unclean_leader_election: bool,
-}
-
-impl TopicRules {
-    pub(crate) fn min_isr_of(&self, record: &PartitionRecord) -> usize {
-        self.min_isr(record.replication_factor())
-    }
-
-    pub(crate) fn min_isr(&self, replicas: usize) -> usize {
-        self.uncapped_min_isr(replicas).min(replicas).max(1)
-    }
-
-    fn uncapped_min_isr(&self, replicas: usize) -> usize {
-        self.min_insync_replicas
-            .unwrap_or(if replicas >= 3 { 2 } else { 1 })
-    }
-}
 
 impl Image {
     /// Returns the effective `min.insync.replicas`: the topic's value, else the cluster's, else 2

@@ -193,8 +193,8 @@ impl Controller {
         };
         match answers.pop() {
             Some((_, Ok(record))) => IsrResponse::Committed {
-                partition_epoch: record.partition_epoch,
-                isr: record.isr,
+                partition_epoch: record.partition_epoch(),
+                isr: record.isr().to_vec(),
             },
             Some((_, Err(AlterPartitionError::IneligibleReplica(_)))) => IsrResponse::Rejected,
             Some((_, Err(AlterPartitionError::Invalid(_)))) => IsrResponse::Rejected,
@@ -222,18 +222,18 @@ impl Controller {
     /// Converts the partition's metadata into a replica's assignment, as the real broker does.
     pub(crate) fn assignment(&self) -> Assignment {
         let record = self.record();
-        let registered = record.replicas.iter().filter_map(|id| {
+        let registered = record.replicas().iter().filter_map(|id| {
             let broker = self.state.image().broker(*id)?;
             let (epoch, eligible) = (broker.epoch, broker.in_service());
             Some((*id, Registered { epoch, eligible }))
         });
         Assignment {
-            replicas: record.replicas.clone(),
-            isr: record.isr.clone(),
-            leader: record.leader,
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
-            recovering: record.recovering,
+            replicas: record.replicas().to_vec(),
+            isr: record.isr().to_vec(),
+            leader: record.leader(),
+            leader_epoch: record.leader_epoch(),
+            partition_epoch: record.partition_epoch(),
+            recovering: record.recovering(),
             registered: registered.collect(),
         }
     }

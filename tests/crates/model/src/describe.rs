@@ -25,13 +25,15 @@ impl World {
             self.controllers.get(to.controller).record(),
         );
         if before != after {
-            let leader = after.leader.map_or("none".to_owned(), |id| id.to_string());
+            let leader = after
+                .leader()
+                .map_or("none".to_owned(), |id| id.to_string());
             add(format!(
                 "version {}: leader {leader} in epoch {}, isr {:?}, elr {:?}",
-                after.partition_epoch,
-                after.leader_epoch,
-                after.isr.iter().map(|id| id.get()).collect::<Vec<_>>(),
-                after.elr.iter().map(|id| id.get()).collect::<Vec<_>>(),
+                after.partition_epoch(),
+                after.leader_epoch(),
+                after.isr().iter().map(|id| id.get()).collect::<Vec<_>>(),
+                after.elr().iter().map(|id| id.get()).collect::<Vec<_>>(),
             ));
         }
         if from.committed != to.committed {

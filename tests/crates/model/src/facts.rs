@@ -82,11 +82,11 @@ impl From<&Controller> for RecordFacts {
         let record = controller.record();
         let fenced = BROKERS.iter().filter(|id| controller.is_fenced(**id));
         RecordFacts {
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
-            leader: record.leader.as_ref().and_then(index_of),
-            isr: Members::of(&record.isr),
-            elr: Members::of(&record.elr),
+            leader_epoch: record.leader_epoch(),
+            partition_epoch: record.partition_epoch(),
+            leader: record.leader().as_ref().and_then(index_of),
+            isr: Members::of(record.isr().iter()),
+            elr: Members::of(record.elr().iter()),
             fenced: Members::of(fenced),
         }
     }

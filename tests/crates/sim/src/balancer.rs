@@ -182,26 +182,26 @@ impl World {
         before: &PartitionRecord,
         after: &PartitionRecord,
     ) {
-        let is_removed = |broker: &BrokerId| !after.replicas.contains(broker);
-        if !before.balancing || !before.replicas.iter().any(is_removed) {
+        let is_removed = |broker: &BrokerId| !after.replicas().contains(broker);
+        if !before.balancing() || !before.replicas().iter().any(is_removed) {
             return;
         }
         self.trace.reach("a move of the balancer ended");
         // A replica that stays can leave the ISR in the same command, for its own reasons.
         let removed = before
-            .isr
+            .isr()
             .iter()
-            .filter(|broker| is_removed(broker) && !before.adding_replicas.contains(broker))
+            .filter(|broker| is_removed(broker) && !before.adding_replicas().contains(broker))
             .count();
         let added = after
-            .isr
+            .isr()
             .iter()
             .filter(|broker| {
-                before.adding_replicas.contains(broker) || !before.isr.contains(broker)
+                before.adding_replicas().contains(broker) || !before.isr().contains(broker)
             })
             .count();
-        if after.replicas.len() < REPLICAS_MIN
-            || (removed > added && after.isr.len() < after.replicas.len())
+        if after.replicas().len() < REPLICAS_MIN
+            || (removed > added && after.isr().len() < after.replicas().len())
         {
             self.violated("P-56", format!("{id} went from {before:?} to {after:?}"));
         }
@@ -211,8 +211,8 @@ impl World {
     pub(crate) fn unfinished_move(&self) -> Option<String> {
         let leaving = self.broker_with(BrokerFlag::Decommissioning);
         let (id, record) = self.controllers.image().partitions().find(|(_, record)| {
-            record.replicas.len() != record.final_replication_factor()
-                || leaving.is_some_and(|broker| record.replicas.contains(&broker))
+            record.replicas().len() != record.final_replication_factor()
+                || leaving.is_some_and(|broker| record.replicas().contains(&broker))
         })?;
         Some(format!("the balancer has not moved {id}: {record:?}"))
     }

@@ -192,7 +192,7 @@ impl World {
         self.controllers
             .image()
             .partition(id)
-            .is_none_or(|record| record.last_unclean_epoch.is_some())
+            .is_none_or(|record| record.last_unclean_epoch().is_some())
     }
 
     /// Returns whether a replica may discard its log because it has missed tombstones. An eligible
@@ -201,7 +201,7 @@ impl World {
         let record = self.controllers.image().partition(id);
         let broker = self.nodes[node].id;
         let is_eligible = record
-            .is_some_and(|record| record.elr.contains(&broker) && !record.is_offline_on(broker));
+            .is_some_and(|record| record.elr().contains(&broker) && !record.is_offline_on(broker));
         let compaction = self.compaction.as_ref();
         !is_eligible
             && compaction
@@ -260,14 +260,14 @@ impl World {
         let Some(record) = image.partition(id) else {
             return;
         };
-        if record.leader.is_none() && self.losses.rewound.contains_key(&id) {
+        if record.leader().is_none() && self.losses.rewound.contains_key(&id) {
             return;
         }
         let mut found = Vec::new();
         let end = self.committed.end(id);
         for (node, at) in self.nodes.iter().enumerate() {
-            if !record.isr.contains(&at.id)
-                || (record.is_offline_on(at.id) && record.leader.is_none())
+            if !record.isr().contains(&at.id)
+                || (record.is_offline_on(at.id) && record.leader().is_none())
             {
                 continue;
             }
@@ -287,11 +287,11 @@ impl World {
                 continue;
             }
             let facts = facts_of(seen, at.id, id);
-            let leads = record.leader == Some(at.id);
+            let leads = record.leader() == Some(at.id);
             if leads && !seen.leads && self.losses.rewound.contains_key(&id) {
                 continue; // It skips to the end of the bucket when it takes the role.
             }
-            if leads && seen.leads && seen.leader_epoch == record.leader_epoch.get() {
+            if leads && seen.leads && seen.leader_epoch == record.leader_epoch().get() {
                 let promises = &self.clients.promises;
                 promises.led_from(id, seen.log_start, &mut found);
             }
@@ -324,12 +324,12 @@ impl World {
             }
             changed.push(id);
             self.watch
-                .named(id, record.leader_epoch.get(), record.leader, &mut found);
+                .named(id, record.leader_epoch().get(), record.leader(), &mut found);
             self.track_data_loss(id, record);
-            let was_recovering = old.is_some_and(|old| old.recovering);
-            if record.recovering
+            let was_recovering = old.is_some_and(|old| old.recovering());
+            if record.recovering()
                 && !was_recovering
-                && !record.possible_loss
+                && !record.possible_loss()
                 && !self.losses.may_need_operator.contains(&id)
             {
                 found.push(Violation::new(
@@ -339,31 +339,31 @@ impl World {
             }
             let Some(old) = old else { continue };
             self.check_move(id, old, record);
-            if record.isr.len() < old.isr.len() {
+            if record.isr().len() < old.isr().len() {
                 self.trace.reach("an isr shrank");
-            } else if record.isr.len() > old.isr.len() {
+            } else if record.isr().len() > old.isr().len() {
                 self.trace.reach("an isr grew");
             }
-            if record.leader_epoch != old.leader_epoch {
+            if record.leader_epoch() != old.leader_epoch() {
                 self.trace.reach("a leader was elected");
                 if record
-                    .leader
-                    .is_some_and(|leader| !old.isr.contains(&leader))
+                    .leader()
+                    .is_some_and(|leader| !old.isr().contains(&leader))
                 {
                     self.trace
                         .reach("a leader was elected from outside the isr");
                 }
             }
-            if record.leader.is_none() && old.leader.is_some() {
+            if record.leader().is_none() && old.leader().is_some() {
                 self.trace.reach("a partition lost its leader");
             }
-            if old.awaits_all_logs() && record.leader.is_some() {
+            if old.awaits_all_logs() && record.leader().is_some() {
                 self.trace
                     .reach("a leader was elected after a quorum recovery");
             }
-            for broker in &old.replicas {
+            for broker in old.replicas() {
                 if old.is_offline_on(*broker) && !record.is_offline_on(*broker) {
-                    self.trace.reach(if record.refilling.contains(broker) {
+                    self.trace.reach(if record.refilling().contains(broker) {
                         "an offline replica was rebuilt"
                     } else {
                         "an offline replica was found"
@@ -371,22 +371,21 @@ impl World {
                 }
             }
             if old
-                .challenge
-                .as_ref()
-                .is_some_and(|challenge| record.leader == Some(challenge.challenger))
+                .challenge()
+                .is_some_and(|challenge| record.leader() == Some(challenge.challenger))
             {
                 self.trace.reach("a challenger was elected");
             }
-            if !record.elr.is_empty() {
+            if !record.elr().is_empty() {
                 self.trace.reach("eligible leader replicas existed");
             }
-            if record.replicas != old.replicas {
+            if record.replicas() != old.replicas() {
                 self.trace.reach("replicas were reassigned");
                 // A replica that has missed an outage keeps its log when it is removed.
                 self.may_have_strays |= old
-                    .uncompared
-                    .keys()
-                    .any(|broker| !record.replicas.contains(broker));
+                    .uncompared()
+                    .iter()
+                    .any(|broker| !record.replicas().contains(broker));
             }
         }
         self.found(found);

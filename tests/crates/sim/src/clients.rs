@@ -182,5 +182,5 @@ impl World {
 
 fn leader_in(image: &Image, id: PartitionId) -> Option<(Option<ottla_types::BrokerId>, i32)> {
     let record = image.partition(id)?;
-    Some((record.leader, record.leader_epoch.get()))
+    Some((record.leader(), record.leader_epoch().get()))
 }

@@ -87,15 +87,16 @@ impl World {
             return Some("a topic has not been created, undeleted or imported".to_owned());
         }
         for (id, record) in self.controllers.image().partitions() {
-            if record.leader.is_none() {
+            if record.leader().is_none() {
                 return Some(format!("{id} has no leader: {record:?}"));
             }
-            let moving = !record.adding_replicas.is_empty() || !record.removing_replicas.is_empty();
-            if record.isr.len() < record.replicas.len() || moving {
+            let moving =
+                !record.adding_replicas().is_empty() || !record.removing_replicas().is_empty();
+            if record.isr().len() < record.replicas().len() || moving {
                 return Some(format!("{id} is not in sync: {record:?}"));
             }
             for (node, at) in self.nodes.iter().enumerate() {
-                if !record.replicas.contains(&at.id) {
+                if !record.replicas().contains(&at.id) {
                     continue;
                 }
                 let Some(seen) = self.seen.get(&(node, id)) else {
@@ -135,7 +136,7 @@ impl World {
     /// Returns the partition's leader according to the controller. Replica snapshots may still show
     /// a dead former leader.
     pub(crate) fn leader_of(&self, id: PartitionId) -> Option<usize> {
-        let leader = self.controllers.image().partition(id)?.leader?;
+        let leader = self.controllers.image().partition(id)?.leader()?;
         self.nodes.iter().position(|node| node.id == leader)
     }
 

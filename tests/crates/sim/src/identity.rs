@@ -33,7 +33,7 @@ impl World {
             let image = self.controllers.image();
             if image
                 .partitions()
-                .any(|(_, record)| !record.absent_logs.is_empty())
+                .any(|(_, record)| !record.absent_logs().is_empty())
             {
                 self.trace.reach("an absent log directory came back");
             }

@@ -26,8 +26,9 @@ impl World {
         let (broker, incarnation) = (self.nodes[node].id, self.nodes[node].incarnation);
         for ((of, id), seen) in &self.seen {
             let record = self.controllers.image().partition(*id);
-            let is_member = record
-                .is_some_and(|record| record.isr.contains(&broker) || record.elr.contains(&broker));
+            let is_member = record.is_some_and(|record| {
+                record.isr().contains(&broker) || record.elr().contains(&broker)
+            });
             if *of == node && seen.is_from(incarnation) && is_member {
                 let kept = seen.flushed.min(self.committed.end(*id));
                 self.losses.kept.insert((*id, node), (kept, self.now));
@@ -41,9 +42,9 @@ impl World {
         let leader = self
             .nodes
             .iter()
-            .position(|node| Some(node.id) == record.leader);
+            .position(|node| Some(node.id) == record.leader());
         let Some(leader) = leader else { return };
-        let epoch = record.leader_epoch.get();
+        let epoch = record.leader_epoch().get();
         let is_new = self.losses.epochs.get(&id) != Some(&epoch);
         if self.losses.rewound.contains_key(&id) {
             if is_new {
@@ -51,14 +52,14 @@ impl World {
             }
         } else if self.nodes[leader].broker.is_none() {
             return;
-        } else if record.possible_loss && is_new && self.params.mix.loses_unflushed() {
+        } else if record.possible_loss() && is_new && self.params.mix.loses_unflushed() {
             self.lose(id, leader, epoch);
         }
         // The leader has all committed records, so stop tracking replicas outside the ISR and ELR.
         let nodes = &self.nodes;
         self.losses.kept.retain(|(of, node), _| {
             let broker = nodes[*node].id;
-            *of != id || record.isr.contains(&broker) || record.elr.contains(&broker)
+            *of != id || record.isr().contains(&broker) || record.elr().contains(&broker)
         });
     }
 
@@ -72,7 +73,7 @@ impl World {
         let last = cuts.map(|(_, (_, at))| *at).max().unwrap_or(0);
         self.losses.kept.retain(|(of, node), _| {
             let broker = nodes[*node].id;
-            let sets = [&record.isr, &record.elr, &record.last_known_elr];
+            let sets = [record.isr(), record.elr(), record.last_known_elr()];
             *of != id
                 || sets.iter().any(|set| set.contains(&broker))
                 || now >= last + DETECTION_DELAY

@@ -270,9 +270,9 @@ impl World {
         if rng.chance(700) && !partitions.is_empty() {
             let (_, record) = partitions[rng.index(partitions.len())];
             let broker = if rng.chance(600) {
-                record.leader
+                record.leader()
             } else {
-                rng.pick(&record.replicas)
+                rng.pick(record.replicas())
             };
             let at = self.nodes.iter().position(|node| Some(node.id) == broker);
             if let Some(at) = at {

@@ -39,7 +39,7 @@ impl World {
         let is_in_place = older.partitions().all(|(id, known)| {
             image
                 .partition(id)
-                .is_some_and(|record| record.replicas == known.replicas)
+                .is_some_and(|record| record.replicas() == known.replicas())
         });
         is_in_place
             && older.level() == image.level()

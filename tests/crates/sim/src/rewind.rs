@@ -180,7 +180,7 @@ impl World {
         if self.now < self.faults_ended_at + OPERATOR_DELAY {
             return;
         }
-        let is_offline = |record: &PartitionRecord| record.leader.is_none();
+        let is_offline = |record: &PartitionRecord| record.leader().is_none();
         for id in self.losses.may_need_operator.clone() {
             if self
                 .controllers

@@ -175,7 +175,7 @@ impl Parts {
         let opened = |number: &usize| &self.disks[*number].opened;
         let record = image
             .partition(id)
-            .filter(|record| record.replicas.contains(&broker_id));
+            .filter(|record| record.replicas().contains(&broker_id));
         let mut current = Vec::new();
         if let Some(record) = record {
             let awaited = record.awaited_directories(broker_id);

@@ -131,6 +131,11 @@ fn can_hand_over(image: &Image, broker_id: BrokerId) -> bool {
     let is_live_peer =
         |id: &BrokerId| *id != broker_id && image.broker(*id).is_some_and(|broker| !broker.fenced);
     image.partitions().any(|(_, record)| {
-        record.isr.contains(&broker_id) && record.isr.iter().chain(&record.elr).any(is_live_peer)
+        record.isr().contains(&broker_id)
+            && record
+                .isr()
+                .iter()
+                .chain(record.elr().iter())
+                .any(is_live_peer)
     })
 }

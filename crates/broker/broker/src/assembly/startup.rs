@@ -208,19 +208,20 @@ impl Parts {
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
         let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
-            let is_electable = record.isr.contains(&broker_id)
-                || record.elr.contains(&broker_id)
-                || record.recovered_isr.contains(&broker_id)
+            let is_electable = record.isr().contains(&broker_id)
+                || record.elr().contains(&broker_id)
+                || record.recovered_isr().contains(&broker_id)
                 || record
-                    .absent_logs
+                    .absent_logs()
                     .iter()
                     .any(|log| log.broker_id == broker_id);
             // The log of an imported partition may still have its name as a stray.
-            let awaits_import = has_strays && record.imported_from.is_some();
+            let awaits_import = has_strays && record.inherited().imported_from.is_some();
             // The log of an offline replica may be intact on a disk that is absent.
             let is_awaited = awaits_import || record.is_offline_on(broker_id);
             let topic = image.topic_name(id.topic_id).unwrap_or_default();
-            if record.is_offline_on(broker_id) && record.leader.is_none() && !found.contains(&id) {
+            if record.is_offline_on(broker_id) && record.leader().is_none() && !found.contains(&id)
+            {
                 error!(%topic, partition = %id.partition,
                     "partition has no leader, and its log is in a log directory that is absent or has failed");
             }

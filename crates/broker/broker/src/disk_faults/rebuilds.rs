@@ -85,7 +85,7 @@ pub(super) async fn admit(
             let (disk, copied_bytes) = match (hosted.get(&id), offline, wishes.rebuilds.get(&id)) {
                 (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes),
                 (None, Some(record), _) => {
-                    waiting.push((record.isr.len(), bytes, id));
+                    waiting.push((record.isr().len(), bytes, id));
                     continue;
                 }
                 (None, None, Some(disk)) => (*chosen.entry(id).or_insert(*disk), 0),

@@ -70,14 +70,14 @@ pub(super) async fn sweep(
 fn is_expendable(shared: &Shared, id: PartitionId) -> bool {
     let (image, broker_id) = (shared.image.load_full(), shared.config.broker_id);
     let record = image.partition(id);
-    let Some(record) = record.filter(|record| record.replicas.contains(&broker_id)) else {
+    let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) else {
         // Apache Kafka's copies have a random id in their name, so they never get past this.
         return image.deleted_topics.contains(&id.topic_id)
             || image.retained_topics.contains_key(&id.topic_id)
             || image.last_removal(id, broker_id).is_some();
     };
     let view = shared.registry.get(id).map(|handle| handle.view.load());
-    record.leader.is_some()
+    record.leader().is_some()
         && !record.is_offline_on(broker_id)
         && view.is_some_and(|view| !view.failed && !view.has_lost_records)
 }

@@ -82,16 +82,16 @@ impl Partition {
     /// Returns whether `record` makes it safe to truncate the corrupt segments: it starts a new
     /// epoch in which this replica is a follower and not electable.
     pub(super) fn may_quarantine_damage(&self, env: &Env, record: &PartitionRecord) -> bool {
-        let electable = [&record.isr, &record.elr, &record.last_known_elr];
+        let electable = [record.isr(), record.elr(), record.last_known_elr()];
         let is_electable = electable
             .iter()
             .any(|replicas| replicas.contains(&env.config.broker_id));
         let is_new_epoch = self
             .replica
             .leader_epoch()
-            .is_none_or(|known| record.leader_epoch > known);
+            .is_none_or(|known| record.leader_epoch() > known);
         let follows = record
-            .leader
+            .leader()
             .is_some_and(|leader| leader != env.config.broker_id);
         is_new_epoch && follows && !is_electable && self.found_damage().is_some()
     }
@@ -125,7 +125,7 @@ impl Partition {
     /// files are deleted only if it has just joined as a follower, with no outage in between.
     /// Otherwise their records may be nowhere else, and become a stray.
     pub(super) fn forget_damage(&mut self, env: &Env, record: &PartitionRecord) {
-        let refilled = record.leader != Some(env.config.broker_id);
+        let refilled = record.leader() != Some(env.config.broker_id);
         // After a restart or a failed attempt, nothing shows how the replica came back.
         let has_just_joined = self.has_metadata() && !self.metadata.is_electable;
         let elections = self.metadata.elections;

@@ -45,14 +45,14 @@ pub(super) struct TailCopy {
 
 /// Returns what a follower on `broker_id` must know about the partition's elections.
 pub(super) fn elections(record: &PartitionRecord, broker_id: BrokerId) -> Elections {
-    let outage = record.uncompared.get(&broker_id).map(|missed| Outage {
+    let outage = record.missed_outage(broker_id).map(|missed| Outage {
         ended_in: missed.ended_in,
         witnesses: missed.witnesses.len(),
     });
     Elections {
         outage,
-        last_unclean_epoch: record.last_unclean_epoch,
-        is_longest_log: record.possible_loss,
+        last_unclean_epoch: record.last_unclean_epoch(),
+        is_longest_log: record.possible_loss(),
     }
 }
 
@@ -206,12 +206,12 @@ impl Partition {
 
     /// Reports the final log, if this replica was the leader that `record` shows as challenged.
     pub(super) fn answer_challenge(&self, env: &Env, record: &PartitionRecord) {
-        let challenged = record.challenge.as_ref().map(|challenge| challenge.leader);
+        let challenged = record.challenge().map(|challenge| challenge.leader);
         if challenged == Some(env.config.broker_id) {
             let marks = self.replica.marks();
             env.link.report(Report::Comparison(Comparison {
                 id: self.id,
-                leader_epoch: record.leader_epoch,
+                leader_epoch: record.leader_epoch(),
                 leader_log: ComparedLog {
                     log_start_offset: marks.log_start_offset,
                     log_end_offset: marks.log_end_offset,

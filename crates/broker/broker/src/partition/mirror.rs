@@ -27,8 +27,10 @@ impl Partition {
         assignment: &Assignment,
     ) {
         self.metadata.mirror = image.mirror_bounds(self.id).map(Box::new);
-        self.metadata.promotion.clone_from(&record.promotion);
-        let leads = record.leader == Some(env.config.broker_id);
+        self.metadata
+            .promotion
+            .clone_from(&record.inherited().promotion);
+        let leads = record.leader() == Some(env.config.broker_id);
         let misfit = |this: &Partition| {
             let end = this.replica.marks().log_end_offset;
             let has_surplus = |promotion: &&Promotion| {
@@ -37,7 +39,7 @@ impl Partition {
                 let epoch = lineage::epoch_at(&this.epochs, cut.max(start));
                 cut.max(start) < end && epoch.is_some_and(|epoch| epoch <= promotion.last_epoch)
             };
-            let cut = record.promotion.as_deref().filter(has_surplus);
+            let cut = record.inherited().promotion.as_deref().filter(has_surplus);
             let start = this.source_start().filter(|start| leads && end < *start);
             cut.map(|promotion| promotion.bounds.end).or(start)
         };
@@ -47,7 +49,7 @@ impl Partition {
         if self.replica.leader().is_some() {
             let between = Assignment {
                 leader: None,
-                leader_epoch: LeaderEpoch::saturating(record.leader_epoch.get() - 1),
+                leader_epoch: LeaderEpoch::saturating(record.leader_epoch().get() - 1),
                 ..assignment.clone()
             };
             (self.replica).on_assignment(now.at, &between, &mut self.effects);

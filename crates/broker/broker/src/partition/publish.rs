@@ -94,14 +94,14 @@ impl Partition {
         let last_epoch = lineage::last_record_epoch(&self.epochs, start, log_end_offset);
         let own_end = (last_epoch, log_end_offset);
         // After a stale leader, the report is repeated as the other replicas report theirs.
-        let ends = record.reported_logs.iter().map(ReportedLog::end);
+        let ends = record.reported_logs().iter().map(ReportedLog::end);
         let contains = ends
-            .filter(|end| record.leader_was_stale && *end != own_end)
+            .filter(|end| record.leader_was_stale() && *end != own_end)
             .filter(|&(epoch, end)| {
                 lineage::contains(&self.epochs, start..log_end_offset, epoch, end)
             })
             .collect();
-        let is_reported = record.reported_logs.iter().any(|log| {
+        let is_reported = record.reported_logs().iter().any(|log| {
             (log.broker_id, log.broker_epoch) == (broker_id, broker_epoch)
                 && log.end() == own_end
                 && log.contains == contains

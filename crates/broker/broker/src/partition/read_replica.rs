@@ -17,9 +17,9 @@ use crate::env::Env;
 /// Returns whether the metadata lets `broker` serve consumers as a follower: it is in sync and not
 /// offline, and neither the replica nor the broker is leaving.
 pub(super) fn may_serve(image: &Image, record: &PartitionRecord, broker: BrokerId) -> bool {
-    record.isr.contains(&broker)
+    record.isr().contains(&broker)
         && !record.is_offline_on(broker)
-        && !record.removing_replicas.contains(&broker)
+        && !record.removing_replicas().contains(&broker)
         && image.broker(broker).is_some_and(|own| own.in_service())
 }
 

@@ -32,13 +32,13 @@ impl Partition {
         image: &Image,
         record: &PartitionRecord,
     ) {
-        self.metadata.is_restoring = record.restoring.is_some();
+        self.metadata.is_restoring = record.restoring().is_some();
         let log = image.remote_log(self.id).unwrap_or_default();
         let marks = self.replica.marks();
         let is_needed = self.settings.is_uploaded
             || log.manifest.is_some()
             || log.start > marks.log_start_offset;
-        let leads = record.leader == Some(env.config.broker_id);
+        let leads = record.leader() == Some(env.config.broker_id);
         let continues = leads && self.replica.leader().is_some();
         let state = is_needed.then(|| RemoteState {
             log,

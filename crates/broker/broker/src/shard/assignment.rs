@@ -110,7 +110,7 @@ impl Shard {
     pub(super) fn is_assigned(&self, image: &Image, id: PartitionId) -> bool {
         image
             .partition(id)
-            .is_some_and(|record| record.replicas.contains(&self.env.config.broker_id))
+            .is_some_and(|record| record.replicas().contains(&self.env.config.broker_id))
     }
 
     fn hosted_of(&self, topic_id: TopicId) -> impl Iterator<Item = PartitionId> {

@@ -143,8 +143,8 @@ impl Shard {
             && log_dir.was_undeleted(topic, id.partition);
         if let Some((log, last)) = log.as_ref().zip(self.image.retained_partition(id)) {
             // A deletion counts as a removal in the epoch that an undelete begins.
-            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch.next());
-            outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch)
+            let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
+            outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
                 || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
         }
         let closed = Closed {

@@ -53,17 +53,21 @@ pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Ope
 impl Opening {
     pub(super) fn is_new(&self, log_dir: &LogDir) -> bool {
         self.image.partition(self.id).is_some_and(|record| {
-            record.imported_from.is_none() && !record.undeleted && record.removals.is_empty()
+            record.inherited().imported_from.is_none()
+                && !record.inherited().undeleted
+                && record.removals().is_empty()
         }) && !log_dir.with_retained(|logs| logs.contains_key(&self.id))
     }
 
     fn run(&self, log_dir: &LogDir, now: Now) -> Result<Option<OpenedLog>, LogError> {
         let (id, topic, image, broker_id) = (self.id, &*self.topic, &self.image, self.broker_id);
         let record = image.partition(id);
-        if let Some(stray) = record.and_then(|record| record.imported_from) {
+        if let Some(stray) = record.and_then(|record| record.inherited().imported_from) {
             log_dir.import_stray(stray, topic, id)?;
         }
-        let epoch = record.map(|record| record.leader_epoch).unwrap_or_default();
+        let epoch = record
+            .map(|record| record.leader_epoch())
+            .unwrap_or_default();
         log_dir.restore_retained(topic, id, epoch)?;
         let must_be_complete = must_be_complete(image, id, broker_id);
         if must_be_complete && !log_dir.has_partition(topic, id)? {
@@ -120,7 +124,7 @@ impl Shard {
         if self.disks.len() == 1 {
             return 0;
         }
-        let stray = (self.image.partition(id)).and_then(|record| record.imported_from);
+        let stray = (self.image.partition(id)).and_then(|record| record.inherited().imported_from);
         let has_files = |Disk { log_dir, .. }: &Disk| {
             let has_stray = |id| {
                 log_dir
@@ -235,7 +239,7 @@ fn open(
 fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     let record = image.partition(id);
     record.is_some_and(|record| {
-        record.undeleted && !record.recovering && record.is_complete_on(broker_id)
+        record.inherited().undeleted && !record.recovering() && record.is_complete_on(broker_id)
     })
 }
 
@@ -243,5 +247,5 @@ fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool
 fn is_relied_on(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     image
         .partition(id)
-        .is_none_or(|record| record.counts_on(broker_id) || record.leader == Some(broker_id))
+        .is_none_or(|record| record.counts_on(broker_id) || record.leader() == Some(broker_id))
 }

@@ -38,12 +38,14 @@ pub(super) fn id(topic: u128, partition: i32) -> PartitionId {
 
 /// Returns the state of a partition whose only replica is on `broker`. The rig is broker 1.
 pub(super) fn on(broker: i32) -> PartitionRecord {
-    PartitionRecord {
+    ottla_metadata::StoredPartition {
         replicas: vec![BrokerId(broker)],
         isr: vec![BrokerId(broker)],
         leader: Some(BrokerId(broker)),
-        ..PartitionRecord::default()
+        ..Default::default()
     }
+    .try_into()
+    .unwrap()
 }
 
 /// Returns the records that create or change a topic whose partitions all have `state`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::PartitionRecord;
+use ottla_metadata::StoredPartition;
 use ottla_replication::{FollowerReport, FrameHeader, FrameKind};
 use ottla_storage::testing::{FailedReads, Faults};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -21,10 +21,12 @@ fn led_by(leader: i32) -> Rig {
     let mut rig = Rig::new(|config| {
         config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
     });
-    let state = PartitionRecord {
+    let state = StoredPartition {
         replicas: vec![BrokerId(1), PEER],
-        ..on(leader)
-    };
+        ..(&on(leader)).into()
+    }
+    .try_into()
+    .unwrap();
     rig.apply(&topic(1, "t", 1, &state));
     rig.shard.env.mailbox.post(Input::LinkUp { leader: PEER });
     rig.settle();

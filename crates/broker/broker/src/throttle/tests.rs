@@ -32,14 +32,16 @@ fn sent_after(
         partition,
     };
     let (name, owner) = ("t".to_owned(), String::new());
-    let state = PartitionRecord {
+    let state = ottla_metadata::StoredPartition {
         replicas: ids(&[1, 2, 3, 4]),
         isr: ids(isr),
         adding_replicas: ids(&[4]),
         leader: Some(BrokerId(1)),
         balancing,
-        ..PartitionRecord::default()
-    };
+        ..Default::default()
+    }
+    .try_into()
+    .unwrap();
     let topic = Record::Topic {
         topic_id,
         name,

@@ -162,7 +162,7 @@ async fn an_idempotent_retry_returns_the_original_offset() {
             .controller
             .image()
             .partition(id)
-            .is_some_and(|record| record.isr.len() == 2)
+            .is_some_and(|record| record.isr().len() == 2)
     })
     .await;
     assert_eq!(

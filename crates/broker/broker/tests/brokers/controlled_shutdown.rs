@@ -20,7 +20,7 @@ async fn controlled_shutdown_waits_for_a_controller_failover() {
         controller.set_unavailable(false);
     };
     tokio::join!(cluster.brokers[&leader.get()].controlled_shutdown(), back);
-    let successor = controller.image().partition(id).unwrap().leader;
+    let successor = controller.image().partition(id).unwrap().leader();
     assert!(
         successor.is_some_and(|successor| successor != leader),
         "P-31: {successor:?}"

@@ -99,7 +99,7 @@ async fn p28_corruption_found_by_a_scrub_is_repaired_from_a_healthy_replica() {
         // The broker keeps its broker epoch, and its other partitions are unaffected.
         let after = cluster.controller.image();
         let epochs = |image: &ottla_metadata::Image| {
-            let other = image.partition(partition(other, 0)).unwrap().leader_epoch;
+            let other = image.partition(partition(other, 0)).unwrap().leader_epoch();
             (
                 other,
                 image.broker(ottla_types::BrokerId(bad)).unwrap().epoch,

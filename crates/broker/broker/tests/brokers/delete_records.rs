@@ -240,7 +240,7 @@ async fn a_deletion_waits_for_eligible_leader_replicas() {
     cluster.kill(absent).await;
     wait_for("the follower to enter the ELR", || {
         let image = leader.image();
-        image.partition(id).unwrap().elr == [BrokerId(absent)]
+        image.partition(id).unwrap().elr() == [BrokerId(absent)]
     })
     .await;
     let deadline = Instant::now() + Duration::from_millis(500);
@@ -348,8 +348,8 @@ async fn every_replica_describes_the_same_producers() {
         .image()
         .partition(id)
         .unwrap()
-        .replicas
-        .clone();
+        .replicas()
+        .to_vec();
     for broker in cluster.brokers.values() {
         let broker = broker.handle();
         let described = broker.describe_producers(id).await;

@@ -82,7 +82,7 @@ async fn last_in_sync(cluster: &mut Cluster, id: PartitionId) -> i32 {
         controller
             .image()
             .partition(id)
-            .is_some_and(|record| record.isr == [BrokerId(last)])
+            .is_some_and(|record| record.isr() == [BrokerId(last)])
     })
     .await;
     cluster.produce_all(id, "only here").await;
@@ -124,7 +124,7 @@ async fn r14_a_replica_whose_log_cannot_be_opened_is_not_elected() {
         wait_for("the damage to be reported", || {
             let image = controller.image();
             let record = image.partition(id).unwrap();
-            record.isr.is_empty() && record.elr.is_empty() && record.leader.is_none()
+            record.isr().is_empty() && record.elr().is_empty() && record.leader().is_none()
         })
         .await;
     }
@@ -170,10 +170,10 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
             acknowledged.push(format!("after {n}"));
         }
         let record = cluster.controller.image().partition(id).cloned().unwrap();
-        assert!(!record.isr.contains(&BrokerId(failed)), "{record:?}");
+        assert!(!record.isr().contains(&BrokerId(failed)), "{record:?}");
         // The broker with the failed disk keeps running and redirects clients to the new leader.
         wait_for("the failed broker to learn the new leader", || {
-            leader.image().partition(id).unwrap().leader == record.leader
+            leader.image().partition(id).unwrap().leader() == record.leader()
         })
         .await;
         // Its shard learns of that leader a moment after the broker's image does.
@@ -186,7 +186,7 @@ async fn p25_a_disk_failure_moves_leadership_without_losing_acknowledged_records
             tokio::time::sleep(Duration::from_millis(5)).await;
         };
         let hint = matches!(redirected, Err(ProduceError::NotServed(NotServed::NotLeader(Some((to, _)))))
-            if Some(to) == record.leader);
+            if Some(to) == record.leader());
         assert!(hint, "{redirected:?}");
         drop(leader);
         // Restart with the disk working again. The existing log is still valid.
@@ -224,8 +224,8 @@ async fn p25_a_follower_whose_disk_fails_leaves_the_isr() {
         .image()
         .partition(id)
         .unwrap()
-        .isr
-        .clone();
+        .isr()
+        .to_vec();
     assert!(
         isr.len() == 2 && !isr.contains(&BrokerId(failed)),
         "{isr:?}"

@@ -31,7 +31,13 @@ async fn a_follower_with_a_full_disk_stays_out_of_the_isr_until_space_is_freed()
         cluster.produce_all(id, &format!("more{value}")).await;
     }
     assert_eq!(
-        cluster.controller.image().partition(id).unwrap().isr.len(),
+        cluster
+            .controller
+            .image()
+            .partition(id)
+            .unwrap()
+            .isr()
+            .len(),
         2
     );
     cluster.kill(full).await;
@@ -55,7 +61,15 @@ async fn a_follower_with_a_full_disk_does_not_flap_in_the_isr() {
     cluster.full.insert(full);
     cluster.start_broker(full).await;
     cluster.wait_running(full).await;
-    let isr = || cluster.controller.image().partition(id).unwrap().isr.len();
+    let isr = || {
+        cluster
+            .controller
+            .image()
+            .partition(id)
+            .unwrap()
+            .isr()
+            .len()
+    };
     wait_for("the follower to join while nothing is written", || {
         isr() == 3
     })
@@ -98,7 +112,7 @@ async fn a_broker_low_on_disk_space_leads_only_as_a_last_resort() {
         let other = Some(BrokerId(2));
         image()
             .partitions()
-            .all(|(_, record)| record.leader == other)
+            .all(|(_, record)| record.leader() == other)
     })
     .await;
 }
@@ -129,7 +143,7 @@ async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
     }
     wait_for("broker 1 to leave all ISRs", || {
         let mut records = records(&cluster).into_iter();
-        records.all(|record| record.leader != Some(one) && !record.isr.contains(&one))
+        records.all(|record| record.leader() != Some(one) && !record.isr().contains(&one))
     })
     .await;
     println!("moved within {:?}", started.elapsed());
@@ -145,7 +159,7 @@ async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
     assert!(
         records(&cluster)
             .iter()
-            .all(|record| record.replicas.contains(&one))
+            .all(|record| record.replicas().contains(&one))
     );
     // After a repair and restart, the broker catches up and rejoins the ISRs.
     cluster.kill(1).await;
@@ -172,12 +186,12 @@ async fn after_power_was_lost_everywhere_the_longest_log_of_a_page_topic_leads()
     let fenced = |cluster: &Cluster| cluster.controller.image().fenced_brokers().count();
     wait_for("all to be fenced", || fenced(&cluster) == 3).await;
     let record = cluster.controller.image().partition(id).unwrap().clone();
-    assert_eq!((record.leader, record.isr.len()), (None, 1));
+    assert_eq!((record.leader(), record.isr().len()), (None, 1));
     // Simulate a reboot of every machine in which the last ISR member loses its whole log.
     for broker in 1..=3 {
         std::fs::remove_file(cluster.dir(broker).join("ottla-boot")).unwrap();
     }
-    let last = record.isr[0].get();
+    let last = record.isr().to_vec()[0].get();
     std::fs::remove_dir_all(cluster.dir(last).join("page-0")).unwrap();
     for broker in 1..=3 {
         cluster.start_broker(broker).await;
@@ -185,7 +199,7 @@ async fn after_power_was_lost_everywhere_the_longest_log_of_a_page_topic_leads()
     let leader = cluster.leader(id).await;
     let record = cluster.controller.image().partition(id).unwrap().clone();
     assert_ne!(leader.broker_id().get(), last);
-    assert!(record.possible_loss, "{record:?}");
+    assert!(record.possible_loss(), "{record:?}");
     cluster.produce_all(id, "after").await;
     cluster.wait_in_sync(id, 3).await;
     let values = read_all(&cluster.leader(id).await, id, CONSUMER).await;

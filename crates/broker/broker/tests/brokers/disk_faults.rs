@@ -129,7 +129,7 @@ async fn p60_a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() 
     rig.wait_rebuilt(shared).await;
     assert_eq!(rig.record(healthy), before);
     assert!(rig.cluster.handle(1).is_ready());
-    assert!(rig.record(only).leader.is_none() && !has_path(&rig.a, "only-0"));
+    assert!(rig.record(only).leader().is_none() && !has_path(&rig.a, "only-0"));
 
     // Broker 1 alone gets this record, so its rebuilt log must win.
     rig.cluster.stop(2).await;
@@ -190,13 +190,13 @@ async fn p61_a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
         rig.restart(disks).await;
         assert_eq!(rig.values(healthy).await, ["first"]);
         rig.wait_rebuilt(shared).await;
-        assert!(rig.record(only).leader.is_none());
+        assert!(rig.record(only).leader().is_none());
         assert!(!has_path(&a, "only-0") && !has_path(&empty, "only-0"));
     }
     assert!(rig.cluster.handle(1).log_dirs()[1].failed);
     rig.restart(&[("/a", &a), ("/b", &b)]).await;
     assert_eq!(rig.values(only).await, ["first"]);
-    assert_eq!(rig.record(only).last_unclean_epoch, None);
+    assert_eq!(rig.record(only).last_unclean_epoch(), None);
 
     rig.restart(&[("/a", &a)]).await;
     let partitions = Some(vec![("only".to_owned(), only.partition)]);
@@ -221,13 +221,13 @@ async fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
     });
     rig.cluster.produce_all(full, "second").await;
     assert_eq!(
-        [healthy, full].map(|id| rig.record(id).leader),
+        [healthy, full].map(|id| rig.record(id).leader()),
         [Some(ONE), Some(BrokerId(2))]
     );
     assert!(!rig.cluster.controller.image().brokers[&ONE].no_space);
     rig.b.set_faults(Faults::default());
     wait_for("the end of the mark", || {
-        rig.record(full).disk_faults.is_empty()
+        rig.record(full).disk_faults().next().is_none()
     })
     .await;
     rig.cluster.wait_in_sync(full, 2).await;
@@ -288,8 +288,8 @@ async fn p60_a_disk_is_reported_while_a_shard_is_blocked() {
     });
     rig.cluster.handle(1).move_replica("led", 0, "/b").unwrap();
     wait_for("the switch", || has_path(&rig.a, "moving.tmp")).await;
-    wait_for("the mark", || rig.record(id).disk_faults.contains_key(&ONE)).await;
-    assert_eq!(rig.record(id).leader, Some(BrokerId(2)));
+    wait_for("the mark", || rig.record(id).disk_fault(ONE).is_some()).await;
+    assert_eq!(rig.record(id).leader(), Some(BrokerId(2)));
     rig.a.set_faults(Faults::default());
 }
 
@@ -312,7 +312,7 @@ async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
         ..Faults::default()
     });
     rig.cluster.produce_all(shared, "second").await;
-    let is_marked = || rig.record(only).disk_faults.contains_key(&ONE);
+    let is_marked = || rig.record(only).disk_fault(ONE).is_some();
     wait_for("the stall", is_marked).await;
     let broker = rig.cluster.handle(1);
     assert!(!broker.log_dirs()[1].failed);

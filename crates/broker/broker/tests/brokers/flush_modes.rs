@@ -16,7 +16,7 @@ async fn a_follower_in_mode_page_flushes_for_a_leader_in_mode_ack() {
     cluster.wait_in_sync(id, 2).await;
     let epoch = || {
         let image = cluster.controller.image();
-        image.partition(id).unwrap().partition_epoch
+        image.partition(id).unwrap().partition_epoch()
     };
     let before = epoch();
     cluster.produce_all(id, "b").await;

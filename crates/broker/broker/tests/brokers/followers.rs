@@ -70,7 +70,7 @@ pub(crate) async fn pair(cluster: &Cluster) -> (PartitionId, BrokerHandle, Broke
     let topic = cluster.create_topic("t", 1, 2, &[]).await;
     let id = partition(topic, 0);
     let leader = cluster.leader(id).await;
-    let near = cluster.controller.image().partition(id).unwrap().replicas[1];
+    let near = cluster.controller.image().partition(id).unwrap().replicas()[1];
     wait_for_source(&leader, request(id, 0, near), FetchSource::Redirect(near)).await;
     (id, leader, cluster.handle(near.get()))
 }

@@ -101,8 +101,8 @@ async fn a_leader_that_has_returned_confirms_only_the_batches_that_it_still_has(
         .image()
         .partition(id)
         .unwrap()
-        .replicas
-        .clone();
+        .replicas()
+        .to_vec();
     cluster.controller.mute(Some(leader.broker_id()));
     elect(&cluster, "returned", id, &[order[1], order[2], order[0]]);
     wait_for("the new epoch", || {

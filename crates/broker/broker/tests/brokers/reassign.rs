@@ -20,7 +20,7 @@ async fn reassign(cluster: &Cluster, topic: &str, id: PartitionId, replicas: &[B
     assert_eq!(outcome, Outcome::Reassigned(vec![Ok(())]));
     wait_for("the reassignment to complete", || {
         let record = record(cluster, id);
-        !record.is_reassigning() && record.replicas == replicas
+        !record.is_reassigning() && record.replicas() == replicas
     })
     .await;
 }
@@ -70,7 +70,7 @@ async fn reassigning_followers_does_not_fail_any_produce() {
     let acked = load.await.unwrap();
     assert!(acked.len() > 20, "{}", acked.len());
     cluster.wait_in_sync(id, 3).await;
-    assert_eq!(record(&cluster, id).leader, Some(me));
+    assert_eq!(record(&cluster, id).leader(), Some(me));
     for broker in [1, 2, 3] {
         let copy = read_all(&cluster.handle(broker), id, Reader::LocalReplica).await;
         assert_eq!(copy, acked, "broker {broker}");

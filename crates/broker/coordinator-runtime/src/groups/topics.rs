@@ -24,6 +24,7 @@ impl Topics for ImageTopics<'_> {
             .topic(name)?
             .partitions
             .get(&partition)?
+            .inherited()
             .former_topic_id
     }
 

@@ -57,9 +57,9 @@ impl<S: StateMachine> Env<S> {
         status: &ReplicaStatus,
     ) -> Option<LeaderEpoch> {
         let record = self.image.partition(id)?;
-        let leads = record.leader == Some(self.broker_id)
+        let leads = record.leader() == Some(self.broker_id)
             && status.role == ReplicaRole::Leader
-            && status.leader_epoch == record.leader_epoch;
-        leads.then_some(record.leader_epoch)
+            && status.leader_epoch == record.leader_epoch();
+        leads.then_some(record.leader_epoch())
     }
 }

@@ -146,7 +146,7 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
         if copies.count > 0 {
             let append = PeerRequest::Append(target, copies.batch);
             let reply = env
-                .call(|image| image.partition(target)?.leader, append)
+                .call(|image| image.partition(target)?.leader(), append)
                 .await;
             reply.ok_or(CopyError::NotWritten)?;
             env.counters.lock().dead_letters += u64::from(copies.count);

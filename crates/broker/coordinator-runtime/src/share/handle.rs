@@ -102,7 +102,7 @@ impl ShareHandle {
         let mut by_leader: BTreeMap<Option<BrokerId>, Vec<PartitionId>> = BTreeMap::new();
         for id in ids {
             by_leader
-                .entry(image.partition(id).and_then(|record| record.leader))
+                .entry(image.partition(id).and_then(|record| record.leader()))
                 .or_default()
                 .push(id);
         }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use ottla_metadata::{
-    BrokerRecord, Command, CreateTopic, CreatedTopic, Image, Outcome, PartitionRecord, Record,
+    BrokerRecord, Command, CreateTopic, CreatedTopic, Image, Outcome, Record, StoredPartition,
 };
 use ottla_records::{BatchHeader, stamp};
 use ottla_types::{
@@ -185,12 +185,14 @@ impl Cluster {
                     topic_id,
                     partition: PartitionIndex(partition),
                 },
-                state: PartitionRecord {
+                state: StoredPartition {
                     replicas: BROKERS.to_vec(),
                     isr: BROKERS.to_vec(),
                     leader: Some(leader),
-                    ..PartitionRecord::default()
-                },
+                    ..Default::default()
+                }
+                .try_into()
+                .unwrap(),
             });
         }
         self.apply(records);
@@ -209,11 +211,14 @@ impl Cluster {
             let image = Arc::clone(&state.image);
             let mut records = Vec::new();
             for id in offsets_partitions(&image) {
-                let mut record = image.partition(id).unwrap().clone();
+                let mut record = StoredPartition::from(image.partition(id).unwrap());
                 record.leader = Some(leader);
                 record.leader_epoch = record.leader_epoch.next();
                 record.partition_epoch = record.partition_epoch.next();
-                records.push(Record::Partition { id, state: record });
+                records.push(Record::Partition {
+                    id,
+                    state: record.try_into().unwrap(),
+                });
                 let lag = state.followers_lag;
                 let log = state.logs.get_mut(&id).unwrap();
                 log.epoch_start = log.end;

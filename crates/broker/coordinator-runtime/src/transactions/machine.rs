@@ -164,8 +164,8 @@ impl Cluster for Context<'_> {
                 topic_id: topic.topic_id,
                 partition,
             },
-            leader: record.leader,
-            leader_epoch: record.leader_epoch,
+            leader: record.leader(),
+            leader_epoch: record.leader_epoch(),
         })
     }
 
@@ -186,7 +186,7 @@ impl Cluster for Context<'_> {
                         partition,
                     },
                     leader: None,
-                    leader_epoch: record.leader_epoch,
+                    leader_epoch: record.leader_epoch(),
                 })
             })
     }

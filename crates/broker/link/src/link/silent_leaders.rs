@@ -53,7 +53,7 @@ impl Link {
                 continue;
             }
             let led = |topic: &&Arc<TopicImage>| {
-                (topic.partitions.values()).any(|state| state.leader == Some(broker_id))
+                (topic.partitions.values()).any(|state| state.leader() == Some(broker_id))
             };
             let topics = before.topics.values().filter(led);
             let new = SilentLeader {

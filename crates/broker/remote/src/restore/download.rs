@@ -71,7 +71,7 @@ pub(crate) async fn run(cx: &Context) {
 fn next_targets(cx: &Context, image: &Image, turn: u64) -> Option<(PointId, Targets)> {
     let mut restores = BTreeMap::<_, Targets>::new();
     for (id, record) in image.partitions_of(cx.broker.broker_id()) {
-        if let Some(source) = &record.restoring {
+        if let Some(source) = record.restoring() {
             let copy = (source.topic_id != id.topic_id).then_some(id.topic_id);
             let original = PartitionId {
                 topic_id: source.topic_id,
@@ -213,7 +213,7 @@ impl Filler<'_> {
         let is_waiting = |id: &PartitionId| {
             image
                 .partition(self.targets[id])
-                .is_some_and(|record| record.restoring.is_some())
+                .is_some_and(|record| record.restoring().is_some())
         };
         let refusal = self.refusals.iter().find(|(id, _)| is_waiting(id));
         refusal.map_or(Ok(()), |(id, reason)| {

@@ -221,25 +221,10 @@ fn partition(
         }
     }
     let random = i32::try_from(restored.first_producer_id.get() % 99_991).unwrap_or(0);
-    PartitionRecord {
-        replicas,
-        leader_epoch: LeaderEpoch::saturating(
-            former
-                .leader_epoch
-                .get()
-                .saturating_add(SKIPPED_EPOCHS + random),
-        ),
-        restoring: Some(Box::new(RestoreSource {
-            point: restored.point,
-            topic_id: id.topic_id,
-        })),
-        imported_epoch: former.imported_epoch,
-        promotion: former.promotion.clone(),
-        former_topic_id: former.former_topic_id,
-        missed_markers: former.missed_markers.clone(),
-        replicas_pinned: former.replicas_pinned,
-        managed: former.managed,
-        wanted_replicas: former.wanted_replicas,
-        ..PartitionRecord::default()
-    }
+    let leader_epoch = (former.leader_epoch().get()).saturating_add(SKIPPED_EPOCHS + random);
+    let source = RestoreSource {
+        point: restored.point,
+        topic_id: id.topic_id,
+    };
+    former.restored(replicas, LeaderEpoch::saturating(leader_epoch), source)
 }

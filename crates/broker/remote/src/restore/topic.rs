@@ -66,7 +66,7 @@ pub(crate) async fn begin(
         last_epoch: topic
             .partitions
             .values()
-            .map(|record| record.leader_epoch)
+            .map(|record| record.leader_epoch())
             .max()
             .unwrap_or_default(),
         topic: CreateTopic {

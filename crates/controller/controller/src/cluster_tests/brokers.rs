@@ -395,7 +395,11 @@ async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_immediate
     };
     first.heartbeats.send(full.clone()).await.unwrap();
     follow(&mut updates, &mut image, |image| led(image, 12) == 4).await;
-    assert!(image.partitions().all(|(_, record)| record.isr.len() == 2));
+    assert!(
+        image
+            .partitions()
+            .all(|(_, record)| record.isr().len() == 2)
+    );
     let directory = image.broker(BrokerId(11)).unwrap().directory_ids[0];
     let failed = Heartbeat {
         offline_directories: vec![convert::uuid_bytes(directory)],
@@ -404,7 +408,7 @@ async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_immediate
     first.heartbeats.send(failed).await.unwrap();
     follow(&mut updates, &mut image, |image| {
         let mut records = image.partitions();
-        records.all(|(_, record)| !record.isr.contains(&BrokerId(11)))
+        records.all(|(_, record)| !record.isr().contains(&BrokerId(11)))
     })
     .await;
     assert_eq!(is_fenced(&image, BrokerId(11)), Some(false));

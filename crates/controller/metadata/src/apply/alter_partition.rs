@@ -7,8 +7,8 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::Draft;
-use crate::elections::{bump_epochs, electable, move_leader_to_fitter, replace_isr};
-use crate::reassignment::complete;
+use crate::elections::electable;
+use crate::partition::{Event, ReplicaEvent};
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
 impl Draft<'_> {
@@ -50,25 +50,15 @@ impl Draft<'_> {
         check_shape(sender, proposal, before)?;
         self.check_members(proposal, before, live)?;
 
-        let rules = self.image.topic_rules(&topic.name);
-        let mut after = PartitionRecord::clone(before);
-        if proposal.recovered {
-            after.recovering = false;
-        }
-        let isr = proposal.isr.iter().map(|&(member, _)| member).collect();
-        replace_isr(&mut after, isr, rules.min_isr_of(before));
-        // The leader is evidently alive, so the fallback election candidates are no longer needed.
-        after.last_known_elr.clear();
-        after.reported_logs.clear();
+        let isr = Vec::from_iter(proposal.isr.iter().map(|&(member, _)| member));
+        let event = ReplicaEvent::ProposedIsr {
+            isr: &isr,
+            is_recovered: proposal.recovered,
+        };
         let electable = electable(self.image, live);
-        complete(&mut after, &electable, &rules);
-        move_leader_to_fitter(&mut after, &electable);
-        let state = bump_epochs(before, after).unwrap_or_else(|| PartitionRecord {
-            // Bump the partition epoch even if the ISR is unchanged. This fences an earlier
-            // proposal whose outcome the leader does not know.
-            partition_epoch: before.partition_epoch.next(),
-            ..PartitionRecord::clone(before)
-        });
+        let cx = self.image.context(&topic.name, &electable);
+        let state = before.after(Event::Replica(sender, event, cx));
+        let state = state.expect("a proposal always moves the partition epoch");
         self.emit(Record::Partition {
             id: proposal.id,
             state: state.clone(),
@@ -85,7 +75,7 @@ impl Draft<'_> {
         live: &BTreeSet<BrokerId>,
     ) -> Result<(), AlterPartitionError> {
         for &(member, seen) in &proposal.isr {
-            let joins = !before.isr.contains(&member);
+            let joins = !before.isr().contains(&member);
             let eligible = self.image.broker(member).is_some_and(|broker| {
                 let same_epoch = match seen {
                     Some(epoch) => epoch == broker.epoch,
@@ -113,24 +103,24 @@ fn check_epochs(
     proposal: &AlterPartition,
     current: &PartitionRecord,
 ) -> Result<(), AlterPartitionError> {
-    if proposal.leader_epoch > current.leader_epoch {
+    if proposal.leader_epoch > current.leader_epoch() {
         return Err(AlterPartitionError::ControllerBehind);
     }
-    if proposal.leader_epoch < current.leader_epoch {
+    if proposal.leader_epoch < current.leader_epoch() {
         return Err(AlterPartitionError::FencedLeaderEpoch {
-            current: current.leader_epoch,
+            current: current.leader_epoch(),
         });
     }
-    if current.leader != Some(sender) {
+    if current.leader() != Some(sender) {
         let reason = format!("broker {sender} is not the leader");
         return Err(AlterPartitionError::Invalid(reason));
     }
-    if proposal.partition_epoch < current.partition_epoch {
+    if proposal.partition_epoch < current.partition_epoch() {
         return Err(AlterPartitionError::InvalidUpdateVersion {
-            current: current.partition_epoch,
+            current: current.partition_epoch(),
         });
     }
-    if proposal.partition_epoch > current.partition_epoch {
+    if proposal.partition_epoch > current.partition_epoch() {
         return Err(AlterPartitionError::ControllerBehind);
     }
     Ok(())
@@ -151,14 +141,14 @@ fn check_shape(
     }
     if !members
         .iter()
-        .all(|member| current.replicas.contains(member))
+        .all(|member| current.replicas().contains(member))
     {
         return invalid("the ISR names a broker that is not a replica");
     }
     if !members.contains(&sender) {
         return invalid("the ISR does not include the leader");
     }
-    if current.recovering && !proposal.recovered && members.len() > 1 {
+    if current.recovering() && !proposal.recovered && members.len() > 1 {
         return invalid("a recovering leader cannot have in-sync followers");
     }
     Ok(())

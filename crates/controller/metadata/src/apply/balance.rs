@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId, TopicId};
 
 use super::Draft;
-use crate::elections::{bump_epochs, electable, move_leader_to_fitter, update_partitions};
-use crate::reassignment::{balanced, forget_finished_move};
+use crate::elections::electable;
+use crate::partition::{Event, MoveEvent, PlacementEvent, ReplicaEvent};
 use crate::{
     BalanceCommand, BrokerFlag, BrokerRecord, CommandError, ConfigResource, Outcome,
     PartitionRecord, PlannedMove, Record, Registration,
@@ -43,7 +43,7 @@ impl Draft<'_> {
             } => self.set_replication_factor(topic_id, factor, validate_only),
             BalanceCommand::Adopt(ref topics) => {
                 for topic_id in BTreeSet::from_iter(topics) {
-                    self.update_topic(*topic_id, |record| record.managed = true);
+                    self.update_topic(*topic_id, PlacementEvent::Adopted);
                 }
                 Ok(())
             }
@@ -107,19 +107,17 @@ impl Draft<'_> {
         self.emit(Record::Broker(broker));
         let electable = electable(self.image, live);
         let changed = match (flag, is_set) {
-            (BrokerFlag::Maintenance, _) => update_partitions(
-                self.image,
-                |record| record.isr.contains(&broker_id),
-                |_, _, record| move_leader_to_fitter(record, &electable),
-            ),
-            (BrokerFlag::Decommissioning, false) => update_partitions(
-                self.image,
-                |record| record.balancing && record.removing_replicas.contains(&broker_id),
-                |_, rules, record| {
-                    if let Some(cancelled) = balanced(record, None, &electable, rules) {
-                        *record = cancelled;
-                    }
+            (BrokerFlag::Maintenance, _) => self.changed_partitions(
+                &electable,
+                |record| record.isr().contains(&broker_id),
+                |_, _, record, cx| {
+                    record.after(Event::Replica(broker_id, ReplicaEvent::FitnessChanged, cx))
                 },
+            ),
+            (BrokerFlag::Decommissioning, false) => self.changed_partitions(
+                &electable,
+                |record| record.balancing() && record.removing_replicas().contains(&broker_id),
+                |_, _, record, cx| record.after(Event::Move(MoveEvent::Planned(None), cx)),
             ),
             _ => Vec::new(),
         };
@@ -153,10 +151,11 @@ impl Draft<'_> {
     fn lower_stranded(&mut self, broker_id: BrokerId) {
         let (others, stranded) = self.image.stranded_without(broker_id);
         let lower = |(id, before): (PartitionId, &PartitionRecord)| {
-            let mut after = before.clone();
-            after.wanted_replicas = Some(others.try_into().ok().filter(|factor| *factor > 0)?);
-            forget_finished_move(&mut after);
-            Some((id, bump_epochs(before, after)?))
+            let event = PlacementEvent::FactorSet {
+                factor: others.try_into().ok().filter(|factor| *factor > 0)?,
+                is_pinned: before.replicas_pinned(),
+            };
+            Some((id, before.after(Event::Placement(event))?))
         };
         let changed = stranded.filter_map(lower).collect();
         self.emit_partitions(changed);
@@ -178,26 +177,20 @@ impl Draft<'_> {
         }
         let is_pinned = self.image.is_below_wanted_replicas(name, factor.into());
         if !validate_only {
-            self.update_topic(topic_id, |record| {
-                record.wanted_replicas = Some(factor);
-                record.replicas_pinned = is_pinned;
-                forget_finished_move(record);
-            });
+            self.update_topic(topic_id, PlacementEvent::FactorSet { factor, is_pinned });
         }
         Ok(())
     }
 
-    fn update_topic(&mut self, topic_id: TopicId, change: impl Fn(&mut PartitionRecord)) {
+    fn update_topic(&mut self, topic_id: TopicId, event: PlacementEvent) {
         let topic = self.image.topics.get(&topic_id);
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let changed = partitions.filter_map(|(&partition, before)| {
-            let mut after = PartitionRecord::clone(before);
-            change(&mut after);
             let id = PartitionId {
                 topic_id,
                 partition,
             };
-            Some((id, bump_epochs(before, after)?))
+            Some((id, before.after(Event::Placement(event))?))
         });
         self.emit_partitions(changed.collect());
     }

@@ -8,30 +8,15 @@
 use std::collections::BTreeSet;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
+use ottla_types::{BrokerEpoch, BrokerId, Level};
 use uuid::Uuid;
 
 use super::Draft;
-use crate::elections::offline::{self, DirectoryChange};
-use crate::elections::{
-    absent, elect, electable, forget_report, leave, leave_blank, leave_damaged, leave_failed,
-    leave_missing, leave_unclean, update_partitions, update_partitions_with_id,
-};
-use crate::reassignment::complete;
+use crate::elections::electable;
+use crate::partition::{DataState, DirectoryChange, Event, FoundLog, ReplicaEvent, Restart};
 use crate::{
     BrokerFlag, BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration,
 };
-
-/// The state in which a restarted broker found its data.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum DataState {
-    /// All previously stored data is intact.
-    Clean,
-    /// Some previously stored data may be lost.
-    Unclean,
-    /// The previous log directories are missing or were replaced by an older copy.
-    Replaced,
-}
 
 impl Draft<'_> {
     /// Registers a broker. It stays fenced until it reports that it is ready.
@@ -74,7 +59,7 @@ impl Draft<'_> {
         // A directory that returns after an older copy ran in its place has the lower epoch too.
         let is_awaited = || {
             let partitions = self.image.partitions();
-            let mut logs = partitions.flat_map(|(_, record)| &record.absent_logs);
+            let mut logs = partitions.flat_map(|(_, record)| record.absent_logs());
             logs.any(|log| log.is_back(registration))
         };
         let directory_epoch = DirectoryEpoch {
@@ -104,37 +89,24 @@ impl Draft<'_> {
             default_flush_mode: registration.default_flush_mode,
             directory_epoch,
         }));
+        let data = match &former {
+            None => DataState::Unclean,
+            Some(_) if change.is_some() => DataState::Clean,
+            Some(former) => data_state(former, registration, stale),
+        };
+        let restart = Restart {
+            former: former.as_deref(),
+            registration,
+            broker_epoch,
+            data,
+            change,
+            level: self.image.level(),
+        };
         // A broker that was not registered has replicas only in deleted topics.
-        if let Some(former) = &former {
-            let (before, now) = (&former.directory_ids, &registration.directory_ids);
-            let end = if change.is_some() {
-                DataState::Clean
-            } else if stale || !share_a_directory(before, now) {
-                DataState::Replaced
-            } else if registration.unclean || as_set(before) != as_set(now) {
-                // If the set of log directories changed, any replica may be missing.
-                DataState::Unclean
-            } else {
-                DataState::Clean
-            };
-            self.restart_replicas(
-                former,
-                registration,
-                broker_epoch,
-                end,
-                change.as_ref(),
-                live,
-            );
-            let replaced = (end == DataState::Replaced).then_some(former.as_ref());
-            self.distrust_retained_logs(
-                registration,
-                broker_epoch,
-                end == DataState::Clean && change.is_none_or(|change| !change.has_outdated),
-                replaced,
-            );
-        } else {
-            self.distrust_retained_logs(registration, broker_epoch, false, None);
+        if former.is_some() {
+            self.restart_replicas(&restart, live);
         }
+        self.distrust_retained_logs(&restart);
         Outcome::Registered { broker_epoch }
     }
 
@@ -171,78 +143,23 @@ impl Draft<'_> {
 
     /// Updates the ISR, ELR and leader of a restarted broker's partitions, depending on whether it
     /// may have lost data.
-    fn restart_replicas(
-        &mut self,
-        former: &BrokerRecord,
-        registration: &Registration,
-        broker_epoch: BrokerEpoch,
-        end: DataState,
-        change: Option<&DirectoryChange>,
-        live: &BTreeSet<BrokerId>,
-    ) {
+    fn restart_replicas(&mut self, restart: &Restart<'_>, live: &BTreeSet<BrokerId>) {
+        let registration = restart.registration;
         let broker_id = registration.broker_id;
-        let electable = electable(self.image, live);
-        let lost_its_tail = |topic: &str| {
-            registration.power_cut.is_some_and(|unset| {
-                self.image.flush_mode(topic, broker_id, unset) == FlushMode::Page
-            })
-        };
-        let changed = update_partitions_with_id(
-            self.image,
-            |record| record.replicas.contains(&broker_id),
-            |topic, id, rules, record| {
-                let min_isr = rules.min_isr_of(record);
-                forget_report(record, broker_id);
-                offline::on_registration(record, former, registration, broker_epoch);
-                if let Some(change) = change {
-                    change.mark(record, former, registration);
-                }
-                // What an offline replica is worth does not depend on the directories in use.
-                let is_offline = record.is_offline_on(broker_id);
-                let end = if is_offline { DataState::Clean } else { end };
-                let lost_records = (registration.unclean && !is_offline)
-                    || registration.damaged.contains(&id)
-                    || lost_its_tail(&topic.name);
-                let is_missing = registration.missing.contains(&id);
-                absent::recognize(
-                    record,
-                    registration,
-                    broker_epoch,
-                    lost_records || is_missing,
-                );
-                let unclean = end != DataState::Clean || lost_records;
-                let is_last = record.leader.is_none_or(|leader| leader == broker_id);
-                if end == DataState::Replaced && is_last && !active(Mutant::UncleanStaysEligible) {
-                    absent::remember(record, former);
-                }
-                if record.awaits_all_logs() {
-                    // The replica stays a candidate: its report will show what it has.
-                    if end == DataState::Replaced {
-                        record.refilling.insert(broker_id);
-                    }
-                    if end == DataState::Replaced || registration.damaged.contains(&id) {
-                        record.lose_recovered_replica(broker_id);
-                    }
-                } else if end == DataState::Replaced && !active(Mutant::UncleanStaysEligible) {
-                    leave_blank(record, broker_id, min_isr, live);
-                } else if registration.damaged.contains(&id)
-                    && !active(Mutant::UncleanStaysEligible)
-                {
-                    let unset = registration.default_flush_mode;
-                    let mode = self.image.flush_mode(&topic.name, broker_id, unset);
-                    leave_damaged(record, broker_id, min_isr, mode, live);
-                } else if unclean && !active(Mutant::UncleanStaysEligible) {
-                    leave_unclean(record, broker_id, min_isr, live);
-                } else if !registration.offline_directories.is_empty() {
-                    let unset = registration.default_flush_mode;
-                    let mode = self.image.flush_mode(&topic.name, broker_id, unset);
-                    leave_failed(record, broker_id, min_isr, mode, live);
-                } else if is_missing {
-                    leave_missing(record, broker_id, min_isr, self.compares_logs(), live);
-                } else {
-                    leave(record, broker_id, min_isr, live);
-                }
-                elect(record, &electable, min_isr, rules.unclean_leader_election);
+        let changed = self.changed_partitions(
+            &electable(self.image, live),
+            |record| record.replicas().contains(&broker_id),
+            |topic, id, record, cx| {
+                let log = FoundLog {
+                    is_damaged: registration.damaged.contains(&id),
+                    is_missing: registration.missing.contains(&id),
+                    flush_mode: &|unset| self.image.flush_mode(&topic.name, broker_id, unset),
+                };
+                record.after(Event::Replica(
+                    broker_id,
+                    ReplicaEvent::Restarted(restart, log),
+                    cx,
+                ))
             },
         );
         self.emit_partitions(changed);
@@ -301,18 +218,16 @@ impl Draft<'_> {
         // The broker requested unfencing over its heartbeat stream, so it is live.
         let mut live = live.clone();
         live.insert(broker_id);
-        let electable = electable(self.image, &live);
-        let broker = self.image.broker(broker_id);
-        let changed = update_partitions(
-            self.image,
-            |record| record.wants_leader() && record.replicas.contains(&broker_id),
-            |_, rules, record| {
-                if let Some(broker) = broker {
-                    absent::reinstate(record, broker);
-                }
-                let min_isr = rules.min_isr_of(record);
-                elect(record, &electable, min_isr, rules.unclean_leader_election);
-                complete(record, &electable, rules);
+        let broker = &self.image.brokers[&broker_id];
+        let changed = self.changed_partitions(
+            &electable(self.image, &live),
+            |record| record.wants_leader() && record.replicas().contains(&broker_id),
+            |_, _, record, cx| {
+                record.after(Event::Replica(
+                    broker_id,
+                    ReplicaEvent::Unfenced(broker),
+                    cx,
+                ))
             },
         );
         self.emit_partitions(changed);
@@ -381,15 +296,10 @@ impl Draft<'_> {
 
     /// Removes a broker from every ISR that has other members, and elects new leaders.
     fn stop_replicas(&mut self, broker_id: BrokerId, live: &BTreeSet<BrokerId>) {
-        let electable = electable(self.image, live);
-        let changed = update_partitions(
-            self.image,
+        let changed = self.changed_partitions(
+            &electable(self.image, live),
             |record| record.involves(broker_id),
-            |_, rules, record| {
-                let min_isr = rules.min_isr_of(record);
-                leave(record, broker_id, min_isr, live);
-                elect(record, &electable, min_isr, rules.unclean_leader_election);
-            },
+            |_, _, record, cx| record.after(Event::Replica(broker_id, ReplicaEvent::Stopped, cx)),
         );
         self.emit_partitions(changed);
     }
@@ -433,6 +343,19 @@ fn check_succession(
         return Err(CommandError::RegisteredSince { present });
     }
     Ok(())
+}
+
+/// Judges all of a broker's replicas together, as those of one disk.
+fn data_state(former: &BrokerRecord, registration: &Registration, is_stale: bool) -> DataState {
+    let (before, now) = (&former.directory_ids, &registration.directory_ids);
+    if is_stale || !share_a_directory(before, now) {
+        DataState::Replaced
+    } else if registration.unclean || as_set(before) != as_set(now) {
+        // If the set of log directories changed, any replica may be missing.
+        DataState::Unclean
+    } else {
+        DataState::Clean
+    }
 }
 
 /// Returns whether the log directory holds an older broker epoch than it is known to have persisted

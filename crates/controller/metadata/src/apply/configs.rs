@@ -10,8 +10,7 @@ use super::{
     group_configs::{self, GROUP_CONFIG_OWNER},
     partition_limit::cost_of_configs,
 };
-use crate::elections::{Electable, clear_elr_at_min_isr, update_partitions};
-use crate::reassignment::complete;
+use crate::partition::{Electable, Event};
 use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outcome, Record};
 
@@ -153,14 +152,10 @@ impl Draft<'_> {
     /// Clears the ELR of partitions whose ISR now meets the min ISR. Their high watermark advances
     /// again, so ELR members are no longer safe to elect (KIP-966).
     fn on_min_isr_changed(&mut self) {
-        let changed = update_partitions(
-            self.image,
-            |record| !record.elr.is_empty() || record.is_reassigning(),
-            |_, rules, record| {
-                clear_elr_at_min_isr(record, rules.min_isr_of(record));
-                // A lower min ISR may allow a waiting reassignment to complete.
-                complete(record, &Electable::default(), rules);
-            },
+        let changed = self.changed_partitions(
+            &Electable::default(),
+            |record| !record.elr().is_empty() || record.is_reassigning(),
+            |_, _, record, cx| record.after(Event::MinIsrChanged(cx)),
         );
         self.emit_partitions(changed);
     }

@@ -8,6 +8,7 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 use uuid::Uuid;
 
 use super::{Draft, imports::LAST_EPOCH_MAX};
+use crate::partition::Event;
 use crate::{CommandError, Outcome, Record, Registration};
 
 /// The number of producer ids in one allocated block (C-11).
@@ -35,20 +36,16 @@ impl Draft<'_> {
     pub(super) fn skip_leader_epochs(&mut self, random: Uuid) {
         let skipped = i32::from(SKIPPED_EPOCHS + random.as_fields().1 % SKIPPED_EPOCHS);
         let all = self.image.partitions();
-        let epochs: Vec<_> = all.map(|(id, state)| (id, state.leader_epoch)).collect();
+        let epochs: Vec<_> = all.map(|(id, state)| (id, state.leader_epoch())).collect();
         for (id, epoch) in epochs {
             self.raise_leader_epoch(id, epoch, skipped);
         }
     }
 
     fn raise_leader_epoch(&mut self, id: PartitionId, used: LeaderEpoch, skipped: i32) {
-        if let Some(record) = self.image.partition(id)
-            && used.get() <= LAST_EPOCH_MAX
-        {
-            let mut state = record.clone();
-            state.leader_epoch = LeaderEpoch::saturating(used.get() + skipped);
-            state.partition_epoch = state.partition_epoch.next();
-            self.emit(Record::Partition { id, state });
+        if used.get() <= LAST_EPOCH_MAX {
+            let epoch = LeaderEpoch::saturating(used.get() + skipped);
+            self.transition(id, Event::LeaderEpochRaised(epoch));
         }
     }
 
@@ -65,7 +62,7 @@ impl Draft<'_> {
         }
         for &(id, used) in leader_epochs {
             let known = self.image.partition(id);
-            if known.is_some_and(|known| known.leader_epoch < used) {
+            if known.is_some_and(|known| known.leader_epoch() < used) {
                 // Other replicas may hold later epochs.
                 self.raise_leader_epoch(id, used, SKIPPED_EPOCHS.into());
             }

@@ -12,9 +12,8 @@ use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
 use uuid::Uuid;
 
 use super::Draft;
-use crate::elections::{
-    bump_epochs, elect, electable, leave_failed, move_leader_to_fitter, update_partitions,
-};
+use crate::elections::electable;
+use crate::partition::{Event, ReplicaEvent};
 use crate::{BrokerRecord, CommandError, LogReport, Outcome, PartitionRecord, Record, ReportedLog};
 
 impl Draft<'_> {
@@ -46,15 +45,16 @@ impl Draft<'_> {
             ..broker.clone()
         };
         self.emit(Record::Broker(failed));
-        let electable = electable(self.image, live);
-        let changed = update_partitions(
-            self.image,
+        let changed = self.changed_partitions(
+            &electable(self.image, live),
             |record| record.involves(broker_id),
-            |topic, rules, record| {
+            |topic, _, record, cx| {
                 let mode = self.image.flush_mode(&topic.name, broker_id, mode);
-                let min_isr = rules.min_isr_of(record);
-                leave_failed(record, broker_id, min_isr, mode, live);
-                elect(record, &electable, min_isr, rules.unclean_leader_election);
+                record.after(Event::Replica(
+                    broker_id,
+                    ReplicaEvent::StorageFailed(mode),
+                    cx,
+                ))
             },
         );
         self.emit_partitions(changed);
@@ -82,11 +82,12 @@ impl Draft<'_> {
             ..broker.clone()
         };
         self.emit(Record::Broker(reported));
-        let electable = electable(self.image, live);
-        let changed = update_partitions(
-            self.image,
-            |record| record.leader.is_some() && record.isr.contains(&broker_id),
-            |_, _, record| move_leader_to_fitter(record, &electable),
+        let changed = self.changed_partitions(
+            &electable(self.image, live),
+            |record| record.leader().is_some() && record.isr().contains(&broker_id),
+            |_, _, record, cx| {
+                record.after(Event::Replica(broker_id, ReplicaEvent::FitnessChanged, cx))
+            },
         );
         self.emit_partitions(changed);
         Outcome::Done
@@ -119,19 +120,14 @@ impl Draft<'_> {
             if !self.image.asks_for_log(topic, before, broker_id) {
                 continue;
             }
-            let rules = self.image.topic_rules(topic);
-            let min_isr = rules.min_isr_of(before);
-            let mut after = before.clone();
-            record_log_end(&mut after, broker_id, broker_epoch, log);
-            elect(
-                &mut after,
-                &electable,
-                min_isr,
-                rules.unclean_leader_election,
-            );
-            if let Some(state) = bump_epochs(before, after) {
-                self.emit(Record::Partition { id: log.id, state });
-            }
+            let event = ReplicaEvent::LogEnd(ReportedLog {
+                broker_id,
+                broker_epoch,
+                last_epoch: log.last_epoch,
+                log_end_offset: log.log_end_offset,
+                contains: log.contains.clone(),
+            });
+            self.on_replica(log.id, broker_id, event, &electable);
         }
         Outcome::Done
     }
@@ -151,32 +147,13 @@ impl crate::Image {
                 self.flush_mode(topic, *id, unset) == FlushMode::Page
             })
         };
-        record.leader.is_none()
-            && record.restoring.is_none()
-            && record.isr.is_empty()
-            && record.elr.is_empty()
+        record.leader().is_none()
+            && record.restoring().is_none()
+            && record.isr().is_empty()
+            && record.elr().is_empty()
             && record.candidates().contains(&broker_id)
-            && (record.last_known_elr.is_empty()
+            && (record.last_known_elr().is_empty()
                 || record.awaits_all_logs()
-                || record.last_known_elr.iter().any(acks_before_flush))
+                || record.last_known_elr().iter().any(acks_before_flush))
     }
-}
-
-fn record_log_end(
-    record: &mut PartitionRecord,
-    broker_id: BrokerId,
-    broker_epoch: BrokerEpoch,
-    log: &LogReport,
-) {
-    record
-        .reported_logs
-        .retain(|known| known.broker_id != broker_id);
-    record.reported_logs.push(ReportedLog {
-        broker_id,
-        broker_epoch,
-        last_epoch: log.last_epoch,
-        log_end_offset: log.log_end_offset,
-        contains: log.contains.clone(),
-    });
-    record.reported_logs.sort_by_key(|known| known.broker_id);
 }

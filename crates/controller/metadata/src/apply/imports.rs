@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;
 
 use super::Draft;
 use crate::elections::startable;
+use crate::partition::{Event, InheritEvent};
 use crate::{CommandError, ImportTarget, Outcome, PartitionRecord, Record, StraySource};
 
 /// The highest leader epoch accepted from an existing log. It leaves headroom for later elections.
@@ -76,6 +76,7 @@ impl Draft<'_> {
                 .topic(topic)?
                 .partitions
                 .get(index)?
+                .inherited()
                 .imported_from
         };
         !sources.is_empty()
@@ -93,7 +94,7 @@ impl Draft<'_> {
         let startable = startable(self.image, live).brokers;
         let existing = self.image.partitions();
         let mut used: BTreeSet<Uuid> = existing
-            .filter_map(|(_, state)| state.imported_from)
+            .filter_map(|(_, state)| state.inherited().imported_from)
             .collect();
         let mut remaining = sources.clone();
         for record in records {
@@ -124,22 +125,21 @@ impl Draft<'_> {
         let leader = source.broker_id;
         let rack = |id| self.image.broker(id).map(|broker| &broker.rack);
         // Replacing a replica in the leader's rack keeps the spread over racks.
-        let replaced = (state.replicas.iter().position(|id| *id == leader)).or_else(|| {
+        let replaced = (state.replicas().iter().position(|id| *id == leader)).or_else(|| {
             state
-                .replicas
+                .replicas()
                 .iter()
                 .position(|id| rack(*id) == rack(leader))
         });
-        state.replicas.remove(replaced.unwrap_or(0));
-        state.replicas.insert(0, leader);
-        state.isr = vec![leader];
-        if active(Mutant::ImportKeepsFullIsr) {
-            state.isr.clone_from(&state.replicas);
+        let event = InheritEvent::Imported {
+            leader,
+            replaces: replaced.unwrap_or(0),
+            stray_id: source.stray_id,
+            topic_id: source.topic_id,
+            last_epoch: source.last_epoch,
+        };
+        if let Some(imported) = state.after(Event::Inherit(event)) {
+            *state = imported;
         }
-        state.leader = Some(leader);
-        state.leader_epoch = source.last_epoch.next();
-        state.imported_from = Some(source.stray_id);
-        state.imported_epoch = Some(source.last_epoch);
-        state.former_topic_id = source.topic_id;
     }
 }

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId};
 
 use super::Draft;
-use crate::elections::{bump_epochs, electable};
+use crate::elections::electable;
 use crate::internal::{CLEANUP_POLICY, Configs, keeps_protection, protection_message};
-use crate::reassignment::begin;
+use crate::partition::{Context, Event, MoveEvent, PlacementEvent};
 use crate::settings::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::{
     CommandError, CreateTopic, INTERNAL_TOPIC_PROTECTION, InternalTopicSpec, Outcome,
@@ -106,10 +106,10 @@ impl Draft<'_> {
             };
             let wanted = image.wanted_replicas(internal).min(image.staying_brokers());
             let may_grow = |record: &PartitionRecord| {
-                record.replicas.len() < wanted
-                    && record.leader.is_some()
-                    && !record.replicas_pinned
-                    && record.wanted_replicas.is_none()
+                record.replicas().len() < wanted
+                    && record.leader().is_some()
+                    && !record.replicas_pinned()
+                    && record.wanted_replicas().is_none()
                     && !record.is_reassigning()
             };
             if !topic.partitions.values().any(|record| may_grow(record)) {
@@ -118,7 +118,7 @@ impl Draft<'_> {
             let (electable, rules) = (electable(image, live), image.topic_rules(name));
             let placement = image.striping(&(&electable.brokers - &electable.full), wanted);
             for (turn, (&partition, before)) in topic.partitions.iter().enumerate() {
-                let target = placement.extend(&before.replicas, turn, wanted);
+                let target = placement.extend(before.replicas(), turn, wanted);
                 // On the way to the wanted factor, skip one at which every replica must be in sync:
                 // the loss of either broker would then stop all writes.
                 let would_block = target.len() < image.wanted_replicas(internal)
@@ -126,14 +126,17 @@ impl Draft<'_> {
                 if !may_grow(before) || would_block {
                     continue;
                 }
-                let mut after = PartitionRecord::clone(before);
-                begin(&mut after, &target, &electable, &rules);
+                let cx = Context {
+                    rules,
+                    electable: &electable,
+                };
+                let after = before.after(Event::Move(MoveEvent::Grown(&target), cx));
                 let topic_id = topic.topic_id;
                 let id = PartitionId {
                     topic_id,
                     partition,
                 };
-                changed.extend(bump_epochs(before, after).map(|state| (id, state)));
+                changed.extend(after.map(|state| (id, state)));
             }
         }
         self.emit_partitions(changed);
@@ -146,11 +149,14 @@ impl Draft<'_> {
         let unpin = |(id, before): (PartitionId, &PartitionRecord)| {
             let name = image
                 .topic_name(id.topic_id)
-                .filter(|_| before.replicas_pinned)?;
-            let mut after = before.clone();
-            after.replicas_pinned =
-                image.is_below_wanted_replicas(name, before.final_replication_factor());
-            Some((id, bump_epochs(before, after)?))
+                .filter(|_| before.replicas_pinned())?;
+            if image.is_below_wanted_replicas(name, before.final_replication_factor()) {
+                return None;
+            }
+            Some((
+                id,
+                before.after(Event::Placement(PlacementEvent::Unpinned))?,
+            ))
         };
         let changed = image.partitions().filter_map(unpin).collect();
         self.emit_partitions(changed);

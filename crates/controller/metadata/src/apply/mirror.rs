@@ -13,11 +13,12 @@ use ottla_types::{
 };
 
 use super::{Draft, imports::LAST_EPOCH_MAX};
+use crate::partition::{Event, InheritEvent};
 use crate::{
     Bounds, CommandError, ConfigResource, CreatePartitions, CreateTopic, DeleteDelay, Deletion,
     MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut, MirrorOptions,
-    MirrorState, MirroredTopic, Outcome, PartitionRecord, Promotion, PromotionMode, Record,
-    Setting, SettingValue, SourceTopic,
+    MirrorState, MirroredTopic, Outcome, Promotion, PromotionMode, Record, Setting, SettingValue,
+    SourceTopic,
 };
 
 const MIRRORS_MAX: usize = 16;
@@ -266,8 +267,7 @@ impl Draft<'_> {
                     topic_id,
                     partition,
                 },
-                Some(epoch),
-                |_| {},
+                epoch,
             );
             topic.bounds.push(Bounds {
                 start,
@@ -329,24 +329,12 @@ impl Draft<'_> {
     }
 
     /// Raises a leader epoch by two or more, and far above the source's.
-    fn skip_epoch(
-        &mut self,
-        id: PartitionId,
-        source: Option<LeaderEpoch>,
-        change: impl FnOnce(&mut PartitionRecord),
-    ) {
-        let Some(mut state) = self.image.partition(id).cloned() else {
-            return;
-        };
-        change(&mut state);
-        let least = source.map(|epoch| LeaderEpoch::saturating(epoch.get() + SKIPPED_EPOCHS));
-        state.leader_epoch = state
-            .leader_epoch
-            .next()
-            .next()
-            .max(least.unwrap_or_default());
-        state.partition_epoch = state.partition_epoch.next();
-        self.emit(Record::Partition { id, state });
+    fn skip_epoch(&mut self, id: PartitionId, source: LeaderEpoch) {
+        if let Some(state) = self.image.partition(id) {
+            let least = LeaderEpoch::saturating(source.get() + SKIPPED_EPOCHS);
+            let epoch = state.leader_epoch().next().next().max(least);
+            self.transition(id, Event::LeaderEpochRaised(epoch));
+        }
     }
 
     fn own_topic(&self, name: &str, topic_id: TopicId) -> Result<MirroredTopic, CommandError> {
@@ -377,7 +365,7 @@ impl Draft<'_> {
                 self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
                 time = None;
             }
-            self.skip_epoch(id, Some(epoch), |_| {});
+            self.skip_epoch(id, epoch);
         }
         self.next_cut(name, time);
         Ok(())
@@ -442,14 +430,16 @@ impl Draft<'_> {
                 topic_id,
                 partition,
             };
+            let Some(state) = self.image.partition(id) else {
+                continue;
+            };
             let own = committed.range((id, ProducerId(0))..=(id, ProducerId(i64::MAX)));
-            self.skip_epoch(id, None, |state| {
-                state.promotion = Some(Box::new(Promotion {
-                    bounds,
-                    last_epoch: state.leader_epoch,
-                    committed: own.map(|&(_, producer_id)| producer_id).collect(),
-                }));
-            });
+            let promotion = Promotion {
+                bounds,
+                last_epoch: state.leader_epoch(),
+                committed: own.map(|&(_, producer_id)| producer_id).collect(),
+            };
+            self.transition(id, Event::Inherit(InheritEvent::Promoted(promotion)));
         }
     }
 

@@ -6,8 +6,9 @@ use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::topics::check_capacity;
 use super::{Draft, Occurrences};
-use crate::elections::{Electable, startable};
+use crate::elections::startable;
 use crate::internal::protection_message;
+use crate::partition::Electable;
 use crate::{
     BrokerRecord, CommandError, CreatePartitions, Image, Outcome, PartitionRecord, Record,
 };
@@ -26,22 +27,6 @@ pub(super) fn check_partition_total(
         return Err(CommandError::PolicyViolation(reason));
     }
     Ok(())
-}
-
-/// Returns a partition's initial state. The ISR has only brokers that can serve now, so that a
-/// fenced or failing broker does not delay the first acknowledgement.
-fn new_partition(replicas: Vec<BrokerId>, startable: &Electable) -> PartitionRecord {
-    let isr: Vec<_> = replicas
-        .iter()
-        .copied()
-        .filter(|id| startable.brokers.contains(id))
-        .collect();
-    PartitionRecord {
-        leader: startable.first_of(&isr),
-        replicas,
-        isr,
-        ..PartitionRecord::default()
-    }
 }
 
 /// Validates the manual replica assignments of one topic, which must share a replication factor.
@@ -208,12 +193,10 @@ impl Draft<'_> {
                 topic_id,
                 partition: PartitionIndex(partition),
             };
-            let mut state = new_partition(replicas, startable);
-            state.managed = is_automatic && self.image.level() >= Level::V2;
+            let is_managed = is_automatic && self.image.level() >= Level::V2;
             let name = self.image.topic_name(topic_id).unwrap_or_default();
-            state.replicas_pinned = self
-                .image
-                .is_below_wanted_replicas(name, state.replicas.len());
+            let is_pinned = self.image.is_below_wanted_replicas(name, replicas.len());
+            let state = PartitionRecord::new(replicas, startable, is_managed, is_pinned);
             self.emit(Record::Partition { id, state });
         }
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerId, PartitionId};
 
 use super::{Draft, Occurrences};
-use crate::elections::{Electable, bump_epochs, electable};
-use crate::reassignment::{CancelError, begin, cancel, complete};
+use crate::elections::electable;
+use crate::partition::{Electable, Event, MoveEvent};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
 const REASSIGNMENTS_MAX: usize = 10_000;
@@ -49,26 +49,27 @@ impl Draft<'_> {
             topic_id: topic.topic_id,
             partition: request.partition,
         };
-        let rules = self.image.topic_rules(&request.topic);
-        let mut after = PartitionRecord::clone(before);
-        match &request.replicas {
-            None => cancel(&mut after, electable, &rules).map_err(cancel_error)?,
-            Some(target) => {
-                self.image.check_target(before, target)?;
-                if !factor_may_change {
-                    check_factor(before, target)?;
-                }
-                begin(&mut after, target, electable, &rules);
-                (after.managed, after.balancing, after.wanted_replicas) = (false, false, None);
+        let target = request.replicas.as_deref();
+        if let Some(target) = target {
+            self.image.check_target(before, target)?;
+            if !factor_may_change {
+                check_factor(before, target)?;
             }
+        } else if !before.is_reassigning() {
+            return Err(CommandError::NoReassignmentInProgress);
         }
-        let replicas = after.final_replication_factor();
-        after.replicas_pinned = self
-            .image
-            .is_below_wanted_replicas(&request.topic, replicas);
-        complete(&mut after, electable, &rules);
-        if let Some(state) = bump_epochs(before, after) {
-            self.emit(Record::Partition { id, state });
+        let pins = &|factor| self.image.is_below_wanted_replicas(&request.topic, factor);
+        let cx = self.image.context(&request.topic, electable);
+        match before.after(Event::Move(MoveEvent::Requested { target, pins }, cx)) {
+            Some(state) => self.emit(Record::Partition { id, state }),
+            // A cancellation changes the partition unless it is refused.
+            None if target.is_none() => {
+                return Err(CommandError::InvalidReplicaAssignment(
+                    "the original replicas may lack records: cancelling requires an unclean election"
+                        .to_owned(),
+                ));
+            }
+            None => {}
         }
         Ok(())
     }
@@ -81,14 +82,4 @@ fn check_factor(before: &PartitionRecord, target: &[BrokerId]) -> Result<(), Com
     }
     let reason = format!("the replication factor would change from {now} to {then}");
     Err(CommandError::InvalidReplicationFactor(reason))
-}
-
-fn cancel_error(error: CancelError) -> CommandError {
-    match error {
-        CancelError::NotReassigning => CommandError::NoReassignmentInProgress,
-        CancelError::WouldLoseData => CommandError::InvalidReplicaAssignment(
-            "the original replicas may lack records: cancelling requires an unclean election"
-                .to_owned(),
-        ),
-    }
 }

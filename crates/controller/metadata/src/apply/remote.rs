@@ -11,7 +11,7 @@ use uuid::Uuid;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use super::Draft;
-use crate::elections::{bump_epochs, lead_restored};
+use crate::partition::{Event, InheritEvent};
 use crate::{
     CommandError, CreateTopic, Outcome, Record, RemoteCommand, RemoteLog, RestoreSource, Restored,
 };
@@ -56,7 +56,7 @@ impl Draft<'_> {
     /// Returns the remote log of a partition that has a leader in `epoch`.
     fn led_remote(&self, id: PartitionId, epoch: LeaderEpoch) -> Result<RemoteLog, CommandError> {
         let record = (self.image.partition(id)).ok_or(CommandError::UnknownTopicOrPartition)?;
-        if record.leader.is_none() || record.leader_epoch != epoch {
+        if record.leader().is_none() || record.leader_epoch() != epoch {
             return Err(invalid("the leader epoch has ended"));
         }
         Ok(self.image.remote_log(id).unwrap_or_default())
@@ -129,12 +129,11 @@ impl Draft<'_> {
         let mut plain = Draft::new(&mut scratch);
         let outcome = plain.create_topics(slice::from_ref(topic), live);
         for mut record in plain.records {
-            if let Record::Partition { state, .. } = &mut record {
-                (state.leader, state.isr) = (None, Vec::new());
-                state.leader_epoch = last_epoch.next();
-                // The producers of the source may go on, and write to this topic too (C-19).
-                state.imported_epoch = Some(last_epoch);
-                state.restoring = Some(Box::new(source));
+            let event = Event::Inherit(InheritEvent::Restoring { source, last_epoch });
+            if let Record::Partition { state, .. } = &mut record
+                && let Some(restoring) = state.after(event)
+            {
+                *state = restoring;
             }
             self.emit(record);
         }
@@ -152,16 +151,7 @@ impl Draft<'_> {
             return Err(CommandError::StaleBrokerEpoch);
         }
         for &id in partitions {
-            if let Some(before) = self.image.partition(id)
-                && before.restoring.is_some()
-                && before.replicas.contains(&broker_id)
-                && !before.is_offline_on(broker_id)
-            {
-                let mut after = before.clone();
-                lead_restored(&mut after, broker_id);
-                let changed = bump_epochs(before, after).map(|state| (id, state));
-                self.emit_partitions(Vec::from_iter(changed));
-            }
+            self.transition(id, Event::Inherit(InheritEvent::Downloaded(broker_id)));
         }
         Ok(())
     }

@@ -10,13 +10,9 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::Draft;
-use crate::elections::{
-    Electable, bump_epochs, elect, electable, leave_blank, leave_failed, move_leader_to_fitter,
-};
-use crate::reassignment::complete;
-use crate::{
-    BrokerRecord, DiskFault, Outcome, PartitionRecord, Record, ReplicaCondition, ReportedReplicas,
-};
+use crate::elections::electable;
+use crate::partition::ReplicaEvent;
+use crate::{Outcome, Record, ReplicaCondition, ReportedReplicas};
 
 impl Draft<'_> {
     /// Applies the parts of a report that are still valid. The broker repeats the rest.
@@ -41,72 +37,31 @@ impl Draft<'_> {
             }
         }
         let electable = electable(self.image, live);
+        // A failure is a fact, whichever state of the partition the broker has seen.
+        let is_failure = matches!(condition, ReplicaCondition::Failed(_));
         for (&topic_id, partitions) in replicas {
+            let Some(topic) = self.image.topic_name(topic_id) else {
+                continue;
+            };
+            let mode = (self.image).flush_mode(topic, broker_id, broker.default_flush_mode);
             for &(partition, seen) in partitions {
                 let id = PartitionId {
                     topic_id,
                     partition,
                 };
-                let is_failure = matches!(condition, ReplicaCondition::Failed(_));
-                let before = self.image.partition(id).filter(|record| {
-                    record.replicas.contains(&broker_id)
-                        && (is_failure || record.partition_epoch == seen)
-                });
-                if let Some((before, topic)) = before.zip(self.image.topic_name(topic_id))
-                    && let Some(state) =
-                        self.after_report(topic, before, &broker, condition, &electable, live)
-                {
-                    self.emit(Record::Partition { id, state });
+                if self.image.partition(id).is_some_and(|record| {
+                    record.replicas().contains(&broker_id)
+                        && (is_failure || record.partition_epoch() == seen)
+                }) {
+                    let event = ReplicaEvent::DiskReported {
+                        broker: &broker,
+                        condition,
+                        mode,
+                    };
+                    self.on_replica(id, broker_id, event, &electable);
                 }
             }
         }
         Outcome::Done
-    }
-
-    fn after_report(
-        &self,
-        topic: &str,
-        before: &PartitionRecord,
-        broker: &BrokerRecord,
-        condition: ReplicaCondition,
-        electable: &Electable,
-        live: &BTreeSet<BrokerId>,
-    ) -> Option<PartitionRecord> {
-        let (broker_id, rules) = (broker.broker_id, self.image.topic_rules(topic));
-        let (min_isr, mut after) = (rules.min_isr_of(before), before.clone());
-        match (condition, before.awaited_directories(broker_id)) {
-            (ReplicaCondition::Failed(directory), None) => {
-                // A move may have left the log in any of the directories.
-                after.mark_offline(broker, broker.directory_ids.iter().chain([&directory]));
-                let mode = (self.image).flush_mode(topic, broker_id, broker.default_flush_mode);
-                leave_failed(&mut after, broker_id, min_isr, mode, live);
-            }
-            (ReplicaCondition::Found(directory), Some(awaited))
-                if awaited.contains(&directory) && broker.directory_ids.contains(&directory) =>
-            {
-                after.disk_faults.remove(&broker_id);
-            }
-            (ReplicaCondition::Lost, Some(_)) => {
-                // Require a live leader: one that just died may have held the only other copy.
-                electable.first_of(&[before.leader?])?;
-                after.disk_faults.remove(&broker_id);
-                leave_blank(&mut after, broker_id, min_isr, live);
-                after.leader_epoch = before.leader_epoch.next();
-            }
-            (ReplicaCondition::Full, None) => {
-                after.disk_faults.insert(broker_id, DiskFault::Full);
-            }
-            (ReplicaCondition::Writable, None) => drop(after.disk_faults.remove(&broker_id)),
-            _ => return None,
-        }
-        elect(
-            &mut after,
-            electable,
-            min_isr,
-            rules.unclean_leader_election,
-        );
-        complete(&mut after, electable, &rules);
-        move_leader_to_fitter(&mut after, electable);
-        bump_epochs(before, after)
     }
 }

@@ -13,14 +13,14 @@ use std::{
 };
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
-use crate::elections::{Electable, absent, electable, lead, replace_isr};
-use crate::reassignment::forget_finished_move;
+use crate::elections::electable;
+use crate::partition::{Context, Electable, Event, FoundLog, InheritEvent, Restart, Undelete};
 use crate::{
-    BrokerRecord, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker,
-    Outcome, PartitionRecord, Record, Registration, RetainedTopic,
+    CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker, Outcome,
+    PartitionRecord, Record, RetainedTopic,
 };
 
 const RETAINED_TOPICS_MAX: usize = 1_000;
@@ -137,38 +137,23 @@ impl Draft<'_> {
             name,
             owner,
         }];
+        let rules = self.image.rules_with(&topic.name, Some(&topic.configs));
         for (&partition, before) in &topic.partitions {
-            let mut state = before.clone();
-            state.isr = before.replicas.clone();
-            state.isr.retain(|id| {
-                let has_log = |logs: &&IntactLogs| {
-                    logs.broker_id == *id && logs.partitions.contains(&partition)
-                };
-                (before.is_complete_on(*id) || active(Mutant::UndeleteTrustsAnyLog))
-                    && logs.iter().any(has_log)
-            });
-            let leader = electable.first_of(&state.isr);
-            // A partition that was waiting for an election when it was deleted waits again.
-            let was_offline =
-                before.leader.is_none() && before.isr.is_empty() && before.elr.is_empty();
-            let has_log = logs.iter().any(|logs| logs.partitions.contains(&partition));
-            if leader.is_none() && !(was_offline && has_log) {
-                return Err(no_complete_log(partition, before, &logs));
-            }
-            self.resume(&mut state, leader);
-            if let Some(leader) = leader.filter(|_| self.compares_logs()) {
-                // Any of the logs may be from a snapshot, so the others join after a comparison.
-                let min_isr = self
-                    .image
-                    .rules_with(&topic.name, Some(&topic.configs))
-                    .min_isr_of(&state);
-                replace_isr(&mut state, vec![leader], min_isr);
-            }
+            let mut registered = before.replicas().to_vec();
+            registered.retain(|id| self.image.brokers.contains_key(id));
+            let undelete = Undelete {
+                intact: &intact_replicas(partition, before, &logs)?,
+                registered,
+                staying_brokers: self.image.staying_brokers(),
+                level: self.image.level(),
+            };
+            let event = InheritEvent::Undeleted(undelete, Context { rules, electable });
             let id = PartitionId {
                 topic_id,
                 partition,
             };
-            records.push(Record::Partition { id, state });
+            let state = before.after(Event::Inherit(event));
+            records.extend(state.map(|state| Record::Partition { id, state }));
         }
         records.extend(topic.configs.iter().map(|(key, value)| Record::Config {
             resource: resource.clone(),
@@ -176,41 +161,6 @@ impl Draft<'_> {
             value: Some(value.clone()),
         }));
         Ok(records)
-    }
-
-    /// Gives an undeleted partition its leader, in a new leader epoch.
-    fn resume(&self, state: &mut PartitionRecord, leader: Option<BrokerId>) {
-        if let Some(leader) = leader {
-            lead(state, leader);
-        }
-        state.disk_faults.retain(|id, _| !state.isr.contains(id));
-        state.reported_logs.clear();
-        state.elr.clear();
-        state.undeleted = true;
-        state.leader_epoch = state.leader_epoch.next();
-        state.partition_epoch = state.partition_epoch.next();
-        let is_registered = |id: &BrokerId| self.image.brokers.contains_key(id);
-        let has_left = !state.replicas.iter().all(is_registered);
-        let (factor, brokers) = (
-            state.final_replication_factor(),
-            self.image.staying_brokers(),
-        );
-        if self.image.level() >= Level::V2 && (has_left || factor > brokers) {
-            // The balancer replaces the replicas of the brokers that have left or are leaving.
-            state.wanted_replicas = factor.min(brokers).max(1).try_into().ok();
-        }
-        if has_left {
-            state.replicas.retain(is_registered);
-            state.refilling.retain(is_registered);
-            state.last_known_elr.retain(is_registered);
-            state.recovered_isr.retain(is_registered);
-            state
-                .absent_logs
-                .retain(|log| is_registered(&log.broker_id));
-            state.adding_replicas.clear();
-            state.removing_replicas.clear();
-        }
-        forget_finished_move(state);
     }
 
     /// Ignores markers for partitions that are not retained in the marker's epoch. The coordinator
@@ -222,7 +172,7 @@ impl Draft<'_> {
         let mut totals = BTreeMap::<TopicId, usize>::new();
         for &(id, marker) in markers {
             let Some(before) = self.image.retained_partition(id).filter(|before| {
-                before.leader_epoch == marker.leader_epoch
+                before.leader_epoch() == marker.leader_epoch
                     && !before.has_missed_marker(marker.producer_id)
             }) else {
                 continue;
@@ -230,10 +180,12 @@ impl Draft<'_> {
             let topic_id = id.topic_id;
             let total = totals.entry(topic_id).or_insert_with(|| {
                 let partitions = self.image.retained_topics[&topic_id].partitions.values();
-                partitions.map(|state| state.missed_markers.len()).sum()
+                partitions
+                    .map(|state| state.inherited().missed_markers.len())
+                    .sum()
             });
             *total += 1;
-            let is_over = before.missed_markers.len() >= MISSED_MARKERS_MAX
+            let is_over = before.inherited().missed_markers.len() >= MISSED_MARKERS_MAX
                 || *total > MISSED_MARKERS_PER_TOPIC_MAX;
             self.emit(if is_over {
                 Record::RemoveTopic { topic_id }
@@ -246,39 +198,27 @@ impl Draft<'_> {
 
     /// Stops relying on the retained logs that a restarted broker may have lost records of.
     /// If it runs on another directory than its `replaced` registration, they may come back.
-    pub(super) fn distrust_retained_logs(
-        &mut self,
-        registration: &Registration,
-        broker_epoch: BrokerEpoch,
-        is_clean: bool,
-        replaced: Option<&BrokerRecord>,
-    ) {
-        let broker_id = registration.broker_id;
+    pub(super) fn distrust_retained_logs(&mut self, restart: &Restart<'_>) {
+        let registration = restart.registration;
         for topic in self.image.retained_topics.clone().into_values() {
-            let lost_its_tail = registration.power_cut.is_some_and(|unset| {
-                self.image
-                    .flush_mode_with(Some(&topic.configs), broker_id, unset)
-                    == FlushMode::Page
-            });
             for (&partition, before) in &topic.partitions {
                 let topic_id = topic.deletion.topic_id;
                 let id = PartitionId {
                     topic_id,
                     partition,
                 };
-                let lost_records = lost_its_tail || registration.damaged.contains(&id);
-                let mut state = before.clone();
-                if let Some(former) = replaced {
-                    absent::remember(&mut state, former);
-                }
-                if lost_records || !is_clean {
-                    state.isr.retain(|member| *member != broker_id);
-                    state.elr.retain(|member| *member != broker_id);
-                    state.lose_recovered_replica(broker_id);
-                }
-                absent::recognize(&mut state, registration, broker_epoch, lost_records);
-                absent::restore(&mut state, broker_id, broker_epoch);
-                if state != *before {
+                let log = FoundLog {
+                    is_damaged: registration.damaged.contains(&id),
+                    is_missing: registration.missing.contains(&id),
+                    flush_mode: &|unset| {
+                        (self.image).flush_mode_with(
+                            Some(&topic.configs),
+                            registration.broker_id,
+                            unset,
+                        )
+                    },
+                };
+                if let Some(state) = before.after(Event::RestartedWhileRetained(restart, log)) {
                     self.emit(Record::RetainedPartition { id, state });
                 }
             }
@@ -286,12 +226,32 @@ impl Draft<'_> {
     }
 }
 
+/// Returns the ISR and ELR members whose log is intact. There must be one, unless the partition was
+/// waiting for an election when it was deleted.
+fn intact_replicas(
+    partition: PartitionIndex,
+    state: &PartitionRecord,
+    logs: &[&IntactLogs],
+) -> Result<Vec<BrokerId>, CommandError> {
+    let holders = (logs.iter()).filter(|logs| logs.partitions.contains(&partition));
+    let holders = Vec::from_iter(holders.map(|logs| logs.broker_id));
+    let mut intact = state.replicas().to_vec();
+    intact.retain(|id| {
+        (state.is_complete_on(*id) || active(Mutant::UndeleteTrustsAnyLog)) && holders.contains(id)
+    });
+    let was_offline = state.leader().is_none() && state.isr().is_empty() && state.elr().is_empty();
+    if intact.is_empty() && (!was_offline || holders.is_empty()) {
+        return Err(no_complete_log(partition, state, logs));
+    }
+    Ok(intact)
+}
+
 fn no_complete_log(
     partition: PartitionIndex,
     state: &PartitionRecord,
     logs: &[&IntactLogs],
 ) -> CommandError {
-    let mut members = state.isr.iter().chain(&state.elr);
+    let mut members = state.isr().iter().chain(state.elr().iter());
     let absent = members.find(|id| logs.iter().all(|logs| logs.broker_id != **id));
     CommandError::InvalidRequest(match absent {
         Some(id) => {

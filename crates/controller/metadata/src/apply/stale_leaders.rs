@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
 use super::Draft;
-use crate::elections::{elect, electable};
-use crate::{Outcome, Record};
+use crate::Outcome;
+use crate::elections::electable;
+use crate::partition::ReplicaEvent;
 
 impl Draft<'_> {
     /// Ends the reported leaderships. A report about an earlier leader epoch changes nothing.
@@ -28,32 +29,10 @@ impl Draft<'_> {
         }
         let electable = electable(self.image, live);
         for &(id, leader_epoch) in partitions {
-            let (Some(before), Some(topic)) =
-                (self.image.partition(id), self.image.topic_name(id.topic_id))
-            else {
-                continue;
-            };
-            let follows = before.replicas.contains(&reporter)
-                && before.leader.is_some_and(|leader| leader != reporter);
-            if !follows || before.leader_epoch != leader_epoch {
-                continue;
+            let record = self.image.partition(id);
+            if record.is_some_and(|record| record.leader_epoch() == leader_epoch) {
+                self.on_replica(id, reporter, ReplicaEvent::FoundLeaderStale, &electable);
             }
-            let rules = self.image.topic_rules(topic);
-            let mut state = before.clone();
-            state.leader = None;
-            state.leader_was_stale = true;
-            // Replicas in sync with the stale leader lack the same records.
-            state.isr.retain(|member| *member == reporter);
-            state.last_known_elr.clear();
-            elect(&mut state, &electable, rules.min_isr_of(before), false);
-            if state.leader.is_none() && rules.unclean_leader_election {
-                // The topic prefers availability, and the reporter is the best replica known.
-                state.last_known_elr.push(reporter);
-                elect(&mut state, &electable, rules.min_isr_of(before), true);
-            }
-            state.leader_epoch = before.leader_epoch.next();
-            state.partition_epoch = before.partition_epoch.next();
-            self.emit(Record::Partition { id, state });
         }
         Outcome::Done
     }

@@ -10,8 +10,9 @@ use super::partition_limit::cost_of_configs;
 use super::partitions::{Assignments, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
-use crate::elections::{Electable, startable};
+use crate::elections::startable;
 use crate::internal::protection_message;
+use crate::partition::Electable;
 use crate::{
     CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Image, Outcome,
     Record, TopicRef,
@@ -107,7 +108,7 @@ impl Draft<'_> {
             });
         }
         let known = self.image.topics.get(&topic.topic_id)?;
-        let replicas = known.partitions.values().next()?.replicas.len();
+        let replicas = known.partitions.values().next()?.replicas().len();
         (known.name == topic.name).then(|| CreatedTopic {
             topic_id: topic.topic_id,
             partitions: i32::try_from(known.partitions.len()).unwrap_or(i32::MAX),

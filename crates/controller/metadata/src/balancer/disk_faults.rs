@@ -30,16 +30,16 @@ impl DiskFaults {
         self.backoffs.retain(|_, (end, _)| now < *end + BACKOFF_MAX);
         for (id, record) in image.partitions() {
             let lagging = record
-                .replicas
+                .replicas()
                 .iter()
-                .filter(|replica| !record.isr.contains(replica));
+                .filter(|replica| !record.isr().contains(replica));
             for broker in lagging.filter_map(|replica| running(image, *replica)) {
                 let replica = (id, broker.broker_id);
                 if let Some(since) = earlier.get(&replica) {
                     self.since.insert(replica, *since);
                 } else if has_fault(record, broker) {
                     self.since.insert(replica, now);
-                    if record.adding_replicas.contains(&broker.broker_id) {
+                    if record.adding_replicas().contains(&broker.broker_id) {
                         let first = (now, Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
                         let (end, backoff) = self.backoffs.entry(replica).or_insert(first);
                         *end = now + backoff.next_delay();
@@ -85,5 +85,5 @@ fn running(image: &Image, id: BrokerId) -> Option<&BrokerRecord> {
 }
 
 fn has_fault(record: &PartitionRecord, broker: &BrokerRecord) -> bool {
-    broker.no_space || record.disk_faults.contains_key(&broker.broker_id)
+    broker.no_space || record.disk_fault(broker.broker_id).is_some()
 }

@@ -134,7 +134,9 @@ impl Balancer {
     ) -> BTreeMap<TopicId, Vec<(PartitionIndex, u64)>> {
         let mut sizes = BTreeMap::<_, Vec<_>>::new();
         for (id, record) in image.partitions_of(broker_id) {
-            let leader = record.leader.filter(|_| !record.isr.contains(&broker_id));
+            let leader = record
+                .leader()
+                .filter(|_| !record.isr().contains(&broker_id));
             if let Some(usage) = leader.and_then(|leader| self.usage_of(image.broker(leader)?)) {
                 let bytes = usage.of(id).map_or(0, |(bytes, _)| bytes);
                 let topic = sizes.entry(id.topic_id).or_default();
@@ -191,7 +193,7 @@ impl Balancer {
         now: Duration,
         repair_cutoff: Option<Duration>,
     ) -> Partition {
-        let reports = record.replicas.iter();
+        let reports = record.replicas().iter();
         let reports = reports.filter_map(|broker| self.usage.get(broker)?.of(id));
         let reports = reports.chain(self.moved.get(&id).map(|(_, earlier)| *earlier));
         // A replica that has been catching up is too small, and has been written too fast.
@@ -200,16 +202,16 @@ impl Balancer {
         let mut replicas = record.target_replicas();
         // A move that has filled another replica cannot be cancelled, so it gets a new target.
         let is_abandoned = |id: &BrokerId| {
-            let is_pending = record.adding_replicas.contains(id) && !record.isr.contains(id);
+            let is_pending = record.adding_replicas().contains(id) && !record.isr().contains(id);
             let is_unfit = || {
                 image
                     .broker(*id)
                     .is_some_and(|broker| self.is_unfit(broker, now))
             };
-            record.balancing && is_pending && (is_unfit() || record.is_full_on(*id))
+            record.balancing() && is_pending && (is_unfit() || record.is_full_on(*id))
         };
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
-        let lagging = replicas.iter().filter(|id| !record.isr.contains(id));
+        let lagging = replicas.iter().filter(|id| !record.isr().contains(id));
         let lagging = Vec::from_iter(lagging.copied());
         let faults = &self.disk_faults;
         let is_overdue = |broker_id: &BrokerId| {
@@ -226,14 +228,14 @@ impl Balancer {
         // A reassignment that keeps a replica which must go may never complete.
         let is_busy = record.is_reassigning() && !is_stuck && !replicas.iter().any(leaves);
         Partition {
-            mobility: if record.leader.is_none() || is_busy {
+            mobility: if record.leader().is_none() || is_busy {
                 Mobility::Fixed
-            } else if record.managed && is_settled {
+            } else if record.managed() && is_settled {
                 Mobility::Free
             } else {
                 Mobility::IfRequired
             },
-            is_ballast: !record.managed && bytes < BALLAST_BYTES,
+            is_ballast: !record.managed() && bytes < BALLAST_BYTES,
             replication_factor: record.final_replication_factor(),
             replicas,
             lagging,

@@ -18,7 +18,7 @@ impl Balancer {
         let held = Vec::from_iter(image.partitions_of(id).map(|(_, record)| record));
         let rebuilt = held
             .iter()
-            .filter(|record| record.leader.is_some() && has_target(record));
+            .filter(|record| record.leader().is_some() && has_target(record));
         let (rebuilt, held) = (rebuilt.count(), held.len());
         let settings = image.balancer_settings();
         let when = if !settings.is_enabled {

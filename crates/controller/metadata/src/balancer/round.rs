@@ -9,7 +9,8 @@ use super::{
     Balancer, BalancerSettings, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope,
     Survey, slots::Slots,
 };
-use crate::elections::{Electable, electable};
+use crate::elections::electable;
+use crate::partition::Electable;
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
 
 /// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
@@ -163,15 +164,15 @@ impl Balancer {
     /// cancelled only if that broker is leaving.
     fn cancellations(&self, view: &View<'_>, now: Duration) -> Vec<PlannedMove> {
         let is_stuck = |record: &PartitionRecord| {
-            let pending = record.adding_replicas.iter();
-            let pending = pending.filter(|id| !record.isr.contains(id));
+            let pending = record.adding_replicas().iter();
+            let pending = pending.filter(|id| !record.isr().contains(id));
             pending
                 .filter_map(|id| view.image.broker(*id))
                 .any(|broker| {
                     broker.has(BrokerFlag::Decommissioning)
                         || (broker.is_leaving() && view.settings.is_enabled)
-                        || (record.balancing && self.is_unfit(broker, now))
-                        || (record.balancing && record.is_full_on(broker.broker_id))
+                        || (record.balancing() && self.is_unfit(broker, now))
+                        || (record.balancing() && record.is_full_on(broker.broker_id))
                 })
         };
         let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));
@@ -197,7 +198,7 @@ impl Balancer {
             if step.reason.is_optional() {
                 (Some(step.reason), 0)
             } else {
-                (None, view.records[step.partition].1.isr.len())
+                (None, view.records[step.partition].1.isr().len())
             }
         });
         let mut admitted = Vec::new();
@@ -206,7 +207,7 @@ impl Balancer {
             let added = step
                 .replicas
                 .iter()
-                .filter(|broker_id| !record.replicas.contains(broker_id));
+                .filter(|broker_id| !record.replicas().contains(broker_id));
             let is_repair = !step.reason.is_optional();
             let is_ready = |broker_id: &BrokerId| {
                 view.image
@@ -254,7 +255,7 @@ impl View<'_> {
         let (id, record) = self.records[at];
         let step = PlannedMove {
             id,
-            partition_epoch: record.partition_epoch,
+            partition_epoch: record.partition_epoch(),
             replicas,
         };
         self.image.after_move(&step, &self.electable).map(|_| step)

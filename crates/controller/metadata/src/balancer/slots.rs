@@ -26,10 +26,10 @@ impl<'a> Slots<'a> {
         let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
         for (id, record) in image.partitions() {
             for broker in record.balancer_targets() {
-                let mut removed = record.removing_replicas.iter();
-                let is_repair = record.wanted_replicas.is_some()
+                let mut removed = record.removing_replicas().iter();
+                let is_repair = record.wanted_replicas().is_some()
                     || removed
-                        .any(|broker_id| leaves(broker_id) || !record.isr.contains(broker_id));
+                        .any(|broker_id| leaves(broker_id) || !record.isr().contains(broker_id));
                 slots.take(id, broker, is_repair);
             }
         }
@@ -68,7 +68,7 @@ impl PartitionRecord {
     /// Returns the brokers that are copying this partition for the balancer. Without a leader none
     /// is, and the move may never end.
     pub fn balancer_targets(&self) -> impl Iterator<Item = BrokerId> {
-        let adding = self.adding_replicas.iter().copied();
-        adding.filter(|id| self.balancing && self.leader.is_some() && !self.isr.contains(id))
+        let adding = self.adding_replicas().iter().copied();
+        adding.filter(|id| self.balancing() && self.leader().is_some() && !self.isr().contains(id))
     }
 }

@@ -150,8 +150,9 @@ impl Survey {
         for (at, (_, record)) in view.records.iter().enumerate() {
             if let Some(cause) = standstill(view.image, record) {
                 add(at, Vec::new(), cause);
-            } else if record.is_reassigning() && record.leader.is_some() && !blocked.contains(&at) {
-                let cause = if record.balancing {
+            } else if record.is_reassigning() && record.leader().is_some() && !blocked.contains(&at)
+            {
+                let cause = if record.balancing() {
                     Cause::Balancing
                 } else {
                     Cause::Reassigning
@@ -179,7 +180,7 @@ impl Survey {
             unmanaged: view
                 .records
                 .iter()
-                .filter(|(_, record)| !record.managed)
+                .filter(|(_, record)| !record.managed())
                 .count() as u64,
             rows,
             preview: None,
@@ -257,23 +258,26 @@ impl Survey {
 
 /// Returns what keeps a partition from a change that the planner does not see.
 fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
-    let Some(leader) = record.leader else {
+    let Some(leader) = record.leader() else {
         let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
         let must_move = record.is_reassigning()
-            || record.wanted_replicas.is_some()
-            || record.replicas.iter().any(leaves);
+            || record.wanted_replicas().is_some()
+            || record.replicas().iter().any(leaves);
         return must_move.then_some(Cause::Offline);
     };
     if record.is_reassigning() {
         // The balancer cancels its own moves to such a broker.
-        let mut added = record.adding_replicas.iter().filter(|_| !record.balancing);
+        let mut added = record
+            .adding_replicas()
+            .iter()
+            .filter(|_| !record.balancing());
         if let Some(id) = added.find(|id| image.is_replica_offline(**id)) {
             return Some(Cause::TargetDown(*id));
         }
         let has_copied = record
-            .adding_replicas
+            .adding_replicas()
             .iter()
-            .all(|id| record.isr.contains(id));
+            .all(|id| record.isr().contains(id));
         return has_copied.then_some(Cause::BelowMinIsr);
     }
     let broker = image.broker(leader)?;
@@ -284,10 +288,10 @@ fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
 fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
     let mut loads = BTreeMap::<BrokerId, [u64; 3]>::new();
     for ((_, record), partition) in view.records.iter().zip(&view.partitions) {
-        for &id in &record.replicas {
+        for &id in record.replicas() {
             let [replicas, leaders, bytes] = loads.entry(id).or_default();
             *replicas += 1;
-            *leaders += u64::from(record.leader == Some(id));
+            *leaders += u64::from(record.leader() == Some(id));
             *bytes += partition.bytes;
         }
     }
@@ -309,7 +313,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
             conditions.extend(is_voter.then_some(BrokerCondition::Voter));
             let retained = view.image.retained_topics.values();
             let mut retained = retained.flat_map(|topic| topic.partitions.values());
-            let has_deleted = retained.any(|record| record.replicas.contains(&broker_id));
+            let has_deleted = retained.any(|record| record.replicas().contains(&broker_id));
             conditions.extend(has_deleted.then_some(BrokerCondition::HasDeletedTopics));
         }
         let disk_percent = balancer.usage_of(broker).and_then(|usage| {

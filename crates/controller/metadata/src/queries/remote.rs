@@ -8,7 +8,7 @@ impl RemoteLog {
     /// Returns whether the records are known to be those of the partition's current leader. An
     /// unclean election ends that until the new leader has committed a version.
     pub fn is_verified(&self, partition: &PartitionRecord) -> bool {
-        self.manifest.is_none() || Some(self.leader_epoch) >= partition.last_unclean_epoch
+        self.manifest.is_none() || Some(self.leader_epoch) >= partition.last_unclean_epoch()
     }
 }
 

@@ -163,19 +163,19 @@ fn a_new_partition_starts_without_the_broker_that_is_out_of_service() {
     let id = world.create_on(1, &[3, 1, 2]);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr),
+        (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(1)), ids(&[1, 2]))
     );
-    assert_eq!(record.replicas, ids(&[3, 1, 2]));
+    assert_eq!(record.replicas(), ids(&[3, 1, 2]));
     assert_eq!(
-        (record.leader_epoch.get(), record.partition_epoch.get()),
+        (record.leader_epoch().get(), record.partition_epoch().get()),
         (0, 0)
     );
     // The initial ISR also excludes an unfenced broker that has lost its heartbeat stream.
     world.live.remove(&BrokerId(1));
     let id = world.create_on(2, &[1, 2]);
     assert_eq!(
-        (world.record(id).leader, world.record(id).isr),
+        (world.record(id).leader(), world.record(id).isr().to_vec()),
         (Some(BrokerId(2)), ids(&[2]))
     );
     // Creation fails if all assigned brokers are fenced.
@@ -199,7 +199,7 @@ fn the_default_replication_factor_counts_fenced_brokers() {
             ..new_topic(1)
         };
         assert_eq!(create_one(&mut world, topic), Ok(()));
-        assert_eq!(world.record(part(1, 0)).replicas.len(), expected);
+        assert_eq!(world.record(part(1, 0)).replicas().len(), expected);
     }
 }
 
@@ -286,7 +286,7 @@ fn a_topic_grows_and_never_shrinks() {
     }
     assert_eq!(grow("t1", 3, vec![ids(&[3, 2])]), Ok(()));
     assert_eq!(grow("t1", 8, vec![]), Ok(()));
-    assert_eq!(world.record(part(1, 2)).replicas, ids(&[3, 2]));
+    assert_eq!(world.record(part(1, 2)).replicas(), ids(&[3, 2]));
     let image = world.state.image();
     let topic = image.topic("t1").unwrap();
     assert_eq!(topic.partitions.len(), 8);
@@ -294,7 +294,7 @@ fn a_topic_grows_and_never_shrinks() {
         topic
             .partitions
             .values()
-            .all(|record| record.replicas.len() == 2)
+            .all(|record| record.replicas().len() == 2)
     );
     assert_eq!(topic.partitions.keys().last(), Some(&PartitionIndex(7)));
 }
@@ -344,7 +344,7 @@ fn partitions_of_one_request_land_on_every_broker() {
     }
     let pairs: BTreeSet<_> = image
         .partitions()
-        .map(|(_, record)| record.replicas[..2].to_vec())
+        .map(|(_, record)| record.replicas()[..2].to_vec())
         .collect();
     assert!(
         pairs.len() > 5,

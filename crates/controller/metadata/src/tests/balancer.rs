@@ -141,19 +141,19 @@ impl Site {
     fn assert_no_copy_lost(&self, before: &[(PartitionId, PartitionRecord)]) {
         for (id, old) in before {
             let new = self.world.record(*id);
-            let least = old.isr.len().min(new.replicas.len());
-            assert!(new.isr.len() >= least, "P-56: {old:?} to {new:?}");
+            let least = old.isr().len().min(new.replicas().len());
+            assert!(new.isr().len() >= least, "P-56: {old:?} to {new:?}");
         }
     }
 
     fn catch_up(&mut self) {
         for (id, record) in self.records() {
             let live = record
-                .replicas
+                .replicas()
                 .iter()
                 .filter(|replica| self.can_sync(&record, **replica));
             let live = Vec::from_iter(live.map(|replica| replica.get()));
-            if record.leader.is_some() && live.len() > record.isr.len() {
+            if record.leader().is_some() && live.len() > record.isr().len() {
                 self.world.set_isr(id, &live).unwrap();
                 self.assert_no_copy_lost(&[(id, record)]);
             }
@@ -163,7 +163,7 @@ impl Site {
     fn can_sync(&self, record: &PartitionRecord, id: BrokerId) -> bool {
         let is_full = || self.world.state.image().brokers[&id].no_space;
         self.world.live.contains(&id)
-            && (record.isr.contains(&id) || !(is_full() || record.disk_faults.contains_key(&id)))
+            && (record.isr().contains(&id) || !(is_full() || record.disk_fault(id).is_some()))
     }
 
     /// Lets time pass, and then runs rounds until one has nothing to do.
@@ -210,7 +210,7 @@ fn a_new_broker_is_filled_after_the_delay_and_explicit_assignments_stay() {
         .iter()
         .map(|broker| (broker.replicas, broker.leaders));
     assert_eq!(Vec::from_iter(loads), [(19, 7), (19, 6), (19, 6), (18, 6)]);
-    assert_eq!(site.world.record(explicit).replicas, ids(&[1, 2, 3]));
+    assert_eq!(site.world.record(explicit).replicas(), ids(&[1, 2, 3]));
     assert_eq!(status.totals.unmanaged, 1);
 }
 
@@ -292,7 +292,7 @@ fn a_drain_survives_a_failover_a_dead_target_a_dead_source_and_a_deletion() {
     let target = site
         .records()
         .iter()
-        .find_map(|partition| partition.1.adding_replicas.first().copied());
+        .find_map(|partition| partition.1.adding_replicas().first().copied());
     site.balancer = Balancer::default();
     site.world.fence(target.unwrap().get());
     site.world.fence(1);
@@ -316,7 +316,7 @@ fn a_cancelled_drain_ends_its_moves() {
     assert!(
         site.records()
             .iter()
-            .all(|(_, record)| record.managed && !record.balancing)
+            .all(|(_, record)| record.managed() && !record.balancing())
     );
 }
 
@@ -376,7 +376,7 @@ fn the_replication_factor_changes_within_the_limit_even_when_paused() {
         assert_eq!(site.moving(), moving);
         site.settle(Duration::ZERO);
         let is_done = |record: &PartitionRecord| {
-            record.isr.len() == usize::from(factor) && record.wanted_replicas.is_none()
+            record.isr().len() == usize::from(factor) && record.wanted_replicas().is_none()
         };
         assert!(site.records().iter().all(|(_, record)| is_done(record)));
     }
@@ -389,12 +389,12 @@ fn maintenance_moves_leaders_forbids_no_election_and_outlasts_the_disk() {
     site.flag(1, Maintenance, true);
     site.world.start(1);
     site.settle(MINUTE);
-    assert_eq!(site.world.record(id).leader, Some(BrokerId(2)));
+    assert_eq!(site.world.record(id).leader(), Some(BrokerId(2)));
     site.world.report_space(2, true);
-    assert_eq!(site.world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(site.world.record(id).leader(), Some(BrokerId(1)));
     site.world.report_space(2, false);
     site.world.fence(2);
-    assert_eq!(site.world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(site.world.record(id).leader(), Some(BrokerId(1)));
     site.world.fence(1);
     let replaced = Registration {
         directory_ids: vec![Uuid::max()],
@@ -408,8 +408,8 @@ fn maintenance_moves_leaders_forbids_no_election_and_outlasts_the_disk() {
 fn p56_an_outdated_or_unsafe_move_is_skipped() {
     let mut site = Site::new(4, 1);
     let id = site.world.create_on(2, &[1, 2, 3]);
-    let stale = site.world.record(id).partition_epoch;
-    let current = site.world.set_isr(id, &[1, 2]).unwrap().partition_epoch;
+    let stale = site.world.record(id).partition_epoch();
+    let current = site.world.set_isr(id, &[1, 2]).unwrap().partition_epoch();
     for (partition_epoch, target, starts) in [
         (stale, &[1, 2, 4][..], false),
         (current, &[1, 3], false),
@@ -424,7 +424,7 @@ fn p56_an_outdated_or_unsafe_move_is_skipped() {
                 replicas,
             }])));
         assert_eq!(
-            site.world.record(id).partition_epoch > current,
+            site.world.record(id).partition_epoch() > current,
             starts,
             "{target:?}"
         );
@@ -445,7 +445,7 @@ fn a_partition_makes_at_most_four_optional_moves_a_day() {
         changes += site
             .records()
             .iter()
-            .filter(|partition| partition.1.replicas[0] != BrokerId(1))
+            .filter(|partition| partition.1.replicas()[0] != BrokerId(1))
             .count();
     }
     assert_eq!(changes, 2 * 4);

@@ -15,9 +15,9 @@ fn a_process_with_the_same_directory_supersedes_the_former_immediately() {
     let epoch = world.register(registration);
     assert!(epoch > former);
     let record = world.record(id);
-    assert_eq!(record.leader, Some(BrokerId(2)));
-    assert_eq!(record.leader_epoch, LeaderEpoch::saturating(1));
-    assert_eq!(record.isr, ids(&[2, 3]));
+    assert_eq!(record.leader(), Some(BrokerId(2)));
+    assert_eq!(record.leader_epoch(), LeaderEpoch::saturating(1));
+    assert_eq!(record.isr(), ids(&[2, 3]));
     assert!(world.state.image().broker(BrokerId(1)).unwrap().fenced);
 }
 
@@ -139,11 +139,11 @@ fn fencing_moves_every_leadership_in_the_same_command() {
     for id in led {
         let record = world.record(id);
         assert_eq!(
-            (record.leader, record.isr),
+            (record.leader(), record.isr().to_vec()),
             (Some(BrokerId(2)), ids(&[2, 3]))
         );
         assert_eq!(
-            (record.leader_epoch.get(), record.partition_epoch.get()),
+            (record.leader_epoch().get(), record.partition_epoch().get()),
             (1, 1)
         );
     }
@@ -164,7 +164,7 @@ fn fencing_a_former_registration_changes_nothing() {
         broker_epoch: stale,
     };
     assert_eq!(world.apply(command), Outcome::Done);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 }
 
 #[test]
@@ -175,15 +175,15 @@ fn a_broker_without_a_live_stream_is_not_elected() {
     world.fence(1);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr),
+        (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(3)), ids(&[2, 3]))
     );
     // Without a connected ISR member, the partition stays leaderless until one reconnects.
     world.fence(3);
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (None, ids(&[2])));
+    assert_eq!((record.leader(), record.isr().to_vec()), (None, ids(&[2])));
     world.unfence(2);
-    assert_eq!(world.record(id).leader, Some(BrokerId(2)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
 }
 
 #[test]
@@ -193,11 +193,17 @@ fn a_controlled_shutdown_moves_what_it_can_and_clears_the_rest() {
     let alone = world.create_on(2, &[1]);
     assert_eq!(world.shut_down(1), Outcome::Done);
     assert_eq!(
-        (world.record(shared).leader, world.record(shared).isr),
+        (
+            world.record(shared).leader(),
+            world.record(shared).isr().to_vec()
+        ),
         (Some(BrokerId(2)), ids(&[2]))
     );
     assert_eq!(
-        (world.record(alone).leader, world.record(alone).isr),
+        (
+            world.record(alone).leader(),
+            world.record(alone).isr().to_vec()
+        ),
         (None, ids(&[1]))
     );
     assert_eq!(world.shut_down(1), Outcome::Done);
@@ -205,7 +211,7 @@ fn a_controlled_shutdown_moves_what_it_can_and_clears_the_rest() {
     world.start(1);
     let record = world.record(alone);
     assert_eq!(
-        (record.leader, record.leader_epoch.get()),
+        (record.leader(), record.leader_epoch().get()),
         (Some(BrokerId(1)), 2)
     );
 }

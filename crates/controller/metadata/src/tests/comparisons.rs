@@ -24,9 +24,9 @@ fn challenged() -> (World, PartitionId, LeaderEpoch) {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
     world.start(3);
-    let led_in = world.record(id).leader_epoch;
+    let led_in = world.record(id).leader_epoch();
     compare(&mut world, 3, id, led_in, 5);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     (world, id, led_in)
 }
 
@@ -50,12 +50,23 @@ fn compare(world: &mut World, broker: i32, id: PartitionId, leader_epoch: Leader
 fn r29_a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=3).for_each(|broker| world.start(broker));
-    assert_eq!(world.record(id).uncompared[&BrokerId(3)].witnesses.len(), 1);
+    assert_eq!(
+        world
+            .record(id)
+            .missed_outage(BrokerId(3))
+            .unwrap()
+            .witnesses
+            .len(),
+        1
+    );
     world.set_isr(id, &[1, 2]).unwrap();
     world.fence(1);
     let record = world.record(id);
-    assert_eq!(record.uncompared[&BrokerId(3)].witnesses.len(), 2);
-    assert_eq!(Vec::from_iter(record.uncompared.into_keys()), ids(&[3]));
+    assert_eq!(
+        record.missed_outage(BrokerId(3)).unwrap().witnesses.len(),
+        2
+    );
+    assert_eq!(record.uncompared(), ids(&[3]));
 }
 
 #[test]
@@ -64,7 +75,15 @@ fn r29_a_refilled_replica_is_no_witness() {
     world.start(1);
     restart_without(&mut world, 2, id);
     world.set_isr(id, &[1, 2]).unwrap();
-    assert_eq!(world.record(id).uncompared[&BrokerId(3)].witnesses.len(), 1);
+    assert_eq!(
+        world
+            .record(id)
+            .missed_outage(BrokerId(3))
+            .unwrap()
+            .witnesses
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -74,11 +93,11 @@ fn r29_a_challenger_wins_unless_the_leaders_log_has_grown() {
         world.start(2);
         compare(&mut world, 1, id, led_in, 5);
         compare(&mut world, 2, id, led_in.next(), 5);
-        assert_eq!(world.record(id).leader, None, "only the final log counts");
+        assert_eq!(world.record(id).leader(), None, "only the final log counts");
         compare(&mut world, 1, id, led_in.next(), final_end);
         let record = world.record(id);
         assert_eq!(
-            (record.leader, record.isr),
+            (record.leader(), record.isr().to_vec()),
             (Some(BrokerId(leader)), ids(&[leader]))
         );
     }
@@ -88,12 +107,12 @@ fn r29_a_challenger_wins_unless_the_leaders_log_has_grown() {
 fn r29_a_challenge_ends_when_either_broker_stops() {
     let (mut world, id, _) = challenged();
     world.fence(3);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 
     let (mut world, id, _) = challenged();
     world.start(2);
     world.fence(1);
-    assert_eq!(world.record(id).leader, Some(BrokerId(2)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
 }
 
 #[test]
@@ -103,7 +122,7 @@ fn r29_a_reassignment_deletes_no_uncompared_log() {
     world.set_isr(id, &[1, 2]).unwrap();
     world.reassign(id, Some(&[1])).unwrap();
     assert_eq!(
-        Vec::from_iter(world.record(id).removals.into_keys()),
+        Vec::from_iter(world.record(id).removals().keys().copied()),
         ids(&[2])
     );
 }
@@ -113,10 +132,10 @@ fn p34_all_logs_are_compared_if_the_only_in_sync_replica_has_no_directory() {
     let (mut world, id) = stopped(&[1, 2]);
     restart_without(&mut world, 1, id);
     let record = world.record(id);
-    assert_eq!(record.leader, None);
+    assert_eq!(record.leader(), None);
     assert!(
         record
-            .replicas
+            .replicas()
             .iter()
             .all(|broker| world.folded.asks_for_log("t1", &record, *broker))
     );

@@ -140,7 +140,7 @@ fn the_controllers_file_allows_unclean_elections_where_no_dynamic_config_says_ot
     world.fence(2);
     world.fence(1);
     world.start(2);
-    let leader = |id| world.record(id).leader;
+    let leader = |id| world.record(id).leader();
     assert_eq!(
         (leader(id), leader(careful)),
         (Some(ottla_types::BrokerId(2)), None)

@@ -58,11 +58,14 @@ fn r26_only_a_directory_with_all_committed_records_leads_on_its_return() {
         }
     }
     start(&mut world, 3, disks[2]);
-    assert_eq!(world.record(id).leader, None, "3 left a sufficient ISR");
+    assert_eq!(world.record(id).leader(), None, "3 left a sufficient ISR");
     start(&mut world, 2, disks[1]);
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert!(!record.recovering && !record.possible_loss && record.absent_logs.is_empty());
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert!(!record.recovering() && !record.possible_loss() && record.absent_logs().is_empty());
 }
 
 #[test]
@@ -71,16 +74,16 @@ fn r26_an_older_copy_never_passes_for_the_absent_directory() {
     let mut real = disks[0];
     for _ in 0..3 {
         copy = start(&mut world, 1, copy);
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
         // The real directory registers twice but crashes each time, once before it has recorded
         // the epoch.
         register(&mut world, 1, real);
         real = register(&mut world, 1, real);
     }
     start(&mut world, 1, real);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
     start(&mut world, 1, copy);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
 }
 
 #[test]
@@ -95,7 +98,7 @@ fn r26_an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
             world.fence(2);
         }
         start(&mut world, 1, disks[0]);
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
     }
 }
 
@@ -114,7 +117,7 @@ fn r26_a_directory_that_returns_without_some_records_is_not_elected() {
         change(&mut registration, id);
         world.register(registration);
         world.unfence(1);
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
     }
 }
 
@@ -134,7 +137,7 @@ fn p36_without_a_leader_only_a_broker_that_lost_its_directory_waits() {
     assert_eq!(backlog(&world, 3).unwrap().fetching, [id]);
     world.set_isr(id, &[1, 3]).unwrap();
     assert_eq!(backlog(&world, 3), None);
-    assert!(world.record(id).refilling.is_empty());
+    assert!(world.record(id).refilling().is_empty());
 }
 
 #[test]
@@ -181,7 +184,7 @@ fn r26_a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
     assert_ne!(undelete(&mut world, deletion, &[1]), Outcome::Done);
     start(&mut world, 1, disk);
     assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 }
 
 #[test]
@@ -195,8 +198,8 @@ fn r26_a_directory_counts_again_after_a_quorum_recovery() {
     assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
     start(&mut world, 1, empty(2));
     report(&mut world, 1, id, None, 0);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     start(&mut world, 1, disk);
     report(&mut world, 1, id, Some(0), 5);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 }

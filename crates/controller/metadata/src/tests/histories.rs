@@ -64,29 +64,32 @@ impl Model {
                 .get(&id)
                 .map(Vec::as_slice)
                 .unwrap_or_default();
-            if let Some(leader) = former.and_then(|former| former.leader) {
+            if let Some(leader) = former.and_then(|former| former.leader()) {
                 let log = disks.logs.entry(leader).or_default().clone();
                 for member in joined {
                     disks.logs.insert(*member, log.clone());
                 }
             }
-            disks.logs.retain(|id, _| record.replicas.contains(id));
-            let unclean = former.zip(record.leader).is_some_and(|(former, leader)| {
-                !former.isr.contains(&leader)
-                    && !former.elr.contains(&leader)
+            disks.logs.retain(|id, _| record.replicas().contains(id));
+            let unclean = former.zip(record.leader()).is_some_and(|(former, leader)| {
+                !former.isr().contains(&leader)
+                    && !former.elr().contains(&leader)
                     && !joined.contains(&leader)
-                    && (record.last_unclean_epoch == Some(record.leader_epoch)
-                        || former.absent_logs.iter().all(|log| log.broker_id != leader))
+                    && (record.last_unclean_epoch() == Some(record.leader_epoch())
+                        || former
+                            .absent_logs()
+                            .iter()
+                            .all(|log| log.broker_id != leader))
             });
             if unclean {
                 assert!(
-                    record.recovering
-                        && (asked_unclean || allows_unclean(image, id) || record.possible_loss),
+                    record.recovering()
+                        && (asked_unclean || allows_unclean(image, id) || record.possible_loss()),
                     "R-15: {record:?}"
                 );
                 *disks = Disks::default();
             }
-            let Some(leader) = record.leader else {
+            let Some(leader) = record.leader() else {
                 continue;
             };
             let leader_log = disks.logs.entry(leader).or_default().clone();
@@ -96,13 +99,13 @@ impl Model {
                 disks.committed
             );
             // ISR members truncate and catch up until they match the leader's log.
-            for member in &record.isr {
+            for member in record.isr().iter() {
                 disks.logs.insert(*member, leader_log.clone());
             }
             let incarnation = (leader, image.broker(leader).unwrap().epoch);
             let seen = *self
                 .leaders
-                .entry((id, record.leader_epoch))
+                .entry((id, record.leader_epoch()))
                 .or_insert(incarnation);
             assert_eq!(
                 seen, incarnation,
@@ -114,8 +117,8 @@ impl Model {
     /// Discards the modelled log of a damaged replica once it has left the ISR and ELR.
     fn cut(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
         let record = world.record(id);
-        let counts = record.isr.contains(&damaged) || record.elr.contains(&damaged);
-        if record.leader.is_some() && !counts {
+        let counts = record.isr().contains(&damaged) || record.elr().contains(&damaged);
+        if record.leader().is_some() && !counts {
             let disks = self.partitions.entry(id).or_default();
             disks.logs.remove(&damaged);
         }
@@ -125,18 +128,18 @@ impl Model {
     fn write(&mut self, world: &World) {
         let image = world.state.image();
         for (id, record) in image.partitions() {
-            let Some(leader) = record.leader else {
+            let Some(leader) = record.leader() else {
                 continue;
             };
             let disks = self.partitions.get_mut(&id).unwrap();
             disks.written += 1;
             let number = disks.written;
             let name = image.topic_name(id.topic_id).unwrap();
-            if record.isr.len() < image.min_insync_replicas(name, record.replication_factor()) {
+            if record.isr().len() < image.min_insync_replicas(name, record.replication_factor()) {
                 disks.logs.entry(leader).or_default().push(number);
                 continue;
             }
-            for member in &record.isr {
+            for member in record.isr().iter() {
                 disks.logs.entry(*member).or_default().push(number);
             }
             disks.committed.clone_from(&disks.logs[&leader]);
@@ -272,7 +275,7 @@ fn ten_thousand_partitions_change_hands_in_one_command() {
         0
     );
     assert_eq!(world.state.image().offline_partitions(), 0);
-    assert_eq!(world.record(part(3, 0)).isr.len(), 2);
+    assert_eq!(world.record(part(3, 0)).isr().len(), 2);
 }
 
 #[test]
@@ -300,5 +303,5 @@ fn the_model_would_notice_a_leader_that_lacks_a_record() {
         model.follow(&world, &state, None, false, &CommittedIsrs::new());
     }));
     assert!(verdict.is_err());
-    assert_eq!(world.record(id).isr, ids(&[2, 3]));
+    assert_eq!(world.record(id).isr(), ids(&[2, 3]));
 }

@@ -142,13 +142,13 @@ fn p38_the_replication_factor_follows_the_cluster_up_to_three() {
     let ordinary = world.create_on(2, &[1]);
     world.start(2);
     world.start(3);
-    assert_eq!(world.record(id).adding_replicas, ids(&[2]));
+    assert_eq!(world.record(id).adding_replicas(), ids(&[2]));
     world.set_isr(id, &[1, 2]).unwrap();
-    assert_eq!(world.record(id).adding_replicas, ids(&[3]));
+    assert_eq!(world.record(id).adding_replicas(), ids(&[3]));
     world.set_isr(id, &[1, 2, 3]).unwrap();
     world.start(4);
-    assert_eq!(world.record(id).replicas, ids(&[1, 2, 3]));
-    assert_eq!(world.record(ordinary).replicas, ids(&[1]));
+    assert_eq!(world.record(id).replicas(), ids(&[1, 2, 3]));
+    assert_eq!(world.record(ordinary).replicas(), ids(&[1]));
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn p38_added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
     let (mut world, id) = (with_internal_topic(1), part(1, 0));
     world.set_topic_config("t1", "min.insync.replicas", "2");
     world.start(2);
-    assert_eq!(world.record(id).replicas, ids(&[1]));
+    assert_eq!(world.record(id).replicas(), ids(&[1]));
     world.fence(1);
     for (broker, rack) in [(2, "a"), (3, "b"), (4, "c"), (1, "a")] {
         let mut registration = world.registration(broker);
@@ -164,7 +164,7 @@ fn p38_added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
         world.register(registration);
         world.unfence(broker);
     }
-    assert_eq!(world.record(id).replicas, ids(&[1, 3, 4]));
+    assert_eq!(world.record(id).replicas(), ids(&[1, 3, 4]));
 }
 
 #[test]
@@ -173,13 +173,13 @@ fn p38_a_configured_factor_and_an_operators_reassignment_stand() {
     declare(&mut world, 1, Some(1));
     declare(&mut world, 2, None);
     world.start(2);
-    assert_eq!(world.record(id).replicas, ids(&[1]));
+    assert_eq!(world.record(id).replicas(), ids(&[1]));
 
     declare(&mut world, 1, None);
     world.start(1);
     world.reassign(id, None).unwrap();
     world.start(2);
-    assert_eq!(world.record(id).replicas, ids(&[1]));
+    assert_eq!(world.record(id).replicas(), ids(&[1]));
 
     // The operator only made room to remove broker 2.
     world.fence(2);
@@ -187,5 +187,5 @@ fn p38_a_configured_factor_and_an_operators_reassignment_stand() {
         broker_id: BrokerId(2),
     });
     world.start(3);
-    assert_eq!(world.record(id).replicas, ids(&[1, 3]));
+    assert_eq!(world.record(id).replicas(), ids(&[1, 3]));
 }

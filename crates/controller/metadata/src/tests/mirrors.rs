@@ -73,7 +73,7 @@ fn p65_a_promotion_takes_the_last_cut_and_needs_one() {
     };
     let (version, epoch) = (
         world.folded.mirror_cut("m").version,
-        world.record(id).leader_epoch,
+        world.record(id).leader_epoch(),
     );
     assert!(
         !accepts(&mut world, promote(version)),
@@ -87,13 +87,13 @@ fn p65_a_promotion_takes_the_last_cut_and_needs_one() {
 
     assert!(accepts(&mut world, promote(version)) && accepts(&mut world, promote(version)));
     let record = world.record(id);
-    let promotion = record.promotion.unwrap();
+    let promotion = record.inherited().promotion.clone().unwrap();
     assert_eq!(
         (promotion.bounds.end.get(), promotion.last_epoch),
         (10, epoch)
     );
     assert_eq!(
-        (promotion.committed, record.leader_epoch),
+        (promotion.committed, record.leader_epoch()),
         (vec![ProducerId(3)], epoch.next().next())
     );
     assert!(world.folded.next_producer_id > ProducerId(1 << 50));

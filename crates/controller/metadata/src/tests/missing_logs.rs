@@ -28,9 +28,9 @@ pub(super) fn restart_without(world: &mut World, broker: i32, id: PartitionId) {
 fn p34_a_replica_without_a_directory_waits_for_an_intact_one() {
     let (mut world, id) = stopped();
     restart_without(&mut world, 1, id);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     world.start(2);
-    assert_eq!(world.record(id).leader, Some(BrokerId(2)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
 }
 
 #[test]
@@ -39,7 +39,10 @@ fn p11_a_partition_that_no_broker_has_created_comes_online() {
     restart_without(&mut world, 1, id);
     restart_without(&mut world, 2, id);
     let record = world.record(id);
-    assert_eq!((record.isr, record.possible_loss), (ids(&[2]), false));
+    assert_eq!(
+        (record.isr().to_vec(), record.possible_loss()),
+        (ids(&[2]), false)
+    );
 }
 
 #[test]
@@ -56,6 +59,6 @@ fn p34_all_logs_are_compared_once_every_eligible_replica_is_damaged() {
             assert!(image.asks_for_log("t1", &record, BrokerId(broker)));
             world.report_log(broker, id, 0, end);
         }
-        assert_eq!(world.record(id).leader, leader);
+        assert_eq!(world.record(id).leader(), leader);
     }
 }

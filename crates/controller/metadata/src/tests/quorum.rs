@@ -74,8 +74,8 @@ fn c16_counters_continue_beyond_the_lost_tail() {
     let lost_position = before.history.position(before.index).unwrap();
     assert!(!after.history.contains(lost_position, after.index), "C-18");
     assert!(after.next_producer_id > before.next_producer_id);
-    assert!(survivor.record(id).leader_epoch > lost.record(id).leader_epoch);
-    assert!(survivor.record(id).partition_epoch > lost.record(id).partition_epoch);
+    assert!(survivor.record(id).leader_epoch() > lost.record(id).leader_epoch());
+    assert!(survivor.record(id).partition_epoch() > lost.record(id).partition_epoch());
 }
 
 #[test]
@@ -84,15 +84,15 @@ fn p37_the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
     world.start(1);
     report(&mut world, 1, id, Some(0), 50);
     start_empty(&mut world, 2, id);
-    assert_eq!(world.record(id).leader, None, "broker 3 may have more");
+    assert_eq!(world.record(id).leader(), None, "broker 3 may have more");
     world.start(3);
     report(&mut world, 3, id, Some(2), 40);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, &record.isr),
+        (record.leader(), &record.isr().to_vec()),
         (Some(BrokerId(3)), &ids(&[3]))
     );
-    assert_eq!(record.last_unclean_epoch, None, "R-23 still applies");
+    assert_eq!(record.last_unclean_epoch(), None, "R-23 still applies");
     assert!(!record.awaits_all_logs());
 }
 
@@ -103,9 +103,9 @@ fn p37_without_a_replica_that_was_in_sync_only_an_operator_elects() {
     report(&mut world, 3, id, Some(0), 5);
     start_empty(&mut world, 1, id);
     start_empty(&mut world, 2, id);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     assert_eq!(world.elect(ElectionKind::Unclean, None), [Ok(())]);
-    assert_eq!(world.record(id).leader, Some(BrokerId(3)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(3)));
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn racks() -> World {
             .partitions()
             .filter(|(_, record)| record.is_reassigning())
         {
-            let isr = Vec::from_iter(record.replicas.iter().map(|id| id.get()));
+            let isr = Vec::from_iter(record.replicas().iter().map(|id| id.get()));
             world.set_isr(id, &isr).unwrap();
         }
     }
@@ -272,7 +272,7 @@ fn protection() -> World {
             set(&mut world, &topic(1), key, value);
         }
         set(&mut world, &topic(1), "min.insync.replicas", "1");
-        let leader = world.record(id).leader.unwrap().get();
+        let leader = world.record(id).leader().unwrap().get();
         world.set_isr(id, &[leader]).unwrap();
         world.fence(leader);
         world.elect(ElectionKind::Unclean, Some(&[("t1", 0)]));
@@ -349,11 +349,11 @@ fn single_commands() -> World {
         commit: true,
         coordinator_epoch: LeaderEpoch::ZERO,
         leader_epoch: world.folded.retained_topics[&topic_id(3)].partitions[&id.partition]
-            .leader_epoch,
+            .leader_epoch(),
     };
     world.apply(Command::RecordMissedMarkers(vec![(id, marker)]));
     undelete::undelete(&mut world, deletions[0], &[1, 2, 3]);
-    let leader_epoch = world.record(id).leader_epoch;
+    let leader_epoch = world.record(id).leader_epoch();
     stale::report(&mut world, 2, id, leader_epoch);
     let key = SecretBytes(vec![1]);
     let credential = ScramCredential {

@@ -12,9 +12,9 @@ use crate::{
 /// Returns a partition's assigned, adding and removing replicas.
 fn moves(record: &PartitionRecord) -> (Vec<BrokerId>, Vec<BrokerId>, Vec<BrokerId>) {
     (
-        record.replicas.clone(),
-        record.adding_replicas.clone(),
-        record.removing_replicas.clone(),
+        record.replicas().to_vec(),
+        record.adding_replicas().to_vec(),
+        record.removing_replicas().to_vec(),
     )
 }
 
@@ -33,7 +33,7 @@ fn a_reassignment_ends_when_every_added_replica_is_in_sync() {
         (ids(&[4, 5, 3, 1, 2]), ids(&[4, 5]), ids(&[1, 2]))
     );
     assert_eq!(
-        (begun.leader, begun.leader_epoch.get()),
+        (begun.leader(), begun.leader_epoch().get()),
         (Some(BrokerId(1)), 0),
         "nobody left yet"
     );
@@ -41,9 +41,9 @@ fn a_reassignment_ends_when_every_added_replica_is_in_sync() {
     assert!(half.is_reassigning());
     let done = world.set_isr(id, &[1, 2, 3, 4, 5]).unwrap();
     assert_eq!(moves(&done), settled(&[4, 5, 3]));
-    assert_eq!(done.isr, ids(&[4, 5, 3]));
+    assert_eq!(done.isr(), ids(&[4, 5, 3]));
     assert_eq!(
-        (done.leader, done.leader_epoch.get()),
+        (done.leader(), done.leader_epoch().get()),
         (Some(BrokerId(4)), 1)
     );
 }
@@ -57,14 +57,14 @@ fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
     let done = world.set_isr(id, &[1, 2, 3]).unwrap();
     assert_eq!(moves(&done), settled(&[1, 3]));
     assert_eq!(
-        (done.leader, done.leader_epoch.get()),
+        (done.leader(), done.leader_epoch().get()),
         (Some(BrokerId(1)), 1)
     );
     // Only adding a replica does not bump the leader epoch.
     world.reassign(id, Some(&[1, 3, 2])).unwrap();
     let done = world.set_isr(id, &[1, 2, 3]).unwrap();
     assert_eq!(
-        (moves(&done), done.leader_epoch.get()),
+        (moves(&done), done.leader_epoch().get()),
         (settled(&[1, 3, 2]), 1)
     );
 }
@@ -77,18 +77,18 @@ fn another_order_takes_effect_immediately_and_a_smaller_set_too() {
     let record = world.record(id);
     assert_eq!(moves(&record), settled(&[3, 2, 1]));
     assert_eq!(
-        (record.leader, record.isr),
+        (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(1)), ids(&[3, 2, 1]))
     );
     world.reassign(id, Some(&[2])).unwrap();
     let record = world.record(id);
     assert_eq!(
-        (moves(&record), record.leader),
+        (moves(&record), record.leader()),
         (settled(&[2]), Some(BrokerId(2)))
     );
-    let same = record.partition_epoch;
+    let same = record.partition_epoch();
     assert_eq!(world.reassign(id, Some(&[2])), Ok(()));
-    assert_eq!(world.record(id).partition_epoch, same, "nothing to do");
+    assert_eq!(world.record(id).partition_epoch(), same, "nothing to do");
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn a_reassignment_waits_for_as_many_in_sync_as_the_target_needs() {
     world.start(3);
     let done = world.set_isr(id, &[1, 3, 4]).unwrap();
     assert_eq!(
-        (moves(&done), done.isr),
+        (moves(&done), done.isr().to_vec()),
         (settled(&[2, 3, 4]), ids(&[3, 4]))
     );
-    assert_eq!(done.leader, Some(BrokerId(3)));
+    assert_eq!(done.leader(), Some(BrokerId(3)));
 }
 
 #[test]
@@ -166,15 +166,15 @@ fn a_cancelled_reassignment_goes_back_to_where_it_began() {
     world.set_isr(id, &[1, 2, 3]).unwrap();
     // The new preferred replica may lead before the reassignment completes.
     assert_eq!(world.elect(ElectionKind::Preferred, None), vec![Ok(())]);
-    assert_eq!(world.record(id).leader, Some(BrokerId(3)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(3)));
     assert_eq!(world.reassign(id, None), Ok(()));
     let record = world.record(id);
     assert_eq!(
-        (moves(&record), record.isr),
+        (moves(&record), record.isr().to_vec()),
         (settled(&[1, 2]), ids(&[1, 2]))
     );
     assert_eq!(
-        (record.leader, record.leader_epoch.get()),
+        (record.leader(), record.leader_epoch().get()),
         (Some(BrokerId(1)), 2)
     );
     assert_eq!(world.reassign(id, None), idle);
@@ -189,7 +189,7 @@ fn a_cancel_that_would_leave_nobody_in_sync_is_rejected() {
     world.fence(2);
     world.fence(1);
     let before = world.record(id);
-    assert_eq!(before.isr, ids(&[3]));
+    assert_eq!(before.isr(), ids(&[3]));
     assert!(matches!(
         world.reassign(id, None),
         Err(CommandError::InvalidReplicaAssignment(_))
@@ -201,8 +201,11 @@ fn a_cancel_that_would_leave_nobody_in_sync_is_rejected() {
     world.start(2);
     assert_eq!(world.reassign(id, None), Ok(()));
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert!(record.recovering);
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert!(record.recovering());
 }
 
 #[test]
@@ -214,14 +217,17 @@ fn a_cancel_may_fall_back_on_eligible_replicas() {
     assert_eq!(world.elect(ElectionKind::Preferred, None), vec![Ok(())]);
     let record = world.set_isr(id, &[4]).unwrap();
     assert_eq!(
-        record.elr,
+        record.elr(),
         ids(&[3, 1, 2]),
         "nothing is committed without them"
     );
     assert_eq!(world.reassign(id, None), Ok(()));
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(3)), ids(&[3])));
-    assert!(!record.recovering);
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(3)), ids(&[3]))
+    );
+    assert!(!record.recovering());
 }
 
 #[test]
@@ -236,7 +242,7 @@ fn a_cancel_does_not_drop_the_only_one_that_can_lead() {
     }
     let before = world.record(id);
     assert_eq!(
-        (before.leader, &before.isr),
+        (before.leader(), &before.isr().to_vec()),
         (Some(BrokerId(4)), &ids(&[4]))
     );
     assert!(world.reassign(id, None).is_err());
@@ -255,7 +261,7 @@ fn a_new_reassignment_takes_the_place_of_the_one_under_way() {
         moves(&record),
         (ids(&[5, 6, 1, 2]), ids(&[5, 6]), ids(&[1, 2]))
     );
-    assert_eq!(record.isr, ids(&[1, 2]));
+    assert_eq!(record.isr(), ids(&[1, 2]));
     world.reassign(id, Some(&[1, 2])).unwrap();
     assert_eq!(moves(&world.record(id)), settled(&[1, 2]));
 }
@@ -276,10 +282,10 @@ fn a_new_reassignment_keeps_added_replicas_that_the_isr_needs() {
         moves(&record),
         (ids(&[5, 6, 1, 2, 3, 4]), ids(&[5, 6]), ids(&[1, 2, 3, 4]))
     );
-    assert_eq!(record.isr, ids(&[3, 4]));
+    assert_eq!(record.isr(), ids(&[3, 4]));
     let done = world.set_isr(id, &[3, 4, 5, 6]).unwrap();
     assert_eq!(
-        (moves(&done), done.leader),
+        (moves(&done), done.leader()),
         (settled(&[5, 6]), Some(BrokerId(5)))
     );
 }
@@ -306,14 +312,14 @@ fn a_reassignment_to_a_dead_broker_waits_for_it_and_survives_its_leaders_shutdow
     world.shut_down(1);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr.clone()),
+        (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(2)), ids(&[2]))
     );
     assert!(record.is_reassigning());
     world.start(3);
     let done = world.set_isr(id, &[2, 3]).unwrap();
     assert_eq!(
-        (moves(&done), done.leader),
+        (moves(&done), done.leader()),
         (settled(&[3]), Some(BrokerId(3)))
     );
 }
@@ -334,7 +340,7 @@ fn new_partitions_of_a_moving_topic_have_the_targets_number_of_replicas() {
         validate_only: false,
     });
     assert_eq!(outcome, Outcome::CreatedPartitions(vec![Ok(())]));
-    assert_eq!(world.record(part(1, 1)).replicas.len(), 2);
+    assert_eq!(world.record(part(1, 1)).replicas().len(), 2);
 }
 
 #[test]
@@ -345,7 +351,7 @@ fn each_bad_reassignment_gets_its_own_error_and_the_others_go_on() {
         partitions: Some(4),
         ..new_topic(1)
     }]);
-    let target = |number| world.record(part(1, number)).replicas[0].get() % 3 + 1;
+    let target = |number| world.record(part(1, number)).replicas()[0].get() % 3 + 1;
     let (last, ok) = (target(3), target(0));
     let one = |partition, replicas: &[i32]| Reassignment {
         topic: "t1".to_owned(),

@@ -31,7 +31,7 @@ fn p62_only_the_leader_commits_and_only_the_next_version() {
     let mut world = World::with_brokers(2);
     finalize(&mut world);
     let id = world.create_on(1, &[1, 2]);
-    let old = world.record(id).leader_epoch;
+    let old = world.record(id).leader_epoch();
     assert!(accepts(&mut world, commit(id, old, 1, 10)));
     assert!(accepts(&mut world, commit(id, old, 1, 10)), "a retry");
     assert!(!accepts(&mut world, commit(id, old, 1, 11)));
@@ -39,7 +39,7 @@ fn p62_only_the_leader_commits_and_only_the_next_version() {
     assert!(!accepts(&mut world, commit(id, old, 2, 20)));
     let trim = |epoch| RemoteCommand::Trim(vec![(id, epoch, Offset::saturating(5))]);
     assert!(!accepts(&mut world, trim(old)));
-    let new = world.record(id).leader_epoch;
+    let new = world.record(id).leader_epoch();
     assert!(accepts(&mut world, trim(new)));
     assert!(accepts(&mut world, commit(id, new, 2, 30)));
     let log = world.folded.remote_log(id).unwrap();
@@ -84,7 +84,7 @@ fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
     assert!(accepts(&mut world, restore));
     let (id, stale) = (part(2, 0), world.epoch(2));
     world.restart_unclean(2);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     let downloaded = |broker, broker_epoch| RemoteCommand::Downloaded {
         broker_id: BrokerId(broker),
         broker_epoch,
@@ -97,8 +97,8 @@ fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
     }
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr),
+        (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(3)), vec![BrokerId(3)])
     );
-    assert!(record.restoring.is_none() && record.leader_epoch.get() > 7);
+    assert!(record.restoring().is_none() && record.leader_epoch().get() > 7);
 }

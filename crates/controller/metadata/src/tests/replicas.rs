@@ -4,7 +4,7 @@ use ottla_types::{BrokerId, FlushMode, PartitionEpoch};
 use uuid::Uuid;
 
 use super::world::{World, ids, part};
-use crate::{AlterPartitionError, CommandError, ElectionKind, PartitionRecord, Registration};
+use crate::{AlterPartitionError, CommandError, ElectionKind, Registration, StoredPartition};
 
 #[test]
 fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
@@ -15,22 +15,32 @@ fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
     world.fence(3);
     world.fence(2);
     let record = world.record(id);
-    assert_eq!((record.isr, record.elr), (ids(&[1]), ids(&[2])));
+    assert_eq!(
+        (record.isr().to_vec(), record.elr().to_vec()),
+        (ids(&[1]), ids(&[2]))
+    );
     world.fence(1);
     world.restart_after_power_cut(1, FlushMode::Ack);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr, record.elr),
+        (
+            record.leader(),
+            record.isr().to_vec(),
+            record.elr().to_vec()
+        ),
         (None, ids(&[]), ids(&[2]))
     );
     // Broker 3 left while the min ISR was still met and may lack records. Broker 2 is in the ELR.
     world.start(3);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     world.start(2);
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert!(!record.recovering, "R-15: this was a clean election");
-    assert!(record.last_known_elr.is_empty());
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert!(!record.recovering(), "R-15: this was a clean election");
+    assert!(record.last_known_elr().is_empty());
 }
 
 #[test]
@@ -43,15 +53,15 @@ fn r14_damage_at_restart_affects_only_the_damaged_replica() {
     for broker in [3, 2, 1] {
         world.fence(broker);
     }
-    assert_eq!(world.record(bad).isr, ids(&[1]));
+    assert_eq!(world.record(bad).isr(), ids(&[1]));
     world.restart_damaged(1, bad);
     let record = world.record(bad);
-    assert_eq!((record.leader, record.isr), (None, ids(&[])));
-    assert_eq!(record.last_known_elr, ids(&[1]));
-    assert_eq!(world.record(good).leader, Some(BrokerId(1)));
+    assert_eq!((record.leader(), record.isr().to_vec()), (None, ids(&[])));
+    assert_eq!(record.last_known_elr(), ids(&[1]));
+    assert_eq!(world.record(good).leader(), Some(BrokerId(1)));
     // The ELR member takes over the damaged partition when it returns.
     world.start(2);
-    assert_eq!(world.record(bad).leader, Some(BrokerId(2)));
+    assert_eq!(world.record(bad).leader(), Some(BrokerId(2)));
 }
 
 #[test]
@@ -66,7 +76,7 @@ fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
         world.restart_after_power_cut(broker, FlushMode::Ack);
     }
     let record = world.record(id);
-    assert!(record.leader.is_some() && !record.recovering);
+    assert!(record.leader().is_some() && !record.recovering());
 }
 
 #[test]
@@ -81,10 +91,14 @@ fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
     }
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr, record.elr),
+        (
+            record.leader(),
+            record.isr().to_vec(),
+            record.elr().to_vec()
+        ),
         (None, ids(&[]), ids(&[]))
     );
-    assert_eq!(record.last_known_elr, ids(&[2, 3]));
+    assert_eq!(record.last_known_elr(), ids(&[2, 3]));
     let not_preferred = Err(CommandError::PreferredLeaderNotAvailable);
     assert_eq!(
         world.elect(ElectionKind::Preferred, None),
@@ -95,8 +109,11 @@ fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
         vec![Ok(())]
     );
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert!(record.recovering);
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert!(record.recovering());
 }
 
 #[test]
@@ -112,7 +129,10 @@ fn the_only_replica_with_a_new_disk_is_not_elected() {
     world.register(blank);
     world.unfence(1);
     let record = world.record(id);
-    assert_eq!((record.leader, record.last_known_elr), (None, ids(&[])));
+    assert_eq!(
+        (record.leader(), record.last_known_elr().to_vec()),
+        (None, ids(&[]))
+    );
 }
 
 #[test]
@@ -122,13 +142,17 @@ fn the_only_in_sync_replica_is_kept_and_leads_again_in_a_new_epoch() {
     world.fence(1);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr, record.leader_epoch.get()),
+        (
+            record.leader(),
+            record.isr().to_vec(),
+            record.leader_epoch().get()
+        ),
         (None, ids(&[1]), 1)
     );
     world.start(1);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.leader_epoch.get()),
+        (record.leader(), record.leader_epoch().get()),
         (Some(BrokerId(1)), 2)
     );
 }
@@ -154,7 +178,10 @@ fn a_join_that_raced_with_a_wipe_is_rejected() {
     let mut unnamed = join;
     unnamed.isr[2].1 = None;
     assert_eq!(world.propose(1, unnamed), rejected);
-    assert_eq!(world.set_isr(id, &[1, 2, 3]).unwrap().isr, ids(&[1, 2, 3]));
+    assert_eq!(
+        world.set_isr(id, &[1, 2, 3]).unwrap().isr(),
+        ids(&[1, 2, 3])
+    );
 }
 
 #[test]
@@ -225,7 +252,7 @@ fn each_stale_or_broken_isr_change_gets_its_own_error() {
     world.shut_down(1);
     let rejected = Err(AlterPartitionError::IneligibleReplica(BrokerId(1)));
     assert_eq!(world.propose(2, joining), rejected);
-    assert_eq!(world.propose(2, good).unwrap().isr, ids(&[2, 3]));
+    assert_eq!(world.propose(2, good).unwrap().isr(), ids(&[2, 3]));
 }
 
 #[test]
@@ -235,18 +262,18 @@ fn proposing_the_committed_isr_fences_earlier_proposals() {
     let before = world.record(id);
     let unknown = world.proposal(id, &[1, 2]);
     let settled = world.set_isr(id, &[3, 2, 1]).unwrap();
-    assert_eq!(settled.partition_epoch, before.partition_epoch.next());
+    assert_eq!(settled.partition_epoch(), before.partition_epoch().next());
     assert_eq!(
-        PartitionRecord {
-            partition_epoch: before.partition_epoch,
-            ..settled.clone()
+        StoredPartition {
+            partition_epoch: before.partition_epoch(),
+            ..(&settled).into()
         },
-        before
+        (&before).into()
     );
     assert_eq!(
         world.propose(1, unknown),
         Err(AlterPartitionError::InvalidUpdateVersion {
-            current: settled.partition_epoch
+            current: settled.partition_epoch()
         }),
         "R-12: of the two only one can win"
     );
@@ -258,18 +285,21 @@ fn a_leader_that_shrinks_below_min_isr_leaves_eligible_replicas_behind() {
     let id = world.create_on(1, &[1, 2, 3]);
     let record = world.set_isr(id, &[1]).unwrap();
     assert_eq!(
-        (record.leader_epoch.get(), record.partition_epoch.get()),
+        (record.leader_epoch().get(), record.partition_epoch().get()),
         (0, 1)
     );
-    assert_eq!(record.elr, ids(&[2, 3]));
+    assert_eq!(record.elr(), ids(&[2, 3]));
     // An ELR member takes over immediately when the last ISR member dies.
     world.fence(1);
     let record = world.record(id);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert_eq!(record.elr, ids(&[1, 3]));
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert_eq!(record.elr(), ids(&[1, 3]));
     // The ELR is cleared once the min ISR is met.
     let record = world.set_isr(id, &[2, 3]).unwrap();
-    assert!(record.elr.is_empty());
+    assert!(record.elr().is_empty());
 }
 
 #[test]
@@ -278,10 +308,10 @@ fn a_lower_min_isr_ends_the_eligibility_that_rested_on_it() {
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_isr(id, &[1]).unwrap();
     world.set_topic_config("t1", "min.insync.replicas", "1");
-    assert!(world.record(id).elr.is_empty());
+    assert!(world.record(id).elr().is_empty());
     // Broker 1 may since have committed records alone, so no other replica may be elected.
     world.fence(1);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
 }
 
 #[test]
@@ -293,10 +323,13 @@ fn an_unclean_election_happens_only_where_the_topic_allows_it() {
     world.fence(2);
     world.fence(1);
     world.start(2);
-    assert_eq!(world.record(careful).leader, None);
+    assert_eq!(world.record(careful).leader(), None);
     let record = world.record(careless);
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), ids(&[2])));
-    assert!(record.recovering);
+    assert_eq!(
+        (record.leader(), record.isr().to_vec()),
+        (Some(BrokerId(2)), ids(&[2]))
+    );
+    assert!(record.recovering());
     // No follower may join the ISR until the unclean leader reports that it has recovered.
     world.start(1);
     let join = world.proposal(careless, &[1, 2]);
@@ -309,7 +342,10 @@ fn an_unclean_election_happens_only_where_the_topic_allows_it() {
         ..join
     };
     let record = world.propose(2, recovered).unwrap();
-    assert_eq!((record.recovering, record.isr), (false, ids(&[1, 2])));
+    assert_eq!(
+        (record.recovering(), record.isr().to_vec()),
+        (false, ids(&[1, 2]))
+    );
 }
 
 #[test]
@@ -321,7 +357,7 @@ fn an_unclean_election_waits_for_a_member_whose_stream_has_just_broken() {
         world.set_isr(id, &[1, 2]).unwrap();
         world.live.remove(&BrokerId(2));
         world.fence(1);
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
         let leader = if comes_back {
             world.unfence(2);
             BrokerId(2)
@@ -329,7 +365,7 @@ fn an_unclean_election_waits_for_a_member_whose_stream_has_just_broken() {
             world.fence(2);
             BrokerId(3)
         };
-        assert_eq!(world.record(id).leader, Some(leader));
+        assert_eq!(world.record(id).leader(), Some(leader));
     }
 }
 
@@ -357,7 +393,7 @@ fn elections_on_request_answer_as_kafka_does() {
     assert_eq!(world.elect(ElectionKind::Preferred, None), vec![Ok(())]);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.leader_epoch.get()),
+        (record.leader(), record.leader_epoch().get()),
         (Some(BrokerId(1)), 2)
     );
     let first: &[(&str, i32)] = &[("t1", 0)];
@@ -383,14 +419,21 @@ fn an_unclean_restart_leaves_isr_and_elr_before_it_is_in_service_again() {
     world.restart_unclean(3);
     let record = world.record(id);
     assert_eq!(
-        (record.leader, record.isr, record.elr),
+        (
+            record.leader(),
+            record.isr().to_vec(),
+            record.elr().to_vec()
+        ),
         (Some(BrokerId(1)), ids(&[1, 2]), ids(&[]))
     );
     world.set_isr(id, &[1]).unwrap();
-    assert_eq!(world.record(id).elr, ids(&[2]));
+    assert_eq!(world.record(id).elr(), ids(&[2]));
     world.restart_unclean(2);
     let record = world.record(id);
-    assert_eq!((record.isr, record.elr), (ids(&[1]), ids(&[])));
+    assert_eq!(
+        (record.isr().to_vec(), record.elr().to_vec()),
+        (ids(&[1]), ids(&[]))
+    );
     // Nothing is committed below the min ISR, so broker 2 stays a fallback candidate.
-    assert_eq!(record.last_known_elr, ids(&[2]));
+    assert_eq!(record.last_known_elr(), ids(&[2]));
 }

@@ -92,20 +92,20 @@ fn c19_leader_epochs_skip_once_a_broker_is_ahead_of_the_metadata() {
     let [own, other] = [1, 2].map(|id| world.create_on(id.try_into().unwrap(), &[id]));
     world.fence(1);
     world.start(1);
-    assert!(world.record(own).leader_epoch.get() < 10);
+    assert!(world.record(own).leader_epoch().get() < 10);
     world.fence(1);
     let mut registration = world.registration(1);
     registration.directory_epoch.recorded = Some(BrokerEpoch::saturating(500));
     world.register(registration.clone());
-    let skipped = world.record(other).leader_epoch;
-    assert!(skipped.get() >= 10_000 && world.record(own).leader_epoch >= skipped);
+    let skipped = world.record(other).leader_epoch();
+    assert!(skipped.get() >= 10_000 && world.record(own).leader_epoch() >= skipped);
     world.register(registration);
-    assert_eq!(world.record(other).leader_epoch, skipped, "a retry");
+    assert_eq!(world.record(other).leader_epoch(), skipped, "a retry");
 
     let leader_epochs = vec![(other, LeaderEpoch::saturating(50_000))];
     world.apply(Command::AdvanceCounters {
         producer_id: None,
         leader_epochs,
     });
-    assert_eq!(world.record(other).leader_epoch.get(), 60_000);
+    assert_eq!(world.record(other).leader_epoch().get(), 60_000);
 }

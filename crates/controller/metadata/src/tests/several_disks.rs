@@ -77,7 +77,7 @@ impl Rig {
     }
 
     fn command(&self, condition: ReplicaCondition, id: PartitionId) -> Command {
-        let seen = vec![(id.partition, self.world.record(id).partition_epoch)];
+        let seen = vec![(id.partition, self.world.record(id).partition_epoch())];
         Command::ReportReplicas {
             broker_id: ONE,
             broker_epoch: self.world.epoch(1),
@@ -93,7 +93,7 @@ impl Rig {
     }
 
     fn leaders(&self) -> [Option<i32>; 2] {
-        [self.shared, self.only].map(|id| self.world.record(id).leader.map(BrokerId::get))
+        [self.shared, self.only].map(|id| self.world.record(id).leader().map(BrokerId::get))
     }
 }
 
@@ -114,7 +114,7 @@ fn adding_or_reordering_directories_takes_nothing_offline() {
     for directories in [&[B, A][..], &[C, A, B]] {
         rig.start(directories);
         assert_eq!(rig.leaders()[1], Some(1));
-        assert!(rig.world.record(rig.shared).disk_faults.is_empty());
+        assert!(rig.world.record(rig.shared).disk_faults().next().is_none());
     }
 }
 
@@ -128,9 +128,9 @@ fn p60_a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
     rig.world.live.remove(&BrokerId(2));
     assert!(rig.report(Lost, rig.shared), "the leader may be dead");
     rig.world.live.insert(BrokerId(2));
-    let before = rig.world.record(rig.shared).leader_epoch;
+    let before = rig.world.record(rig.shared).leader_epoch();
     assert!(!rig.report(Lost, rig.shared));
-    assert!(rig.world.record(rig.shared).leader_epoch > before);
+    assert!(rig.world.record(rig.shared).leader_epoch() > before);
     rig.world.set_isr(rig.shared, &[1, 2, 3]).unwrap();
 }
 
@@ -157,7 +157,7 @@ fn p61_the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly(
         assert!(!rig.report(Found(B), rig.only));
         let record = rig.world.record(rig.only);
         assert_eq!(
-            (record.leader, record.last_unclean_epoch),
+            (record.leader(), record.last_unclean_epoch()),
             (Some(ONE), None)
         );
     }
@@ -177,7 +177,7 @@ fn p61_a_broker_that_had_several_directories_makes_no_empty_leader_on_another() 
         rig.start(&[A]);
         assert!(!rig.report(Found(A), rig.only));
         assert_eq!(rig.leaders()[1], Some(1));
-        assert_eq!(rig.world.record(rig.only).last_unclean_epoch, None);
+        assert_eq!(rig.world.record(rig.only).last_unclean_epoch(), None);
     }
 }
 
@@ -266,7 +266,7 @@ fn r26_an_absent_log_wins_when_it_returns_next_to_its_replacement() {
         assert!(!rig.report(Found(A), rig.only));
         let record = rig.world.record(rig.only);
         assert_eq!(
-            (record.leader, record.last_unclean_epoch),
+            (record.leader(), record.last_unclean_epoch()),
             (Some(ONE), None)
         );
     }
@@ -292,7 +292,11 @@ fn an_operator_can_give_up_the_disk_of_the_last_copy() {
         [Ok(())]
     );
     let record = rig.world.record(rig.only);
-    assert!(record.recovering && record.leader == Some(ONE) && record.disk_faults.is_empty());
+    assert!(
+        record.recovering()
+            && record.leader() == Some(ONE)
+            && record.disk_faults().next().is_none()
+    );
 }
 
 #[test]
@@ -302,8 +306,8 @@ fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
     rig.report(Full, rig.shared);
     rig.report(Full, rig.only);
     assert_eq!(rig.leaders(), [Some(2), Some(1)]);
-    assert_eq!(rig.world.record(other).leader, Some(ONE));
-    assert_eq!(rig.world.record(rig.shared).isr, ids(&[1, 2, 3]));
+    assert_eq!(rig.world.record(other).leader(), Some(ONE));
+    assert_eq!(rig.world.record(rig.shared).isr(), ids(&[1, 2, 3]));
     let preferred = |rig: &mut Rig| rig.world.elect(ElectionKind::Preferred, Some(&[("t1", 0)]));
     assert_eq!(
         preferred(&mut rig),

@@ -46,10 +46,10 @@ fn r22_an_older_copy_waits_for_the_healthy_replica() {
     for recorded in [old, None] {
         let mut world = world.clone();
         start_from(&mut world, 1, recorded);
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
         restart(&mut world, 2);
-        assert_eq!(world.record(id).leader, Some(BrokerId(2)));
-        assert_eq!(world.record(id).last_unclean_epoch, None);
+        assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
+        assert_eq!(world.record(id).last_unclean_epoch(), None);
     }
 }
 
@@ -66,7 +66,11 @@ fn r22_crashes_during_registration_are_not_stale() {
             }
         }
         start_from(&mut world, 1, recorded);
-        assert_eq!(world.record(id).leader, Some(BrokerId(1)), "{written:03b}");
+        assert_eq!(
+            world.record(id).leader(),
+            Some(BrokerId(1)),
+            "{written:03b}"
+        );
     }
 }
 
@@ -77,7 +81,7 @@ fn r22_a_registration_that_could_not_be_recorded_is_not_expected() {
     register(&mut world, 1, recorded, false);
     world.unfence(1);
     start_from(&mut world, 1, recorded);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 }
 
 #[test]
@@ -89,11 +93,11 @@ fn r22_of_stale_replicas_only_an_operator_elects_the_longest() {
         for (broker, end) in [(1, 10), (2, 20), (3, 30)] {
             world.report_log(broker, id, 0, end);
         }
-        assert_eq!(world.record(id).leader, None);
+        assert_eq!(world.record(id).leader(), None);
         assert_eq!(world.elect(ElectionKind::Unclean, None), [Ok(())]);
         let record = world.record(id);
-        assert_eq!(record.leader, Some(BrokerId(3)));
-        assert_eq!(record.last_unclean_epoch, Some(record.leader_epoch));
+        assert_eq!(record.leader(), Some(BrokerId(3)));
+        assert_eq!(record.last_unclean_epoch(), Some(record.leader_epoch()));
     }
 }
 
@@ -102,12 +106,15 @@ fn r23_a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
     let (mut world, id, _) = stopped("2");
     restart(&mut world, 1);
     restart(&mut world, 3);
-    let epoch = world.record(id).leader_epoch;
+    let epoch = world.record(id).leader_epoch();
     report(&mut world, 3, id, epoch);
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     restart(&mut world, 2);
     let record = world.record(id);
-    assert_eq!((&record.isr, &record.elr), (&ids(&[2]), &ids(&[])));
+    assert_eq!(
+        (&record.isr().to_vec(), &record.elr().to_vec()),
+        (&ids(&[2]), &ids(&[]))
+    );
     report(&mut world, 3, id, epoch);
     assert_eq!(world.record(id), record, "a late report changes nothing");
 }
@@ -116,14 +123,14 @@ fn r23_a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
 fn r23_an_operator_decides_once_the_stale_leader_could_commit() {
     let (mut world, id, _) = stopped("2");
     (1..=3).for_each(|broker| restart(&mut world, broker));
-    let epoch = world.set_isr(id, &[1, 3]).unwrap().leader_epoch;
+    let epoch = world.set_isr(id, &[1, 3]).unwrap().leader_epoch();
     report(&mut world, 2, id, epoch);
     for (broker, last_epoch, end) in [(1, epoch.get(), 11), (2, 0, 110), (3, epoch.get(), 11)] {
         world.report_log(broker, id, last_epoch, end);
     }
-    assert_eq!(world.record(id).leader, None);
+    assert_eq!(world.record(id).leader(), None);
     assert_eq!(world.elect(ElectionKind::Unclean, None), [Ok(())]);
-    assert_eq!(world.record(id).leader, Some(BrokerId(2)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
 }
 
 #[test]
@@ -131,9 +138,9 @@ fn r23_a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
     let (mut world, id, _) = stopped("1");
     (1..=3).for_each(|broker| restart(&mut world, broker));
     world.set_topic_config("t1", "unclean.leader.election.enable", "true");
-    let epoch = world.record(id).leader_epoch;
+    let epoch = world.record(id).leader_epoch();
     report(&mut world, 3, id, epoch);
-    assert_eq!(world.record(id).leader, Some(BrokerId(3)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(3)));
 }
 
 #[test]
@@ -141,18 +148,18 @@ fn r26_the_log_that_contains_all_others_is_elected_once_all_have_reported() {
     for diverged in [false, true] {
         let (mut world, id, _) = stopped("1");
         (1..=3).for_each(|broker| restart(&mut world, broker));
-        let epoch = world.record(id).leader_epoch;
+        let epoch = world.record(id).leader_epoch();
         report(&mut world, 2, id, epoch);
         world.report_log(1, id, 0, 10);
         world.report_log_containing(2, id, (0, 20), &[(0, 10)]);
-        assert_eq!(world.record(id).leader, None, "3 may have more");
+        assert_eq!(world.record(id).leader(), None, "3 may have more");
         let prefixes = [(0, 10), (0, 20)];
         let prefixes = &prefixes[..if diverged { 1 } else { 2 }];
         world.report_log_containing(3, id, (1, 30), prefixes);
         let record = world.record(id);
-        assert_eq!(record.leader, (!diverged).then_some(BrokerId(3)));
-        assert_eq!(record.possible_loss, !diverged);
-        assert_eq!(record.last_unclean_epoch, None, "R-23 still applies");
+        assert_eq!(record.leader(), (!diverged).then_some(BrokerId(3)));
+        assert_eq!(record.possible_loss(), !diverged);
+        assert_eq!(record.last_unclean_epoch(), None, "R-23 still applies");
     }
 }
 
@@ -161,5 +168,5 @@ fn r22_registering_twice_with_restored_controllers_is_no_older_copy() {
     let (mut world, id, _) = stopped("2");
     register(&mut world, 1, BrokerEpoch::new(1_000), true);
     restart(&mut world, 1);
-    assert_eq!(world.record(id).leader, Some(BrokerId(1)));
+    assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 }

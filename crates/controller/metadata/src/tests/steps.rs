@@ -307,9 +307,9 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             wrong,
         } => {
             let (id, record) = pick(number)?;
-            let leader = record.leader?;
+            let leader = record.leader()?;
             let chosen = record
-                .replicas
+                .replicas()
                 .iter()
                 .enumerate()
                 .filter(|&(bit, replica)| *replica == leader || members & (1 << bit) != 0);
@@ -318,8 +318,8 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
                 .collect();
             let mut partition = AlterPartition {
                 id,
-                leader_epoch: record.leader_epoch,
-                partition_epoch: record.partition_epoch,
+                leader_epoch: record.leader_epoch(),
+                partition_epoch: record.partition_epoch(),
                 isr,
                 recovered,
             };
@@ -327,7 +327,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             match wrong {
                 0 => partition.leader_epoch = partition.leader_epoch.next(),
                 1 => partition.partition_epoch = partition.partition_epoch.next(),
-                2 => broker_id = *record.replicas.last()?,
+                2 => broker_id = *record.replicas().last()?,
                 _ => {}
             }
             let broker_epoch = epoch_of(broker_id.get())?;

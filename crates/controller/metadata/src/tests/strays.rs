@@ -48,10 +48,13 @@ fn the_broker_with_the_stray_leads_alone_in_a_later_epoch() {
         let outcome = import(&mut world, topic(1), 0, broker, 7);
         let record = world.record(part(1, 0));
         assert_eq!(
-            (record.leader, record.isr),
+            (record.leader(), record.isr().to_vec()),
             (Some(BrokerId(broker)), ids(&[broker]))
         );
-        assert_eq!((record.leader_epoch.get(), record.replicas.len()), (8, 2));
+        assert_eq!(
+            (record.leader_epoch().get(), record.replicas().len()),
+            (8, 2)
+        );
         assert_eq!(
             import(&mut world, topic(1), 0, broker, 7),
             outcome,
@@ -84,7 +87,10 @@ fn a_removal_is_remembered_after_the_broker_is_added_again() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[1])).unwrap();
-    let removal = world.record(id).leader_epoch;
+    let removal = world.record(id).leader_epoch();
     world.reassign(id, Some(&[1, 2])).unwrap();
-    assert_eq!(world.record(id).removals, [(BrokerId(2), removal)].into());
+    assert_eq!(
+        world.record(id).removals(),
+        &[(BrokerId(2), removal)].into()
+    );
 }

@@ -61,8 +61,11 @@ fn p39_only_complete_and_checked_replicas_return_to_the_isr() {
     ));
     assert_eq!(undelete(&mut world, deletion, &[1, 3, 4]), Outcome::Done);
     let after = world.record(id);
-    assert_eq!((after.leader, after.isr), (Some(BrokerId(3)), ids(&[3])));
-    assert!(after.leader_epoch > before.leader_epoch);
+    assert_eq!(
+        (after.leader(), after.isr().to_vec()),
+        (Some(BrokerId(3)), ids(&[3]))
+    );
+    assert!(after.leader_epoch() > before.leader_epoch());
     assert_eq!(
         world.folded.topic_configs("t1").unwrap()["retention.ms"],
         "5"
@@ -138,7 +141,7 @@ fn p39_a_taken_name_blocks_the_undelete_and_an_unregistered_broker_does_not() {
     );
     delete(&mut world, 2);
     assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
-    assert_eq!(world.record(id).replicas, ids(&[1]));
+    assert_eq!(world.record(id).replicas(), ids(&[1]));
 }
 
 #[test]
@@ -160,7 +163,12 @@ fn p39_only_a_producers_first_marker_after_the_deletion_is_kept() {
     delete(&mut world, 1);
     world.apply(record(true)); // Delayed, with the epoch of the first deletion.
     assert_eq!(
-        world.folded.retained_partition(id).unwrap().missed_markers,
+        world
+            .folded
+            .retained_partition(id)
+            .unwrap()
+            .inherited()
+            .missed_markers,
         [marker(false)]
     );
 }

@@ -293,7 +293,7 @@ impl World {
         isr: &[i32],
     ) -> Result<PartitionRecord, AlterPartitionError> {
         let proposal = self.proposal(id, isr);
-        let leader = self.record(id).leader.unwrap();
+        let leader = self.record(id).leader().unwrap();
         self.propose(leader.get(), proposal)
     }
 
@@ -301,8 +301,8 @@ impl World {
         let record = self.record(id);
         AlterPartition {
             id,
-            leader_epoch: record.leader_epoch,
-            partition_epoch: record.partition_epoch,
+            leader_epoch: record.leader_epoch(),
+            partition_epoch: record.partition_epoch(),
             isr: isr
                 .iter()
                 .map(|&id| (BrokerId(id), Some(self.epoch(id))))

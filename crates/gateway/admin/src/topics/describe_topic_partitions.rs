@@ -155,16 +155,16 @@ fn partition(
     index: PartitionIndex,
     state: &PartitionRecord,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let (leader_id, code) = lookup::leader(image, state.leader, listener);
+    let (leader_id, code) = lookup::leader(image, state.leader(), listener);
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(code.code())
         .with_partition_index(index.get())
         .with_leader_id(leader_id)
-        .with_leader_epoch(state.leader_epoch.get())
-        .with_replica_nodes(wire_ids(&state.replicas))
-        .with_isr_nodes(wire_ids(&state.isr))
-        .with_eligible_leader_replicas(Some(wire_ids(&state.elr)))
-        .with_last_known_elr(Some(wire_ids(&state.last_known_elr)))
+        .with_leader_epoch(state.leader_epoch().get())
+        .with_replica_nodes(wire_ids(state.replicas()))
+        .with_isr_nodes(wire_ids(state.isr().iter()))
+        .with_eligible_leader_replicas(Some(wire_ids(state.elr().iter())))
+        .with_last_known_elr(Some(wire_ids(state.last_known_elr().iter())))
         .with_offline_replicas(lookup::offline_replicas(image, state))
 }
 
@@ -180,12 +180,14 @@ mod tests {
 
     fn image() -> Image {
         let mut image = image_of_brokers(1, &[]);
-        let state = PartitionRecord {
+        let state: PartitionRecord = ottla_metadata::StoredPartition {
             replicas: vec![BrokerId(1)],
             isr: vec![BrokerId(1)],
             leader: Some(BrokerId(1)),
-            ..PartitionRecord::default()
-        };
+            ..Default::default()
+        }
+        .try_into()
+        .unwrap();
         for (number, name) in [(1, "a"), (2, "b")] {
             let topic_id = TopicId::new(Uuid::from_u128(number)).unwrap();
             let partitions: BTreeMap<_, _> = (0..3)

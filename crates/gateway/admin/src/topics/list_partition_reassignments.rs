@@ -42,9 +42,9 @@ fn ongoing(topic: &TopicImage, wanted: Option<&BTreeSet<i32>>) -> Option<Ongoing
         .map(|(index, state)| {
             OngoingPartitionReassignment::default()
                 .with_partition_index(index.get())
-                .with_replicas(wire_ids(&state.replicas))
-                .with_adding_replicas(wire_ids(&state.adding_replicas))
-                .with_removing_replicas(wire_ids(&state.removing_replicas))
+                .with_replicas(wire_ids(state.replicas()))
+                .with_adding_replicas(wire_ids(state.adding_replicas()))
+                .with_removing_replicas(wire_ids(state.removing_replicas()))
         })
         .collect();
     let name = TopicName(topic.name.clone().into());

@@ -128,7 +128,7 @@ fn leaders(
             return Vec::new();
         }
         let states = topic.partitions.values();
-        states.filter_map(|state| state.leader).collect()
+        states.filter_map(|state| state.leader()).collect()
     };
     requested(image, request, version)
         .flat_map(leaders_of)
@@ -318,13 +318,12 @@ fn partition(
     suspects: &[BrokerId],
 ) -> MetadataResponsePartition {
     let reachable = |broker: &BrokerId| live_endpoint(image, *broker, listener).is_some();
-    let known = state.leader.filter(|leader| !suspects.contains(leader));
+    let known = state.leader().filter(|leader| !suspects.contains(leader));
     let (leader_id, error) = lookup::leader(image, known, listener);
     // Metadata v0 omits replicas that are missing from the response's broker list.
     let is_visible = |broker: &&BrokerId| version > 0 || reachable(broker);
-    let visible = |brokers: &[BrokerId]| lookup::wire_ids(brokers.iter().filter(is_visible));
     let error = match error {
-        ErrorCode::None if version == 0 && !state.replicas.iter().all(reachable) => {
+        ErrorCode::None if version == 0 && !state.replicas().iter().all(reachable) => {
             ErrorCode::ReplicaNotAvailable
         }
         error => error,
@@ -333,9 +332,9 @@ fn partition(
         .with_error_code(error.code())
         .with_partition_index(index.get())
         .with_leader_id(leader_id)
-        .with_leader_epoch(state.leader_epoch.get())
-        .with_replica_nodes(visible(&state.replicas))
-        .with_isr_nodes(visible(&state.isr))
+        .with_leader_epoch(state.leader_epoch().get())
+        .with_replica_nodes(lookup::wire_ids(state.replicas().iter().filter(is_visible)))
+        .with_isr_nodes(lookup::wire_ids(state.isr().iter().filter(is_visible)))
         .with_offline_replicas(lookup::offline_replicas(image, state))
 }
 
@@ -348,13 +347,15 @@ mod tests {
 
     fn state(leader: Option<i32>) -> PartitionRecord {
         let replicas: Vec<BrokerId> = [1, 2, 3].map(BrokerId).to_vec();
-        PartitionRecord {
+        ottla_metadata::StoredPartition {
             isr: replicas.clone(),
             replicas,
             leader: leader.map(BrokerId),
             leader_epoch: LeaderEpoch::saturating(4),
-            ..PartitionRecord::default()
+            ..Default::default()
         }
+        .try_into()
+        .unwrap()
     }
 
     #[test]

@@ -113,7 +113,7 @@ async fn verify(
         .topic()
         .partition_for(&cx.image(), &request.group_id)
     {
-        Some((id, record)) if record.leader == Some(cx.broker().broker_id()) => id,
+        Some((id, record)) if record.leader() == Some(cx.broker().broker_id()) => id,
         _ => return Err(ErrorCode::NotCoordinator),
     };
     let producer = lookup::producer(request.producer_id.0, request.producer_epoch)

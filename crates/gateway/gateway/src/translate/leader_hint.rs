@@ -13,8 +13,8 @@ use crate::translate::endpoints::live_endpoint;
 /// epoch.
 pub fn current_leader(image: &Image, id: PartitionId, hint: LeaderHint) -> Option<CurrentLeader> {
     let known = image.partition(id).map(|state| CurrentLeader {
-        leader_id: state.leader.map_or(-1, BrokerId::get),
-        leader_epoch: state.leader_epoch.get(),
+        leader_id: state.leader().map_or(-1, BrokerId::get),
+        leader_epoch: state.leader_epoch().get(),
     });
     let hinted = hint.map(|(leader, epoch)| CurrentLeader {
         leader_id: leader.get(),

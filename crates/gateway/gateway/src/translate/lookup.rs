@@ -91,7 +91,7 @@ pub fn leader(
 }
 
 pub fn offline_replicas(image: &Image, state: &PartitionRecord) -> Vec<messages::BrokerId> {
-    let replicas = state.replicas.iter();
+    let replicas = state.replicas().iter();
     wire_ids(
         replicas
             .filter(|broker| image.is_replica_offline(**broker) || state.is_offline_on(**broker)),

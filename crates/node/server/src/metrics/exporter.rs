@@ -93,7 +93,7 @@ impl Exporter {
             let included = topic
                 .partitions
                 .iter()
-                .filter(|(_, record)| self.includes(record.leader));
+                .filter(|(_, record)| self.includes(record.leader()));
             included.map(|(&partition, record)| {
                 let id = PartitionId {
                     topic_id: topic.topic_id,
@@ -113,14 +113,14 @@ impl Exporter {
             "kafka_topic_partition_current_offset"
                 = row.watermarks.map(|(_, end)| end.get() as f64),
                 "High watermark of a partition.";
-            "kafka_topic_partition_leader" = f64::from(row.record.leader.map_or(-1, BrokerId::get)),
+            "kafka_topic_partition_leader" = f64::from(row.record.leader().map_or(-1, BrokerId::get)),
                 "Id of a partition's leader, or -1 if it is offline.";
-            "kafka_topic_partition_replicas" = row.record.replicas.len() as f64,
+            "kafka_topic_partition_replicas" = row.record.replicas().len() as f64,
                 "Replicas of a partition.";
-            "kafka_topic_partition_in_sync_replica" = row.record.isr.len() as f64,
+            "kafka_topic_partition_in_sync_replica" = row.record.isr().len() as f64,
                 "In-sync replicas of a partition.";
             "kafka_topic_partition_leader_is_preferred"
-                = f64::from(row.record.leader.as_ref() == row.record.replicas.first()),
+                = f64::from(row.record.leader().as_ref() == row.record.replicas().first()),
                 "1 if a partition is led by its preferred replica.";
             "kafka_topic_partition_under_replicated_partition"
                 = f64::from(is_under_replicated(row.record)),

@@ -45,16 +45,16 @@ impl LocalTopics {
                 ))
             });
         families! { out, leader in leaders;
-            "kafka_cluster_partition_replicascount" = leader.record.replicas.len() as f64,
+            "kafka_cluster_partition_replicascount" = leader.record.replicas().len() as f64,
                 "Replicas of a partition led by this broker.";
             "kafka_cluster_partition_underreplicated"
                 = f64::from(is_under_replicated(leader.record)),
                 "1 if an assigned replica is not in the ISR.";
             "kafka_cluster_partition_underminisr"
-                = f64::from(leader.record.isr.len() < leader.min_isr),
+                = f64::from(leader.record.isr().len() < leader.min_isr),
                 "1 if the ISR is smaller than min.insync.replicas.";
             "kafka_cluster_partition_atminisr"
-                = f64::from(leader.record.isr.len() == leader.min_isr),
+                = f64::from(leader.record.isr().len() == leader.min_isr),
                 "1 if the ISR size equals min.insync.replicas.";
         }
     }
@@ -108,7 +108,7 @@ struct Leader<'a> {
 
 /// Returns whether the ISR lacks a replica. Those that a reassignment is adding do not count.
 pub(super) fn is_under_replicated(record: &PartitionRecord) -> bool {
-    record.isr.len() + record.adding_replicas.len() < record.replicas.len()
+    record.isr().len() + record.adding_replicas().len() < record.replicas().len()
 }
 
 fn labels(replica: &ReplicaGauges) -> Labels<'_> {

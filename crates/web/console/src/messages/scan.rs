@@ -234,7 +234,7 @@ async fn find_offsets(
             (
                 index.get(),
                 state
-                    .leader
+                    .leader()
                     .map(|_| requested.clone())
                     .ok_or(OffsetsError::NoLeader),
             )

@@ -149,9 +149,9 @@ impl Reports {
         let topics = image.topics.values();
         let visible = topics.filter(|topic| sources::sees_topic(cx, &topic.name));
         for partition in visible.flat_map(|topic| topic.partitions.values()) {
-            for id in &partition.replicas {
+            for id in partition.replicas() {
                 if let Some(broker) = brokers.get_mut(id) {
-                    let leads = partition.leader == Some(*id);
+                    let leads = partition.leader() == Some(*id);
                     broker.leaders += usize::from(leads);
                     broker.followers += usize::from(!leads);
                     if let Some(count) = &mut broker.out_of_sync {
@@ -189,7 +189,7 @@ fn roles(quorum: &QuorumDescription, id: BrokerId) -> &'static str {
 }
 
 fn is_out_of_sync(image: &Image, partition: &PartitionRecord, id: BrokerId) -> bool {
-    !partition.isr.contains(&id) || image.is_replica_offline(id) || partition.is_offline_on(id)
+    !partition.isr().contains(&id) || image.is_replica_offline(id) || partition.is_offline_on(id)
 }
 
 /// Returns the registered broker that a path segment names.

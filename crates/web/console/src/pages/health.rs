@@ -69,9 +69,12 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
         let image = cx.image();
         let faults = image
             .partitions()
-            .flat_map(|(_, partition)| &partition.disk_faults);
-        let full = faults.filter(|(_, fault)| **fault == DiskFault::Full);
-        full.map(|(id, _)| *id).collect()
+            .flat_map(|(_, partition)| partition.disk_faults());
+        let full = faults.filter_map(|(id, fault)| match fault {
+            DiskFault::Full => Some(id),
+            DiskFault::Offline { .. } => None,
+        });
+        full.collect()
     });
     let conditions = [
         (is_own && cx.staleness().is_some(), NodeStatus::Stale),

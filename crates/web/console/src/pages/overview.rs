@@ -185,13 +185,13 @@ impl Overview<'_> {
 
     fn count(&mut self, topic: &str, index: i32, partition: &PartitionRecord) -> Status {
         self.partitions += 1;
-        for replica in &partition.replicas {
+        for replica in partition.replicas() {
             if let Ok(at) = self
                 .brokers
                 .binary_search_by_key(replica, |row| row.record.broker_id)
             {
                 self.brokers[at].replicas += 1;
-                self.brokers[at].leaders += usize::from(partition.leader == Some(*replica));
+                self.brokers[at].leaders += usize::from(partition.leader() == Some(*replica));
             }
         }
         let status = replicas::status(self.cx, topic, partition);
@@ -202,7 +202,7 @@ impl Overview<'_> {
         } else if status < Status::Reassigning {
             self.health.partitions.push(PartitionHealth {
                 partition: TopicPartition::new(topic, index),
-                isr: partition.isr.clone(),
+                isr: partition.isr().to_vec(),
                 min_isr: None,
                 status,
             });
@@ -223,7 +223,7 @@ impl<'a> MapTopic<'a> {
         partitions.sort_unstable_by_key(|(index, _)| *index);
         let mut brokers: Vec<BrokerId> = partitions
             .iter()
-            .flat_map(|(_, state)| &state.replicas)
+            .flat_map(|(_, state)| state.replicas())
             .copied()
             .collect();
         brokers.sort_unstable();

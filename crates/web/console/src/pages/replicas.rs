@@ -8,12 +8,12 @@ use ottla_metadata::{PartitionRecord, TopicImage};
 use crate::context::Context;
 
 pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> Status {
-    if cx.staleness().is_some() || partition.isr.iter().any(|id| cx.doubts(*id)) {
+    if cx.staleness().is_some() || partition.isr().iter().any(|id| cx.doubts(*id)) {
         return Status::Unknown;
     }
-    let (replicas, in_sync) = (partition.replicas.len(), partition.isr.len());
-    let adding = partition.adding_replicas.iter();
-    let adding = adding.filter(|id| !partition.isr.contains(id)).count();
+    let (replicas, in_sync) = (partition.replicas().len(), partition.isr().len());
+    let adding = partition.adding_replicas().iter();
+    let adding = adding.filter(|id| !partition.isr().contains(id)).count();
     // Pages call this for every partition, and a full ISR needs no config.
     let min_isr = if in_sync < replicas {
         (cx.image()).min_insync_replicas(topic, partition.replication_factor())
@@ -21,7 +21,7 @@ pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> 
         0
     };
     Status::of(
-        partition.leader.is_some(),
+        partition.leader().is_some(),
         replicas,
         in_sync,
         adding,
@@ -38,7 +38,10 @@ pub(super) fn topic_status(cx: &Context, topic: &TopicImage) -> Status {
 
 /// Returns the text to put before a sum over the topic's leaders, if one of them may be missing.
 pub(super) fn sum_mark(cx: &Context, topic: &TopicImage) -> &'static str {
-    let mut leaders = topic.partitions.values().map(|partition| partition.leader);
+    let mut leaders = topic
+        .partitions
+        .values()
+        .map(|partition| partition.leader());
     if leaders.any(|leader| leader.is_none_or(|id| cx.doubts(id))) {
         "≥ "
     } else {
@@ -57,15 +60,15 @@ pub(super) fn tone(status: &Status) -> &'static str {
 
 /// Returns a broker's role in a partition, which is also its CSS class.
 pub(super) fn role(cx: &Context, partition: &PartitionRecord, broker: &BrokerId) -> &'static str {
-    if !partition.replicas.contains(broker) {
+    if !partition.replicas().contains(broker) {
         "absent"
     } else if cx.doubts(*broker) {
         "unknown"
     } else if cx.image().is_replica_offline(*broker) || partition.is_offline_on(*broker) {
         "offline"
-    } else if partition.leader == Some(*broker) {
+    } else if partition.leader() == Some(*broker) {
         "leader"
-    } else if partition.isr.contains(broker) {
+    } else if partition.isr().contains(broker) {
         "in-sync"
     } else {
         "lagging"

@@ -171,7 +171,7 @@ fn partition_columns<'a>() -> [Column<PartitionRow<'a>>; 6] {
     [
         Column::Ordinal("partition", |row| row.index.whole()),
         Column::Ordinal("status", |row| Some(row.status as i128)),
-        Column::Ordinal("leader", |row| row.state.leader?.get().whole()),
+        Column::Ordinal("leader", |row| row.state.leader()?.get().whole()),
         Column::Amount("start", |row| row.start.whole()),
         Column::Amount("end", |row| row.end.whole()),
         Column::Amount("size", |row| row.size_bytes.whole()),
@@ -198,7 +198,7 @@ pub(super) async fn show(
     // A query for a partition without a leader would only time out.
     let led: Vec<TopicPartition> = loaded
         .iter()
-        .filter_map(|at| rows[*at].state.leader.map(|_| key(rows[*at].index)))
+        .filter_map(|at| rows[*at].state.leader().map(|_| key(rows[*at].index)))
         .collect();
     let stats = cx.stats()?;
     let (stats, starts, ends, dirs) = tokio::join!(
@@ -210,7 +210,7 @@ pub(super) async fn show(
     cx.set_unreachable(&stats.unreachable);
     for row in &mut rows {
         row.status = replicas::status(&cx, &name, row.state);
-        let dir = dirs.iter().find(|(id, _)| row.state.leader == Some(*id));
+        let dir = dirs.iter().find(|(id, _)| row.state.leader() == Some(*id));
         let replica = dir.and_then(|(_, dir)| dir.replicas.get(&key(row.index)));
         row.start = starts.get(&row.index).copied();
         row.end = ends.get(&row.index).copied();

@@ -153,7 +153,7 @@ impl World {
             return;
         };
         let (log, start) = (image.remote_log(id).unwrap_or_default(), seen.log_start);
-        let leads = seen.leads && seen.leader_epoch == record.leader_epoch.get();
+        let leads = seen.leads && seen.leader_epoch == record.leader_epoch().get();
         if start > self.objects.confirmed(id) || (leads && start > log.end.get()) {
             let message = format!("broker {} {id} starts at {start}, after {log:?}", node + 1);
             self.violated("P-62", message);

@@ -147,7 +147,9 @@ impl World {
             return;
         };
         let image = broker.handle().image();
-        let epoch = image.partition(id).map(|record| record.leader_epoch.get());
+        let epoch = image
+            .partition(id)
+            .map(|record| record.leader_epoch().get());
         if epoch.is_some_and(|epoch| epoch < served) {
             let (broker, group) = (self.nodes[node].id, &context.group);
             let message = format!(

@@ -88,7 +88,7 @@ impl World {
         let image = self.controllers.image();
         image
             .partitions()
-            .all(|(_, record)| record.isr.iter().any(|member| *member != id))
+            .all(|(_, record)| record.isr().iter().any(|member| *member != id))
     }
 
     pub(crate) fn has_degraded_node(&self) -> bool {
@@ -107,7 +107,7 @@ impl World {
         let full = !self.topics.is_undeleting
             && self.unmounted.is_empty()
             && image.partitions().all(|(_, record)| {
-                record.leader.is_some() && record.isr.len() == record.replicas.len()
+                record.leader().is_some() && record.isr().len() == record.replicas().len()
             });
         for (node, degraded) in self.nodes.iter_mut().zip(degraded) {
             let registered = image.broker(node.id).map(|broker| broker.epoch);

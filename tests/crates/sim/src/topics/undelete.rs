@@ -60,13 +60,13 @@ impl World {
     pub(crate) fn track_retained(&mut self, before: &Image) {
         for &id in &self.transactions.output {
             if let Some(record) = self.controllers.image().retained_partition(id)
-                && !record.missed_markers.is_empty()
+                && !record.inherited().missed_markers.is_empty()
             {
                 self.trace.reach("a deleted partition missed a marker");
                 self.transactions
                     .ledger
                     .missed
-                    .insert(id, record.missed_markers.clone());
+                    .insert(id, record.inherited().missed_markers.clone());
             }
         }
         for topic_id in before.retained_topics.keys() {

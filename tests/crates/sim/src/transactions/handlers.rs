@@ -78,7 +78,7 @@ impl Handler {
         let look_up = move |world: &mut World| {
             let image = world.nodes[node].broker.as_ref()?.handle().image();
             let record = image.topic(OUTPUT_TOPIC)?.partitions.values().next()?;
-            Some(record.leader_epoch)
+            Some(record.leader_epoch())
         };
         self.sim.with(look_up).await.ok_or(Failure::Retriable)
     }

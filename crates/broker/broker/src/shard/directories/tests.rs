@@ -45,11 +45,13 @@ fn retain(number: u128, name: &str) -> [Record; 1] {
 
 /// Returns the state in leader epoch `epoch`, after a removal from the rig's broker in epoch 1.
 fn moved_to(broker: i32, epoch: i32) -> PartitionRecord {
-    PartitionRecord {
+    ottla_metadata::StoredPartition {
         leader_epoch: LeaderEpoch::saturating(epoch),
         removals: [(BrokerId(1), LeaderEpoch::saturating(1))].into(),
-        ..on(broker)
+        ..(&on(broker)).into()
     }
+    .try_into()
+    .unwrap()
 }
 
 /// Returns a rig with the large topic 1, whose first partition has a record.
@@ -142,11 +144,13 @@ fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
             rig.apply(&topic(2, "other", MANY, &on(1)));
         }
         rig.apply(&retain(1, "t"));
-        let undeleted = PartitionRecord {
+        let undeleted = ottla_metadata::StoredPartition {
             undeleted: true,
             leader_epoch: LeaderEpoch::saturating(1),
-            ..on(1)
-        };
+            ..(&on(1)).into()
+        }
+        .try_into()
+        .unwrap();
         rig.apply(&topic(1, "t", MANY, &undeleted));
         assert_eq!(append(&mut rig, 1, 1), 1);
         assert_eq!((hosted(&rig, 1), rig.directories("-retained")), (ALL, 0));
@@ -217,10 +221,12 @@ fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
 #[test]
 fn p39_an_undeleted_partition_without_its_log_is_not_served() {
     let mut rig = Rig::new(|_| {});
-    let undeleted = PartitionRecord {
+    let undeleted = ottla_metadata::StoredPartition {
         undeleted: true,
-        ..on(1)
-    };
+        ..(&on(1)).into()
+    }
+    .try_into()
+    .unwrap();
     rig.apply(&topic(1, "t", 1, &undeleted));
     rig.settle();
     assert!(rig.shard.incomplete.contains(&id(1, 0)));

@@ -263,7 +263,7 @@ impl Cluster {
                     .controller
                     .image()
                     .partition(id)
-                    .map(|p| p.leader_epoch);
+                    .map(|p| p.leader_epoch());
                 let status = handle.replica_status(id);
                 if status.is_some_and(|status| {
                     status.role == ReplicaRole::Leader && Some(status.leader_epoch) == newest
@@ -297,9 +297,9 @@ impl Cluster {
             let leader = self.leader(id).await.replica_status(id).unwrap();
             let record = self.controller.image().partition(id).cloned().unwrap();
             let same = record
-                .replicas
+                .replicas()
                 .iter()
-                .filter(|b| record.isr.contains(b))
+                .filter(|b| record.isr().contains(b))
                 .all(|b| {
                     let status = self
                         .brokers
@@ -310,7 +310,7 @@ impl Cluster {
                             && status.high_watermark == leader.log_end_offset
                     })
                 });
-            if same && record.isr.len() == isr {
+            if same && record.isr().len() == isr {
                 return;
             }
             if Instant::now() >= deadline {

@@ -318,7 +318,7 @@ impl Controller for FakeController {
         let (image, mut status) = (self.image(), balancer::Status::default());
         let bytes = self.state.lock().partition_bytes;
         for (id, record) in image.partitions_of(broker_id) {
-            if record.leader.is_some() && !record.isr.contains(&broker_id) {
+            if record.leader().is_some() && !record.isr().contains(&broker_id) {
                 let topic = status.sizes.entry(id.topic_id).or_default();
                 topic.push((id.partition, bytes));
             }

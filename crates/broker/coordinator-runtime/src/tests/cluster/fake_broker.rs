@@ -15,8 +15,10 @@ impl FakeBroker {
         let (outcome, lag) = (state.outcome, state.followers_lag);
         let record = state.image.partition(entry.id).cloned();
         let record = record.ok_or(ProduceError::NotServed(NotServed::UnknownPartition))?;
-        if record.leader != Some(self.broker_id) {
-            let leader = record.leader.map(|leader| (leader, record.leader_epoch));
+        if record.leader() != Some(self.broker_id) {
+            let leader = record
+                .leader()
+                .map(|leader| (leader, record.leader_epoch()));
             return Err(NotServed::NotLeader(leader).into());
         }
         if outcome == AppendOutcome::Rejected {
@@ -31,7 +33,7 @@ impl FakeBroker {
             .get_mut(&entry.id)
             .ok_or(ProduceError::NotServed(NotServed::UnknownPartition))?;
         let base_offset = log.end;
-        stamp(&mut entry.batch, base_offset, record.leader_epoch);
+        stamp(&mut entry.batch, base_offset, record.leader_epoch());
         log.end = base_offset.plus(i64::from(entry.header.record_count));
         log.batches
             .push((base_offset, log.end, entry.batch.freeze()));
@@ -137,7 +139,7 @@ impl BrokerAccess for FakeBroker {
         let log = state.logs.get(&id)?;
         let image = state.image_of(self.broker_id);
         let record = image.partition(id)?;
-        let leads = record.leader == Some(self.broker_id);
+        let leads = record.leader() == Some(self.broker_id);
         Some(ReplicaStatus {
             purged_offset: log.purged,
             role: if leads {
@@ -145,7 +147,7 @@ impl BrokerAccess for FakeBroker {
             } else {
                 ReplicaRole::Follower
             },
-            leader_epoch: record.leader_epoch,
+            leader_epoch: record.leader_epoch(),
             epoch_start_offset: leads.then_some(log.epoch_start),
             log_start_offset: Offset::ZERO,
             high_watermark: log.known[&self.broker_id],
@@ -213,7 +215,7 @@ impl BrokerAccess for FakeBroker {
                     let paused = state.paused.as_ref().is_some_and(|(id, _)| *id == broker);
                     let record = state.image.partition(id);
                     let leads = record.is_some_and(|record| {
-                        record.leader == Some(broker) && record.leader_epoch == leader_epoch
+                        record.leader() == Some(broker) && record.leader_epoch() == leader_epoch
                     });
                     if leads || !paused {
                         return leads;

@@ -51,7 +51,7 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
     net.execute(create_topic("t", 1)).await;
     let handle = net.handle(active);
     let leader = || {
-        let leader = |image: &Image| image.partitions().next()?.1.leader;
+        let leader = |image: &Image| image.partitions().next()?.1.leader();
         handle.cluster.read(|image, _| leader(image))
     };
     let led = leader().unwrap();

@@ -4,7 +4,7 @@ use super::*;
 use crate::ReplicaCondition;
 
 fn report(site: &mut Site, broker: i32, id: PartitionId, condition: ReplicaCondition) {
-    let seen = vec![(id.partition, site.world.record(id).partition_epoch)];
+    let seen = vec![(id.partition, site.world.record(id).partition_epoch())];
     site.world.apply(Command::ReportReplicas {
         broker_id: BrokerId(broker),
         broker_epoch: site.world.epoch(broker),
@@ -34,12 +34,12 @@ fn a_replica_on_a_full_or_failed_disk_is_rebuilt_elsewhere_after_the_repair_dela
             planned[0].reason.contains("disk on broker 3"),
             "{planned:?}"
         );
-        assert_eq!(site.world.record(id).replicas, ids(&[1, 2, 3]));
+        assert_eq!(site.world.record(id).replicas(), ids(&[1, 2, 3]));
         site.configure("enable", "true");
         site.settle(Duration::ZERO);
         let record = site.world.record(id);
         assert_eq!(
-            [record.replicas, record.isr],
+            [record.replicas().to_vec(), record.isr().to_vec()],
             [[1, 2, 4]; 2].map(|brokers| ids(&brokers))
         );
     }

@@ -11,8 +11,8 @@ fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
     site.set_factor(3);
     site.round();
     let record = site.world.record(id);
-    let added = [0, 1].map(|at| record.adding_replicas[at].get());
-    let isr = [record.isr[0].get(), added[0]];
+    let added = [0, 1].map(|at| record.adding_replicas()[at].get());
+    let isr = [record.isr().to_vec()[0].get(), added[0]];
     site.world.set_isr(id, &isr).unwrap();
     (site, id, added)
 }
@@ -22,9 +22,12 @@ fn p56_a_new_plan_keeps_the_replica_that_the_last_one_filled() {
     let (mut site, id, [filled, _]) = half_grown(4);
     site.flag(filled, Decommissioning, true);
     site.round();
-    assert!(site.world.record(id).isr.contains(&BrokerId(filled)));
+    assert!(site.world.record(id).isr().contains(&BrokerId(filled)));
     site.settle(MINUTE);
-    assert_eq!((site.held(filled), site.world.record(id).isr.len()), (0, 3));
+    assert_eq!(
+        (site.held(filled), site.world.record(id).isr().len()),
+        (0, 3)
+    );
 }
 
 #[test]
@@ -35,7 +38,11 @@ fn a_move_that_cannot_be_cancelled_gets_another_target_or_is_blocked() {
         site.round();
         let totals = site.round().0.totals;
         assert_eq!((totals.blocked, totals.moving), (blocked, 1 - blocked));
-        let is_target = site.world.record(id).replicas.contains(&BrokerId(pending));
+        let is_target = site
+            .world
+            .record(id)
+            .replicas()
+            .contains(&BrokerId(pending));
         assert_eq!(is_target, blocked == 1);
     }
 }
@@ -51,7 +58,7 @@ fn repair_does_not_wait_for_leveling() {
     assert_eq!(site.moving(), 2);
     let is_source = |id: &i32| {
         let mut records = site.records().into_iter();
-        records.any(|(_, record)| record.removing_replicas.contains(&BrokerId(*id)))
+        records.any(|(_, record)| record.removing_replicas().contains(&BrokerId(*id)))
     };
     let other = (1..=3).find(|id| !is_source(id)).unwrap();
     site.flag(other, Decommissioning, true);
@@ -78,13 +85,13 @@ fn a_drain_waits_for_a_target_that_restarts_but_not_for_one_that_stays_down() {
         site.world.fence(6);
         site.flag(5, Decommissioning, true);
         let status = site.settle(Duration::from_secs(29));
-        assert_eq!(site.world.record(id).replicas, ids(&[1, 3, 5]));
+        assert_eq!(site.world.record(id).replicas(), ids(&[1, 3, 5]));
         assert!(status.totals.planned > 0 && status.totals.blocked == 0);
         if returns {
             start(&mut site, 6);
         }
         site.settle(Duration::from_secs(1));
-        let replicas = &site.world.record(id).replicas;
+        let replicas = site.world.record(id).replicas().to_vec();
         assert_eq!(replicas.contains(&BrokerId(6)), returns);
         assert_eq!(site.held(5), 0);
     }
@@ -191,12 +198,12 @@ fn p56_a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
         site.flag(id, Decommissioning, true);
     }
     site.round();
-    let first = site.world.record(id).adding_replicas[0].get();
+    let first = site.world.record(id).adding_replicas()[0].get();
     site.world.set_isr(id, &[1, 2, 3, first]).unwrap();
     site.world.fence(1);
     assert_eq!(site.settle(MINUTE).totals.blocked, 1);
     site.settle(15 * MINUTE);
-    assert!((4..=6).all(|broker_id| site.world.record(id).isr.contains(&BrokerId(broker_id))));
+    assert!((4..=6).all(|broker_id| site.world.record(id).isr().contains(&BrokerId(broker_id))));
     assert_eq!(site.moving(), 0);
 }
 
@@ -209,7 +216,7 @@ fn half_drained(leaving: &[i32], brokers: i32) -> (Site, PartitionId, Vec<i32>) 
         site.flag(*id, Decommissioning, true);
     }
     site.round();
-    let added = site.world.record(id).adding_replicas.clone();
+    let added = site.world.record(id).adding_replicas().to_vec();
     let added = Vec::from_iter(added.iter().map(|broker_id| broker_id.get()));
     site.world.set_isr(id, &[1, 2, 3, added[0]]).unwrap();
     (site, id, added)
@@ -222,10 +229,10 @@ fn a_move_that_got_a_new_target_and_is_cancelled_does_not_raise_the_factor() {
     site.round();
     site.flag(added[1], Maintenance, true);
     site.round();
-    assert_eq!(site.world.record(id).replicas.len(), 4);
+    assert_eq!(site.world.record(id).replicas().len(), 4);
     site.flag(added[1], Maintenance, false);
     assert_eq!(site.settle(MINUTE).partitions, []);
-    assert_eq!(site.world.record(id).replicas.len(), 3);
+    assert_eq!(site.world.record(id).replicas().len(), 3);
 }
 
 #[test]
@@ -238,12 +245,12 @@ fn p56_a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
         }
         assert_eq!(site.settle(MINUTE).totals.blocked, 1);
         let record = site.world.record(id);
-        assert_eq!(record.isr.len(), 4 - down.len());
+        assert_eq!(record.isr().len(), 4 - down.len());
         assert_eq!(record.target_replicas().len(), 3);
         site.world.report_space(added[1], false);
         site.world.report_space(added[2], false);
         assert_eq!(site.settle(MINUTE).partitions, []);
-        assert_eq!(site.world.record(id).isr.len(), 3);
+        assert_eq!(site.world.record(id).isr().len(), 3);
     }
 }
 
@@ -255,10 +262,10 @@ fn a_lower_factor_that_an_operator_cancels_is_not_applied_after_a_new_target() {
     site.world.set_isr(id, &[1, 2, 3, 4]).unwrap();
     site.flag(4, Decommissioning, true);
     site.round();
-    assert!(site.world.record(id).balancing);
+    assert!(site.world.record(id).balancing());
     site.world.reassign(id, None).unwrap();
     site.settle(MINUTE);
-    let isr = site.world.record(id).isr.clone();
+    let isr = site.world.record(id).isr().to_vec();
     assert!(
         (1..=3).all(|broker_id| isr.contains(&BrokerId(broker_id))),
         "{isr:?}"

@@ -39,8 +39,8 @@ proptest! {
         let status = site.settle(20 * MINUTE);
         prop_assert_eq!(status.partitions, []);
         for (_, record) in site.records() {
-            prop_assert_eq!((record.replicas.len(), record.isr.len()), (factor.into(), factor.into()));
-            prop_assert!(record.replicas.iter().all(|id| !site.has(id.get(), Decommissioning)));
+            prop_assert_eq!((record.replicas().len(), record.isr().len()), (factor.into(), factor.into()));
+            prop_assert!(record.replicas().iter().all(|id| !site.has(id.get(), Decommissioning)));
         }
     }
 }

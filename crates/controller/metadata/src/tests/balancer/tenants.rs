@@ -44,7 +44,7 @@ fn x20_a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
     let copied_to_4 = |number| {
         let mut records = site.records();
         records.retain(|(id, record)| {
-            id.topic_id == topic_id(number) && record.adding_replicas == ids(&[4])
+            id.topic_id == topic_id(number) && record.adding_replicas() == ids(&[4])
         });
         records.len()
     };
@@ -156,15 +156,15 @@ fn p56_a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
     assert_eq!(force(&mut site, 4), Outcome::Done);
     assert_eq!(force(&mut site, 4), Outcome::Done);
     assert_eq!(site.round().0.totals.blocked, 1);
-    assert_eq!(site.world.record(wide).replicas, ids(&[1, 2, 3]));
-    assert_eq!(site.world.record(lagging).isr, ids(&[4]));
+    assert_eq!(site.world.record(wide).replicas(), ids(&[1, 2, 3]));
+    assert_eq!(site.world.record(lagging).isr(), ids(&[4]));
     for (id, factor) in [(4, 3), (3, 2), (2, 1)] {
         assert_eq!(force(&mut site, id), Outcome::Done);
         site.settle(MINUTE);
         assert!(
             site.records()
                 .iter()
-                .all(|(_, record)| record.isr.len() == factor)
+                .all(|(_, record)| record.isr().len() == factor)
         );
         assert_eq!(site.held(id), 0);
     }
@@ -181,5 +181,5 @@ fn an_undelete_does_not_keep_a_decommissioning_broker() {
     let outcome = undelete(&mut site.world, deletion, &[1, 2, 3, 4]);
     assert_eq!(outcome, Outcome::Done);
     site.settle(MINUTE);
-    assert_eq!(site.world.record(id).replicas, ids(&[1, 2, 3]));
+    assert_eq!(site.world.record(id).replicas(), ids(&[1, 2, 3]));
 }

@@ -191,7 +191,7 @@ async fn wait_for_metadata(cx: &RequestContext, request: &ProduceRequest) -> Top
     // Shards receive an image before its waiters wake, so leadership in the image is sufficient.
     let is_ready = |image: &Image| {
         if request.acks == 0 {
-            let leads = |id| image.partition(id).and_then(|state| state.leader) == local;
+            let leads = |id| image.partition(id).and_then(|state| state.leader()) == local;
             return all_partitions(image, topics.authorized(request), leads);
         }
         let mut topics = topics.authorized(request);

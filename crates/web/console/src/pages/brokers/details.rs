@@ -123,8 +123,8 @@ fn replicas_of<'a>(
 ) -> Result<Vec<Replica<'a>>, PageError> {
     let show = params.choice("show", &["led", "followed", "out-of-sync"])?;
     let is_shown = |state: &PartitionRecord| match show {
-        "led" => state.leader == Some(id),
-        "followed" => state.leader != Some(id),
+        "led" => state.leader() == Some(id),
+        "followed" => state.leader() != Some(id),
         "out-of-sync" => cx.doubts(id) || is_out_of_sync(image, state, id),
         _ => true,
     };
@@ -134,7 +134,7 @@ fn replicas_of<'a>(
     for topic in visible.filter_map(|name| image.topic(name)) {
         let name = Arc::<str>::from(topic.name.as_str());
         for (index, state) in &topic.partitions {
-            if state.replicas.contains(&id) && is_shown(state) {
+            if state.replicas().contains(&id) && is_shown(state) {
                 rows.push(Replica {
                     key: TopicPartition::new(Arc::clone(&name), index.get()),
                     state,

@@ -5,31 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerEpoch, BrokerId};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
 
-use crate::{BrokerRecord, DiskFault, PartitionRecord, Registration};
-
-/// The number of former directories that a broker's record keeps.
-const FORMER_DIRECTORIES_MAX: usize = 64;
-
-impl BrokerRecord {
-    /// Returns the ids of the former directories, oldest first, and then of the present ones.
-    pub(crate) fn known_directories(&self) -> Vec<Uuid> {
-        [&self.former_directory_ids[..], &self.directory_ids].concat()
-    }
-
-    /// Returns the former directories for when the broker runs on `present`.
-    pub(crate) fn directories_except(&self, present: &[Uuid]) -> Vec<Uuid> {
-        let mut former = self.known_directories();
-        former.retain(|id| !present.contains(id));
-        former.split_off(former.len().saturating_sub(FORMER_DIRECTORIES_MAX))
-    }
-}
+use super::PartitionRecord;
+use super::context::Context;
+use super::membership::{Departure, leave};
+use crate::{BrokerRecord, DiskFault, Registration, ReplicaCondition};
 
 impl PartitionRecord {
     /// Returns the directories that may hold the replica's log, or `None` unless it is offline.
     pub fn awaited_directories(&self, broker_id: BrokerId) -> Option<&BTreeSet<Uuid>> {
-        match self.disk_faults.get(&broker_id)? {
+        match self.disk_fault(broker_id)? {
             DiskFault::Offline { directories, .. } => Some(directories),
             DiskFault::Full => None,
         }
@@ -37,38 +23,67 @@ impl PartitionRecord {
 
     /// Returns whether the replica's log directory has failed or is absent, while others work.
     pub fn is_offline_on(&self, broker_id: BrokerId) -> bool {
-        self.awaited_directories(broker_id).is_some()
+        match self.disk_fault(broker_id) {
+            Some(DiskFault::Offline { .. }) => true,
+            Some(DiskFault::Full) | None => false,
+        }
     }
 
     /// Returns whether the replica's disk is full or stalled, whatever the broker's others are.
     pub(crate) fn is_full_on(&self, broker_id: BrokerId) -> bool {
-        self.disk_faults.get(&broker_id) == Some(&DiskFault::Full)
-    }
-
-    /// Takes a replica offline. An earlier mark stays, because no log has been current since.
-    pub(crate) fn mark_offline<'a>(
-        &mut self,
-        broker: &BrokerRecord,
-        directories: impl Iterator<Item = &'a Uuid>,
-    ) {
-        if !self.is_offline_on(broker.broker_id) {
-            let fault = DiskFault::Offline {
-                directories: directories.copied().collect(),
-                recorded: broker.directory_epoch.recorded,
-                displaced: BTreeMap::new(),
-            };
-            self.disk_faults.insert(broker.broker_id, fault);
-        }
+        self.disk_fault(broker_id) == Some(&DiskFault::Full)
     }
 }
 
-impl Registration {
-    /// Returns each directory's id, with the broker epoch that it holds.
-    pub(crate) fn directories(&self) -> impl Iterator<Item = (Uuid, Option<BrokerEpoch>)> {
-        let epochs = self.directory_epochs.iter().copied();
-        let epochs = epochs.chain(std::iter::repeat(self.directory_epoch.recorded));
-        self.directory_ids.iter().copied().zip(epochs)
-    }
+/// Applies a broker's report about the disk of its replica. Returns `None` if it no longer applies.
+pub(super) fn on_report(
+    record: &mut PartitionRecord,
+    broker: &BrokerRecord,
+    condition: ReplicaCondition,
+    mode: FlushMode,
+    cx: Context<'_>,
+) -> Option<()> {
+    let broker_id = broker.broker_id;
+    let is_offline = record.is_offline_on(broker_id);
+    let fault = match condition {
+        // An earlier mark stays, because no log has been current since.
+        ReplicaCondition::Failed(_) | ReplicaCondition::Full | ReplicaCondition::Writable
+            if is_offline =>
+        {
+            return None;
+        }
+        ReplicaCondition::Failed(directory) => {
+            leave(record, broker_id, Departure::DiskFailed(mode), cx);
+            // A move may have left the log in any of the directories.
+            let directories = broker.directory_ids.iter().copied().chain([directory]);
+            Some(DiskFault::Offline {
+                directories: directories.collect(),
+                recorded: broker.directory_epoch.recorded,
+                displaced: BTreeMap::new(),
+            })
+        }
+        ReplicaCondition::Full => Some(DiskFault::Full),
+        ReplicaCondition::Writable => None,
+        ReplicaCondition::Found(directory) => {
+            let awaited = record.awaited_directories(broker_id)?;
+            if !awaited.contains(&directory) || !broker.directory_ids.contains(&directory) {
+                return None;
+            }
+            None
+        }
+        ReplicaCondition::Lost => {
+            // Require a live leader: one that just died may have held the only other copy.
+            if !is_offline || !cx.electable.brokers.contains(&record.leader()?) {
+                return None;
+            }
+            leave(record, broker_id, Departure::Replaced, cx);
+            // The new leader epoch voids the replica's acknowledgements.
+            record.leader_epoch = record.leader_epoch.next();
+            None
+        }
+    };
+    record.replicas.set_disk_fault(broker_id, fault);
+    Some(())
 }
 
 /// How the directories of a registration differ from those of the previous one.
@@ -104,7 +119,7 @@ impl DirectoryChange {
     }
 
     /// Takes a replica offline if its log may be absent or outdated.
-    pub(crate) fn mark(
+    pub(super) fn mark(
         &self,
         record: &mut PartitionRecord,
         former: &BrokerRecord,
@@ -116,7 +131,7 @@ impl DirectoryChange {
             return;
         }
         let added = self.added.iter().copied();
-        let mut logs = record.absent_logs.iter();
+        let mut logs = record.absent_logs().iter();
         let fault = if let Some(log) = logs.find(|log| log.is_back(registration)) {
             // The partition has had no leader since, so the directories used meanwhile got nothing.
             DiskFault::Offline {
@@ -124,10 +139,13 @@ impl DirectoryChange {
                 recorded: log.recorded,
                 displaced: BTreeMap::new(),
             }
-        } else if let Some(DiskFault::Offline { directories, .. }) =
-            record.disk_faults.get_mut(&broker_id)
-        {
-            return directories.extend(added);
+        } else if is_marked {
+            return record.replicas.update(broker_id, |replica| {
+                match replica.disk_fault.as_deref_mut() {
+                    Some(DiskFault::Offline { directories, .. }) => directories.extend(added),
+                    Some(DiskFault::Full) | None => {}
+                }
+            });
         } else {
             let older = (registration.directories())
                 .filter(|(id, found)| former.directory_ids.contains(id) && *found < recorded);
@@ -140,19 +158,20 @@ impl DirectoryChange {
                 displaced,
             }
         };
-        record.disk_faults.insert(broker_id, fault);
+        record.replicas.set_disk_fault(broker_id, Some(fault));
     }
 }
 
 /// Updates a replica's mark for a new registration: the broker reports a full disk again, and an
 /// older copy of a directory does not count as that directory, while the original does again.
-pub(crate) fn on_registration(
+pub(super) fn on_registration(
     record: &mut PartitionRecord,
     former: &BrokerRecord,
     registration: &Registration,
     broker_epoch: BrokerEpoch,
 ) {
-    match record.disk_faults.get_mut(&registration.broker_id) {
+    let mut fault = record.disk_fault(registration.broker_id).cloned();
+    match &mut fault {
         Some(DiskFault::Offline {
             directories,
             recorded,
@@ -172,7 +191,8 @@ pub(crate) fn on_registration(
                 }
             }
         }
-        Some(DiskFault::Full) => drop(record.disk_faults.remove(&registration.broker_id)),
-        None => {}
+        Some(DiskFault::Full) => fault = None,
+        None => return,
     }
+    (record.replicas).set_disk_fault(registration.broker_id, fault);
 }

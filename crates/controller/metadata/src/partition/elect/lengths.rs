@@ -9,14 +9,14 @@ use crate::{PartitionRecord, ReportedLog};
 /// Returns the election candidates, longest log first. A replica that has not reported ranks above
 /// those known to be empty.
 pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
-    let mut candidates = record.candidates().to_vec();
+    let mut candidates = record.candidates();
     candidates.sort_by_key(|broker| {
-        let mut reports = record.reported_logs.iter();
+        let mut reports = record.reported_logs().iter();
         let log = reports.find(|log| log.broker_id == *broker);
         Reverse(log.map_or((None, Offset::saturating(i64::MAX)), |log| {
             // Ignore epochs after a stale leader: one record from its newer epoch must not outrank
             // a longer log.
-            let epoch = log.last_epoch.filter(|_| !record.leader_was_stale);
+            let epoch = log.last_epoch.filter(|_| !record.leader_was_stale());
             (epoch, log.log_end_offset)
         }))
     });
@@ -26,17 +26,17 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
 /// Returns the replicas with the longest log, by last epoch and then end offset. The result is
 /// empty until the ISR and ELR are empty and every last known ELR member has reported.
 pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
-    if !record.isr.is_empty() || !record.elr.is_empty() {
+    if !record.complete_replicas().is_empty() {
         return Vec::new();
     }
     let length = |broker: &BrokerId| {
-        let mut reports = record.reported_logs.iter();
+        let mut reports = record.reported_logs().iter();
         let log = reports.find(|log| log.broker_id == *broker)?;
         Some((log.last_epoch, log.log_end_offset))
     };
-    let lengths: Option<Vec<_>> = record.last_known_elr.iter().map(length).collect();
+    let lengths: Option<Vec<_>> = record.last_known_elr().iter().map(length).collect();
     let longest = lengths.and_then(|lengths| lengths.into_iter().max());
-    let last_known = record.last_known_elr.iter().copied();
+    let last_known = record.last_known_elr().iter().copied();
     last_known
         .filter(|broker| longest.is_some() && length(broker) == longest)
         .collect()
@@ -46,13 +46,12 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
 /// left the ISR and ELR empty. The result is empty until all replicas have reported, while
 /// a directory with all committed records may come back, and if the logs have diverged.
 pub(super) fn complete_logs(record: &PartitionRecord) -> Vec<BrokerId> {
-    let logs = &record.reported_logs;
+    let logs = record.reported_logs();
     let has_reported = |broker: &BrokerId| logs.iter().any(|log| log.broker_id == *broker);
-    let is_decidable = record.leader_was_stale
-        && record.isr.is_empty()
-        && record.elr.is_empty()
-        && record.absent_logs.is_empty()
-        && record.replicas.iter().all(has_reported);
+    let is_decidable = record.leader_was_stale()
+        && record.complete_replicas().is_empty()
+        && record.absent_logs().is_empty()
+        && record.replicas().iter().all(has_reported);
     if !is_decidable {
         return Vec::new();
     }

@@ -8,8 +8,10 @@
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::sort_by_assignment;
-use crate::{AbsentLog, BrokerRecord, PartitionRecord, Registration};
+use super::PartitionRecord;
+use super::leadership::AbsentLog;
+use super::replicas::{Replica, Standing};
+use crate::{BrokerRecord, Registration};
 
 impl AbsentLog {
     /// Returns whether the registering broker runs on this directory. The directory id does not
@@ -36,58 +38,60 @@ impl AbsentLog {
 
 /// Remembers the directory of the `former` registration, if it had all committed records. Call it
 /// before the replica leaves the ISR and ELR, and only if no other replica can append.
-pub(crate) fn remember(record: &mut PartitionRecord, former: &BrokerRecord) {
+pub(super) fn remember(record: &mut PartitionRecord, former: &BrokerRecord) {
     let broker_id = former.broker_id;
-    let is_recovered = record.recovered_isr.contains(&broker_id);
+    let is_recovered = record.recovered_isr().contains(&broker_id);
     if record.is_complete_on(broker_id) || is_recovered {
-        record.absent_logs.push(AbsentLog {
+        let log = AbsentLog {
             broker_id,
             directory_ids: former.directory_ids.clone(),
             recorded: former.directory_epoch.recorded,
             registered: former.epoch,
             is_recovered,
-        });
+        };
+        record.leadership.update_absent_logs(|logs| logs.push(log));
     }
 }
 
 /// Ties an absent log to the registration with which its directory came back, or forgets the log if
 /// it has lost records meanwhile.
-pub(crate) fn recognize(
+pub(super) fn recognize(
     record: &mut PartitionRecord,
     registration: &Registration,
     broker_epoch: BrokerEpoch,
     lost_records: bool,
 ) {
-    record.absent_logs.retain_mut(|log| {
+    let is_kept = |log: &mut AbsentLog| {
         if !log.is_back(registration) {
             return true;
         }
         log.recorded = log.epoch_in(registration).flatten();
         log.registered = broker_epoch;
         !lost_records
-    });
+    };
+    (record.leadership).update_absent_logs(|logs| logs.retain_mut(is_kept));
 }
 
 /// Returns a recognized log to the ELR when its broker is unfenced. Only then has the directory
 /// recorded an epoch that marks the directory used in between as an older copy.
-pub(crate) fn reinstate(record: &mut PartitionRecord, broker: &BrokerRecord) {
+pub(super) fn reinstate(record: &mut PartitionRecord, broker: &BrokerRecord) {
     if broker.in_service() && broker.directory_epoch.will_record {
         restore(record, broker.broker_id, broker.epoch);
     }
 }
 
 /// Gives a log that was recognized in this broker epoch the standing that it had.
-pub(crate) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: BrokerEpoch) {
+pub(super) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: BrokerEpoch) {
     let is_back = |log: &AbsentLog| log.broker_id == broker_id && log.registered == epoch;
-    let Some(at) = record.absent_logs.iter().position(is_back) else {
+    let Some(at) = record.absent_logs().iter().position(is_back) else {
         return;
     };
-    record.refilling.remove(&broker_id);
-    if record.absent_logs.remove(at).is_recovered {
-        record.recovered_isr.push(broker_id);
-        record.last_known_elr.clone_from(&record.replicas);
+    if record.absent_logs()[at].is_recovered {
+        (record.leadership).update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
+        record.replicas.update(broker_id, Replica::end_refill);
+        record.replicas.set_all_last_known();
     } else {
-        record.elr.push(broker_id);
-        sort_by_assignment(&record.replicas, &mut record.elr);
+        record.replicas.set_standing(broker_id, Standing::Eligible);
     }
+    (record.leadership).update_absent_logs(|logs| drop(logs.remove(at)));
 }

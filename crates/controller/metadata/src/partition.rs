@@ -1,0 +1,324 @@
+//! The state of one partition, and the rules by which it changes.
+//!
+//! Each replica has one state (`replicas.rs`), and the partition has one leadership
+//! (`leadership.rs`). The fields are private to this module. A record changes only through
+//! [`PartitionRecord::after`] (`event.rs`), and only `elect.rs` makes a replica the leader.
+//! `stored.rs` has the form in which records are stored and sent.
+//!
+//! # Invariants
+//! * Every ISR and ELR member has all committed records. A replica enters the ELR only when the ISR
+//!   falls below `min.insync.replicas`, which stops the high watermark (P-5, KIP-966).
+//! * The ELR is empty whenever there is a leader and the ISR has `min.insync.replicas` members.
+//! * An ISR contains an out-of-service broker only if that broker is its sole member.
+
+mod absent;
+mod comparison;
+mod context;
+mod elect;
+mod event;
+mod inherited;
+mod leadership;
+mod membership;
+mod offline;
+mod reassignment;
+mod replica_event;
+mod replicas;
+mod restart;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId};
+
+pub(crate) use context::{Context, Electable, TopicRules};
+pub(crate) use elect::Election;
+pub(crate) use event::Event;
+pub use inherited::Inherited;
+pub(crate) use inherited::{InheritEvent, Undelete};
+use leadership::Leadership;
+pub use leadership::{AbsentLog, LogEnd, ReportedLog};
+pub(crate) use offline::DirectoryChange;
+pub(crate) use reassignment::{MoveEvent, PlacementEvent};
+pub(crate) use replica_event::ReplicaEvent;
+pub use replicas::Members;
+use replicas::{Replicas, Standing};
+pub(crate) use restart::{DataState, FoundLog, Restart};
+pub use stored::{InvalidPartition, PartitionRecord as StoredPartition};
+
+use crate::{Challenge, DiskFault, MissedOutage, RestoreSource};
+
+/// The committed state of a partition.
+///
+/// # Invariants (C-7)
+/// * The leader is in the ISR, unless the topic is deleted.
+/// * Without a leader, the ISR may be one fenced broker, or empty after an unclean restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionRecord {
+    replicas: Replicas,
+    leadership: Leadership,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: PartitionEpoch,
+    recovering: bool,
+    possible_loss: bool,
+    last_unclean_epoch: Option<LeaderEpoch>,
+    adding_replicas: Vec<BrokerId>,
+    removing_replicas: Vec<BrokerId>,
+    removals: BTreeMap<BrokerId, LeaderEpoch>,
+    placement: Placement,
+    /// `None` instead of an empty one, so that equal states compare equal.
+    inherited: Option<Box<Inherited>>,
+}
+
+/// Who decides where a partition's replicas are, and how many.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Placement {
+    is_pinned: bool,
+    is_managed: bool,
+    is_balancing: bool,
+    wanted_replicas: Option<u16>,
+}
+
+impl PartitionRecord {
+    /// Returns the assigned brokers, the preferred leader first.
+    #[inline]
+    pub fn replicas(&self) -> &[BrokerId] {
+        self.replicas.assigned()
+    }
+
+    /// Returns the leader, or `None` if the partition is offline.
+    #[inline]
+    pub fn leader(&self) -> Option<BrokerId> {
+        self.leadership.leader()
+    }
+
+    /// Returns the leader epoch, which increases when the leader changes or a replica is removed.
+    #[inline]
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
+    /// Returns the partition epoch, which increases with every change of this record except of
+    /// [`PartitionRecord::refilling`].
+    #[inline]
+    pub fn partition_epoch(&self) -> PartitionEpoch {
+        self.partition_epoch
+    }
+
+    /// Returns the committed in-sync replicas.
+    #[inline]
+    pub fn isr(&self) -> Members<'_> {
+        (self.replicas).members(|replica| replica.standing == Standing::InSync)
+    }
+
+    /// Returns the eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
+    #[inline]
+    pub fn elr(&self) -> Members<'_> {
+        (self.replicas).members(|replica| replica.standing == Standing::Eligible)
+    }
+
+    /// Returns the replicas that are the best candidates once the ISR and ELR are empty. As a rule
+    /// they are former members that left while nothing could be committed.
+    pub fn last_known_elr(&self) -> Members<'_> {
+        self.replicas.members(|replica| replica.is_last_known)
+    }
+
+    /// Returns the replicas whose log was replaced by an empty one or an older copy, or was damaged
+    /// as the last in-sync one, and that have not been in the ISR since (P-36).
+    pub fn refilling(&self) -> Members<'_> {
+        (self.replicas).members(|replica| replica.standing == Standing::Refilling)
+    }
+
+    /// Returns the ISR and the ELR together.
+    #[inline]
+    fn complete_replicas(&self) -> Members<'_> {
+        (self.replicas).members(|replica| replica.standing.is_complete())
+    }
+
+    /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
+    #[inline]
+    pub fn is_complete_on(&self, broker_id: BrokerId) -> bool {
+        self.complete_replicas().contains(&broker_id)
+    }
+
+    /// Returns whether every broker in the ISR, ELR, last known ELR or refill is assigned (C-7).
+    pub(crate) fn has_only_assigned_members(&self) -> bool {
+        self.replicas.iter().all(|replica| {
+            self.replicas().contains(&replica.broker_id)
+                || (replica.standing == Standing::Behind && !replica.is_last_known)
+        })
+    }
+
+    /// Returns how one of the broker's several disks affects its replica (ADR 47).
+    pub fn disk_fault(&self, broker_id: BrokerId) -> Option<&DiskFault> {
+        self.replicas.get(broker_id)?.disk_fault.as_deref()
+    }
+
+    /// Returns every [`PartitionRecord::disk_fault`], ordered by broker id.
+    pub fn disk_faults(&self) -> impl Iterator<Item = (BrokerId, &DiskFault)> {
+        let replicas = self.replicas.iter();
+        replicas.filter_map(|replica| Some((replica.broker_id, replica.disk_fault.as_deref()?)))
+    }
+
+    /// Returns the outage since which the replica has not been in the ISR. It may have acknowledged
+    /// records that the leader's disk has lost.
+    pub fn missed_outage(&self, broker_id: BrokerId) -> Option<&MissedOutage> {
+        self.replicas.get(broker_id)?.missed_outage.as_deref()
+    }
+
+    /// Returns the replicas that have a [`PartitionRecord::missed_outage`].
+    pub fn uncompared(&self) -> Members<'_> {
+        (self.replicas).members(|replica| replica.missed_outage.is_some())
+    }
+
+    /// Returns the log ends that election candidates reported in their current broker epoch.
+    pub fn reported_logs(&self) -> &[ReportedLog] {
+        (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.reported_logs)
+    }
+
+    /// Returns the log directories that hold all committed records but are not in use.
+    pub fn absent_logs(&self) -> &[AbsentLog] {
+        self.leadership.absent_logs()
+    }
+
+    /// Returns, from a quorum recovery until the next election, the former ISR and ELR members that
+    /// still have their log (P-37).
+    pub fn recovered_isr(&self) -> &[BrokerId] {
+        (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.recovered_isr)
+    }
+
+    /// Returns whether the first election after a quorum recovery is pending.
+    pub fn awaits_all_logs(&self) -> bool {
+        !self.recovered_isr().is_empty()
+    }
+
+    /// Returns whether the last leader lacked committed records, or its whole log (P-34).
+    pub fn leader_was_stale(&self) -> bool {
+        (self.leadership.vacancy()).is_some_and(|vacancy| vacancy.leader_was_stale)
+    }
+
+    /// Returns the claim of an uncompared replica to have more than the last leader.
+    pub fn challenge(&self) -> Option<&Challenge> {
+        self.leadership.vacancy()?.challenge.as_ref()
+    }
+
+    /// Returns the source of a restored partition, until a replica has downloaded its records.
+    pub fn restoring(&self) -> Option<&RestoreSource> {
+        self.leadership.restore_source()
+    }
+
+    /// Returns whether the leader was elected uncleanly and has not reported its log recovered yet.
+    pub fn recovering(&self) -> bool {
+        self.recovering
+    }
+
+    /// Returns whether the last leader was elected because its log was the longest. Records that no
+    /// replica has any more are gone: unflushed ones (P-13), or those newer than every restored
+    /// snapshot.
+    pub fn possible_loss(&self) -> bool {
+        self.possible_loss
+    }
+
+    /// Returns the leader epoch of the last election that was allowed to lose committed records
+    /// (unclean or longest-log). Followers may truncate committed records of earlier epochs only
+    ///
+    pub fn last_unclean_epoch(&self) -> Option<LeaderEpoch> {
+        self.last_unclean_epoch
+    }
+
+    #[inline]
+    pub fn adding_replicas(&self) -> &[BrokerId] {
+        &self.adding_replicas
+    }
+
+    #[inline]
+    pub fn removing_replicas(&self) -> &[BrokerId] {
+        &self.removing_replicas
+    }
+
+    /// Returns, for each broker that a reassignment has ever removed, the leader epoch of its last
+    /// removal: its evidence that it may delete its log (S-20). The entry stays if the broker is
+    /// added again.
+    pub fn removals(&self) -> &BTreeMap<BrokerId, LeaderEpoch> {
+        &self.removals
+    }
+
+    /// Returns whether an operator gave this partition of an internal topic fewer replicas than it
+    /// could have. Its replication factor then does not rise by itself (P-38).
+    pub fn replicas_pinned(&self) -> bool {
+        self.placement.is_pinned
+    }
+
+    /// Returns whether the balancer may move the replicas to level the cluster. It may not if a
+    /// client chose them, or if they were placed before level 2.
+    pub fn managed(&self) -> bool {
+        self.placement.is_managed
+    }
+
+    /// Returns whether the balancer started the reassignment in progress, so that its throttle
+    /// applies.
+    pub fn balancing(&self) -> bool {
+        self.placement.is_balancing
+    }
+
+    /// Returns the replication factor that the partition is to have, while the replicas do not
+    /// tell it.
+    pub fn wanted_replicas(&self) -> Option<u16> {
+        self.placement.wanted_replicas
+    }
+
+    pub(crate) fn has_disk_faults(&self) -> bool {
+        self.disk_faults().next().is_some()
+    }
+
+    /// Returns whether the stored form has a field that level 1 lacks.
+    pub(crate) fn has_level_2_fields(&self) -> bool {
+        self.restoring().is_some()
+            || self.inherited().promotion.is_some()
+            || self.challenge().is_some()
+            || !self.uncompared().is_empty()
+            || self.has_disk_faults()
+            || self.managed()
+            || self.balancing()
+            || self.wanted_replicas().is_some()
+    }
+
+    /// Returns what the log has inherited from an import, an undelete, a restore or a promotion.
+    #[inline]
+    pub fn inherited(&self) -> &Inherited {
+        self.inherited.as_deref().unwrap_or(Inherited::NOTHING)
+    }
+
+    /// Returns whether a retained partition has a marker of this producer since its deletion. Only
+    /// the first one can belong to a transaction that is open in the log.
+    pub fn has_missed_marker(&self, producer_id: ProducerId) -> bool {
+        self.inherited().missed_markers.iter().any(|marker| {
+            marker.producer_id == producer_id && marker.leader_epoch == self.leader_epoch
+        })
+    }
+
+    /// Returns whether the broker is in the ISR or ELR, has reported its log, or is a challenger.
+    pub(crate) fn involves(&self, broker: BrokerId) -> bool {
+        self.is_complete_on(broker)
+            || (self.reported_logs().iter()).any(|log| log.broker_id == broker)
+            || (self.challenge()).is_some_and(|challenge| challenge.challenger == broker)
+    }
+
+    /// Returns the election candidates for when the ISR and ELR are empty: the last known ELR, or
+    /// all replicas if that is empty too.
+    pub(crate) fn candidates(&self) -> Vec<BrokerId> {
+        if self.last_known_elr().is_empty() {
+            self.replicas().to_vec()
+        } else {
+            self.last_known_elr().to_vec()
+        }
+    }
+
+    /// Returns whether a future leader election may rely on this broker's replica.
+    pub fn counts_on(&self, broker: BrokerId) -> bool {
+        self.involves(broker)
+            || self.last_known_elr().contains(&broker)
+            || self.complete_replicas().is_empty() && self.candidates().contains(&broker)
+    }
+}

@@ -1,0 +1,95 @@
+//! Compares logs after an outage, before any replica truncates (R-29, ADR 52).
+//!
+//! A leader that takes over within a live ISR has held its log all along. Any other may have read it
+//! from a disk that lost files or was restored, so a follower with more records may be right. If its
+//! log contains the leader's, it challenges the leader. The controller then ends the leadership, so
+//! that the log stops growing, and elects the challenger if the leader reports the same log again.
+//!
+//! # Invariants
+//! * A challenger is elected only if it has every record of the final log of the last leader.
+//! * A challenge waits only for that leader's report, and only while both brokers are electable.
+
+use ottla_mutants::{Mutant, active};
+use ottla_types::{BrokerId, Level};
+
+use super::PartitionRecord;
+use super::context::Electable;
+use crate::{Challenge, ComparedLog, MissedOutage};
+
+/// Returns whether logs are compared at this level.
+pub(super) fn is_enabled(level: Level) -> bool {
+    level >= Level::V2 && !active(Mutant::TailNotCompared)
+}
+
+/// Updates the comparisons for a change of a partition. `before` is `None` for a new or
+/// undeleted one.
+pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecord) {
+    let (replicas, isr) = (after.replicas().to_vec(), after.isr().to_vec());
+    let ends_outage = after.leader().is_some_and(|leader| {
+        before.map_or(after.inherited().undeleted, |before| {
+            before.leader().is_none() || !before.isr().contains(&leader)
+        })
+    });
+    if ends_outage {
+        let outage = MissedOutage {
+            ended_in: after.leader_epoch,
+            witnesses: isr.iter().copied().collect(),
+        };
+        for &broker_id in replicas.iter().filter(|id| !isr.contains(id)) {
+            after.replicas.update(broker_id, |replica| {
+                (replica.missed_outage).get_or_insert_with(|| Box::new(outage.clone()));
+            });
+        }
+    }
+    // A replica that has copied its log from the leader does not confirm that log.
+    let is_witness = |id: &&BrokerId| {
+        before.is_some_and(|before| {
+            before.missed_outage(**id).is_some()
+                && !before.refilling().contains(id)
+                && !before.adding_replicas.contains(id)
+        })
+    };
+    after.replicas.update_known(|replica| {
+        if isr.contains(&replica.broker_id) || !replicas.contains(&replica.broker_id) {
+            replica.missed_outage = None;
+        } else if let Some(outage) = &mut replica.missed_outage {
+            outage.witnesses.extend(isr.iter().filter(is_witness));
+        }
+    });
+}
+
+/// Ends the leadership for a follower whose log contains `leader_log`, if it may challenge.
+pub(super) fn begin(record: &mut PartitionRecord, challenger: BrokerId, leader_log: ComparedLog) {
+    if record.missed_outage(challenger).is_some()
+        && !record.recovering
+        && let Some(leader) = record.leader()
+    {
+        record.leadership.vacate();
+        record.leadership.update_vacancy(|vacancy| {
+            vacancy.challenge = Some(Challenge {
+                challenger,
+                leader,
+                leader_log,
+            });
+        });
+    }
+}
+
+/// Returns whether the election must wait for the challenged leader's report. Drops a challenge
+/// that has lost either replica.
+pub(super) fn is_pending(record: &mut PartitionRecord, electable: &Electable) -> bool {
+    let is_pending = record.challenge().is_some_and(|challenge| {
+        record.isr().contains(&challenge.leader)
+            && record.replicas().contains(&challenge.challenger)
+            && electable.brokers.contains(&challenge.leader)
+            && electable.brokers.contains(&challenge.challenger)
+    });
+    if !is_pending {
+        end(record);
+    }
+    is_pending
+}
+
+pub(super) fn end(record: &mut PartitionRecord) {
+    (record.leadership).update_vacancy(|vacancy| vacancy.challenge = None);
+}

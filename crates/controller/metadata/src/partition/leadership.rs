@@ -1,0 +1,171 @@
+//! Who leads a partition, and what the controller collects for an election while nobody does.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+
+use crate::{Challenge, RestoreSource};
+
+/// Whether a partition has a leader. An election discards the data of the other variants.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Leadership {
+    Led(BrokerId),
+    Vacant(Box<Vacancy>),
+    /// No replica has downloaded the records of a restored partition yet (P-63).
+    Restoring(Box<RestoreSource>),
+    /// The record of a deleted topic goes on naming its last leader, but nothing is appended. It is
+    /// `Led` until a log goes absent.
+    Retained {
+        last_leader: BrokerId,
+        /// Never empty.
+        absent_logs: Vec<AbsentLog>,
+    },
+}
+
+/// What is known about a partition without a leader. Its causes can coincide: a quorum recovery
+/// may follow a stale leader or a challenge.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Vacancy {
+    /// Ordered by broker id. In flush mode `page`, the longest log is elected once all of the last
+    /// known ELR have reported.
+    pub(super) reported_logs: Vec<ReportedLog>,
+    /// In the order in which they went absent.
+    pub(super) absent_logs: Vec<AbsentLog>,
+    /// After a quorum recovery, the former ISR and then ELR members that still have their log.
+    /// Meanwhile all replicas are in the last known ELR (P-37).
+    pub(super) recovered_isr: Vec<BrokerId>,
+    /// If set, a newer leader epoch does not imply a more complete log (R-23, P-34).
+    pub(super) leader_was_stale: bool,
+    pub(super) challenge: Option<Challenge>,
+}
+
+impl Default for Leadership {
+    fn default() -> Leadership {
+        Leadership::Vacant(Box::default())
+    }
+}
+
+impl Leadership {
+    #[inline]
+    pub(super) fn leader(&self) -> Option<BrokerId> {
+        match self {
+            Leadership::Led(leader)
+            | Leadership::Retained {
+                last_leader: leader,
+                ..
+            } => Some(*leader),
+            Leadership::Vacant(_) | Leadership::Restoring(_) => None,
+        }
+    }
+
+    pub(super) fn vacancy(&self) -> Option<&Vacancy> {
+        match self {
+            Leadership::Vacant(vacancy) => Some(vacancy),
+            Leadership::Led(_) | Leadership::Restoring(_) | Leadership::Retained { .. } => None,
+        }
+    }
+
+    pub(super) fn restore_source(&self) -> Option<&RestoreSource> {
+        match self {
+            Leadership::Restoring(source) => Some(source),
+            Leadership::Led(_) | Leadership::Vacant(_) | Leadership::Retained { .. } => None,
+        }
+    }
+
+    pub(super) fn absent_logs(&self) -> &[AbsentLog] {
+        match self {
+            Leadership::Vacant(vacancy) => &vacancy.absent_logs,
+            Leadership::Retained { absent_logs, .. } => absent_logs,
+            Leadership::Led(_) | Leadership::Restoring(_) => &[],
+        }
+    }
+
+    /// Ends the leadership, if there is one.
+    pub(super) fn vacate(&mut self) {
+        if self.leader().is_some() {
+            *self = Leadership::Vacant(Box::new(Vacancy {
+                absent_logs: self.absent_logs().to_vec(),
+                ..Vacancy::default()
+            }));
+        }
+    }
+
+    /// Ends the leadership if this broker has it.
+    pub(super) fn depose(&mut self, broker_id: BrokerId) {
+        if self.leader() == Some(broker_id) {
+            self.vacate();
+        }
+    }
+
+    /// Changes the vacancy, if there is one.
+    pub(super) fn update_vacancy(&mut self, change: impl FnOnce(&mut Vacancy)) {
+        if let Leadership::Vacant(vacancy) = self {
+            change(vacancy);
+        }
+    }
+
+    pub(super) fn update_absent_logs(&mut self, change: impl FnOnce(&mut Vec<AbsentLog>)) {
+        let Some(last_leader) = self.leader() else {
+            return self.update_vacancy(|vacancy| change(&mut vacancy.absent_logs));
+        };
+        let mut absent_logs = self.absent_logs().to_vec();
+        change(&mut absent_logs);
+        *self = if absent_logs.is_empty() {
+            Leadership::Led(last_leader)
+        } else {
+            Leadership::Retained {
+                last_leader,
+                absent_logs,
+            }
+        };
+    }
+
+    /// Discards the log end that a broker reported earlier.
+    pub(super) fn forget_report(&mut self, broker_id: BrokerId) {
+        self.update_vacancy(|vacancy| {
+            (vacancy.reported_logs).retain(|log| log.broker_id != broker_id);
+        });
+    }
+}
+
+/// The log end that a replica reported while its partition had no leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReportedLog {
+    pub broker_id: BrokerId,
+    /// The broker epoch in which the report was sent.
+    pub broker_epoch: BrokerEpoch,
+    /// The leader epoch of the log's last record; `None` for an empty log.
+    pub last_epoch: Option<LeaderEpoch>,
+    pub log_end_offset: Offset,
+    /// The reported ends of the other logs that are a prefix of this one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub contains: BTreeSet<LogEnd>,
+}
+
+/// The leader epoch of a log's last record and its end offset, which identify its contents.
+pub type LogEnd = (Option<LeaderEpoch>, Offset);
+
+impl ReportedLog {
+    pub fn end(&self) -> LogEnd {
+        (self.last_epoch, self.log_end_offset)
+    }
+}
+
+/// A former ISR or ELR member's log, in a directory that its broker no longer runs on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AbsentLog {
+    pub broker_id: BrokerId,
+    /// The directory ids of the broker's last registration on it.
+    pub directory_ids: Vec<Uuid>,
+    /// The broker epoch that the directory holds, unless it holds `registered`.
+    pub recorded: Option<BrokerEpoch>,
+    /// The broker epoch of the last registration on the directory.
+    pub registered: BrokerEpoch,
+    /// Whether it was in sync only as far as the survivor of a quorum recovery knew (P-37).
+    pub is_recovered: bool,
+}

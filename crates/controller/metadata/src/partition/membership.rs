@@ -1,0 +1,148 @@
+//! How replicas join and leave the ISR, the ELR and the last known ELR.
+
+use ottla_types::{BrokerId, FlushMode};
+
+use super::PartitionRecord;
+use super::context::Context;
+use super::replicas::{Replica, Standing};
+
+/// Why a replica stops serving, which decides what its log is still worth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// Its log is intact.
+    Stopped,
+    /// It may have lost data.
+    Unclean,
+    /// It is known to have lost durable records (P-34).
+    Damaged(FlushMode),
+    /// Its log directory has failed (P-25).
+    DiskFailed(FlushMode),
+    /// It has no log, which may never have been created (P-11).
+    Missing { compares_logs: bool },
+    /// Its disk was replaced by an empty one or an older copy.
+    Replaced,
+}
+
+/// Ends a replica's leadership, and gives it the standing that its log deserves.
+pub(super) fn leave(
+    record: &mut PartitionRecord,
+    broker_id: BrokerId,
+    departure: Departure,
+    cx: Context<'_>,
+) {
+    record.leadership.depose(broker_id);
+    let is_only_copy = (record.complete_replicas().iter()).all(|id| *id == broker_id);
+    match departure {
+        // The last ISR member stays, because it is known to have all committed records.
+        Departure::Stopped => {
+            let mut isr = record.isr().to_vec();
+            if isr.len() > 1 && isr.contains(&broker_id) {
+                isr.retain(|member| *member != broker_id);
+                replace_isr(record, &isr, cx.rules.min_isr_of(record));
+                add_to_last_known_elr(record, broker_id, cx);
+            }
+        }
+        Departure::Unclean => distrust(record, broker_id, cx),
+        Departure::Damaged(mode) => {
+            distrust(record, broker_id, cx);
+            if is_only_copy && record.last_known_elr().contains(&broker_id) {
+                // Even a replica that fell out of sync may have more, so all become candidates: for
+                // the longest-log election in flush mode `page`, and for an operator's otherwise.
+                match mode {
+                    FlushMode::Page => record.replicas.set_all_last_known(),
+                    FlushMode::Ack => record.replicas.set_last_known(&[]),
+                }
+                record.replicas.set_standing(broker_id, Standing::Refilling);
+            }
+        }
+        Departure::DiskFailed(mode) => {
+            record.leadership.forget_report(broker_id);
+            // In flush mode `ack`, the acknowledged records are on the disk and may come back.
+            if !(is_only_copy && mode == FlushMode::Ack) {
+                distrust(record, broker_id, cx);
+            }
+        }
+        // The partition must come online without an operator. So all replicas report their logs, as
+        // after a stale leader, or else the replica stays a member.
+        Departure::Missing { compares_logs } if is_only_copy => {
+            if compares_logs && record.is_complete_on(broker_id) {
+                record.replicas.set_standing(broker_id, Standing::Refilling);
+                record.replicas.set_last_known(&[]);
+                (record.leadership).update_vacancy(|vacancy| vacancy.leader_was_stale = true);
+            }
+        }
+        // It also leaves the last known ELR, because any other replica may have more data.
+        Departure::Missing { .. } | Departure::Replaced => {
+            record.replicas.update(broker_id, |replica| {
+                replica.standing = Standing::Refilling;
+                replica.is_last_known = false;
+            });
+        }
+    }
+}
+
+/// Takes a replica out of the ISR and ELR. It may enter the last known ELR, in case the other
+/// replicas lost data too.
+fn distrust(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) {
+    if record.is_complete_on(broker_id) {
+        record.replicas.update(broker_id, Replica::demote);
+        add_to_last_known_elr(record, broker_id, cx);
+    }
+}
+
+/// Adds a former member to the last known ELR if the partition has no live leader or is below its
+/// min ISR. Nothing is committed in that state, so its log may be the longest after a power loss on
+/// all replicas.
+fn add_to_last_known_elr(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) {
+    let is_led = (record.leader()).is_some_and(|leader| cx.electable.brokers.contains(&leader));
+    let commits = is_led && record.isr().len() >= cx.rules.min_isr_of(record);
+    if !record.is_complete_on(broker_id) && !commits {
+        (record.replicas).update(broker_id, |replica| replica.is_last_known = true);
+    }
+}
+
+/// Replaces the ISR. If it is then below the min ISR, the removed members enter the ELR.
+pub(super) fn replace_isr(record: &mut PartitionRecord, isr: &[BrokerId], min_isr: usize) {
+    record.replicas.update_known(|replica| {
+        if replica.standing == Standing::InSync {
+            replica.standing = Standing::Eligible;
+        }
+    });
+    for &member in isr {
+        record.replicas.set_standing(member, Standing::InSync);
+    }
+    clear_elr_at_min_isr(record, min_isr);
+}
+
+/// Clears the ELR once there is a leader and the min ISR is met, because records are then committed
+/// without the ELR members.
+pub(super) fn clear_elr_at_min_isr(record: &mut PartitionRecord, min_isr: usize) {
+    if record.leader().is_some() && record.isr().len() >= min_isr {
+        record.replicas.update_known(|replica| {
+            if replica.standing == Standing::Eligible {
+                replica.demote();
+            }
+        });
+    }
+}
+
+/// Replaces the assignment. The brokers that it drops lose their standing and their part in the
+/// next election.
+pub(super) fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
+    let stays = |id: &BrokerId| replicas.contains(id);
+    record.replicas.update_known(|replica| {
+        if !stays(&replica.broker_id) {
+            replica.standing = Standing::Behind;
+            replica.is_last_known = false;
+        }
+    });
+    if record.leader().is_some_and(|leader| !stays(&leader)) {
+        record.leadership.vacate();
+    }
+    record.leadership.update_vacancy(|vacancy| {
+        vacancy.recovered_isr.retain(stays);
+        vacancy.reported_logs.retain(|log| stays(&log.broker_id));
+        vacancy.absent_logs.retain(|log| stays(&log.broker_id));
+    });
+    record.replicas.assign(replicas);
+}

@@ -1,0 +1,186 @@
+//! What happens to one replica or is reported by it, and the election that follows.
+
+use ottla_types::{BrokerId, FlushMode};
+
+use super::context::Context;
+use super::elect::{elect, elect_with, hand_over, lead_alone, move_leader_to_fitter};
+use super::leadership::ReportedLog;
+use super::membership::{Departure, leave, replace_isr};
+use super::reassignment::complete;
+use super::replicas::{Replica, Standing};
+use super::restart::{FoundLog, Restart, on_restart};
+use super::{PartitionRecord, absent, comparison, offline};
+use crate::{BrokerRecord, ComparedLog, ReplicaCondition};
+
+/// An event that concerns one broker's replica.
+pub(crate) enum ReplicaEvent<'a> {
+    /// Its broker was fenced, or is shutting down.
+    Stopped,
+    /// Its broker has registered again.
+    Restarted(&'a Restart<'a>, FoundLog<'a>),
+    /// Its broker is ready.
+    Unfenced(&'a BrokerRecord),
+    /// All of its broker's log directories have failed (P-25).
+    StorageFailed(FlushMode),
+    /// Its broker reports on one of several disks (ADR 47).
+    DiskReported {
+        broker: &'a BrokerRecord,
+        condition: ReplicaCondition,
+        mode: FlushMode,
+    },
+    /// Its broker has become more or less fit to lead, by disk space or maintenance (P-23).
+    FitnessChanged,
+    /// Its running broker found the log damaged (P-28).
+    Damaged,
+    /// As a follower, it found that the leader lacks committed records.
+    FoundLeaderStale,
+    /// It reports its log end for an election.
+    LogEnd(ReportedLog),
+    /// It challenges the leader, or answers a challenge, with the leader's log.
+    Compared(ComparedLog),
+    /// As the leader, it proposes an ISR that the caller has validated (KIP-497).
+    ProposedIsr {
+        isr: &'a [BrokerId],
+        is_recovered: bool,
+    },
+}
+
+/// Returns `None` if the event does not apply.
+pub(super) fn on_event(
+    record: &mut PartitionRecord,
+    broker_id: BrokerId,
+    event: ReplicaEvent<'_>,
+    cx: Context<'_>,
+) -> Option<()> {
+    match event {
+        ReplicaEvent::Stopped => {
+            leave(record, broker_id, Departure::Stopped, cx);
+            elect(record, cx);
+        }
+        ReplicaEvent::Restarted(restart, log) => {
+            on_restart(record, restart, log, cx);
+            elect(record, cx);
+        }
+        ReplicaEvent::Unfenced(broker) => {
+            absent::reinstate(record, broker);
+            elect(record, cx);
+            complete(record, cx);
+        }
+        ReplicaEvent::StorageFailed(mode) => {
+            leave(record, broker_id, Departure::DiskFailed(mode), cx);
+            elect(record, cx);
+        }
+        ReplicaEvent::DiskReported {
+            broker,
+            condition,
+            mode,
+        } => {
+            offline::on_report(record, broker, condition, mode, cx)?;
+            elect(record, cx);
+            complete(record, cx);
+            move_leader_to_fitter(record, cx.electable);
+        }
+        ReplicaEvent::FitnessChanged => move_leader_to_fitter(record, cx.electable),
+        ReplicaEvent::Damaged => on_damage(record, broker_id, cx)?,
+        ReplicaEvent::FoundLeaderStale => on_stale_leader(record, broker_id, cx)?,
+        ReplicaEvent::LogEnd(log) => {
+            record.leadership.forget_report(broker_id);
+            record.leadership.update_vacancy(|vacancy| {
+                vacancy.reported_logs.push(log);
+                vacancy.reported_logs.sort_by_key(|known| known.broker_id);
+            });
+            elect(record, cx);
+        }
+        ReplicaEvent::Compared(leader_log) => on_comparison(record, broker_id, leader_log, cx)?,
+        ReplicaEvent::ProposedIsr { isr, is_recovered } => {
+            record.recovering &= !is_recovered;
+            replace_isr(record, isr, cx.rules.min_isr_of(record));
+            // The leader is evidently alive, so the fallback election candidates are no longer needed.
+            record.replicas.set_last_known(&[]);
+            complete(record, cx);
+            move_leader_to_fitter(record, cx.electable);
+        }
+    }
+    Some(())
+}
+
+/// Removes a damaged replica from the ISR and ELR, if another replica with all committed records
+/// leads. Returns `None` if nothing can safely change.
+fn on_damage(record: &mut PartitionRecord, damaged: BrokerId, cx: Context<'_>) -> Option<()> {
+    if record.leader().is_none() || !record.replicas().contains(&damaged) {
+        return None;
+    }
+    let electable = cx.electable.for_partition(record);
+    let mut without = record.clone();
+    without.replicas.update(damaged, Replica::demote);
+    without.leadership.depose(damaged);
+    elect_with(&mut without, cx, false);
+    // Require a live leader: one that just died may have held the only other copy.
+    let leader = electable.first_of(&[without.leader()?])?;
+    // While another replica is catching up, only move the leadership. Keeping the damaged replica
+    // in the ISR is safer than dropping below the min ISR or relying on one copy.
+    let isr = record.isr();
+    let returns =
+        |id: &BrokerId| *id != damaged && !isr.contains(id) && electable.brokers.contains(id);
+    let is_needed = isr.contains(&damaged) && without.isr().len() < cx.rules.min_isr_of(record);
+    if is_needed && isr.contains(&leader) && record.replicas().iter().any(returns) {
+        if record.leader() == Some(leader) {
+            return None;
+        }
+        hand_over(record, &[leader], cx.electable)?;
+    } else {
+        *record = without;
+    }
+    Some(())
+}
+
+/// Removes a leader that lacks committed records. Returns `None` unless `reporter` follows one.
+fn on_stale_leader(
+    record: &mut PartitionRecord,
+    reporter: BrokerId,
+    cx: Context<'_>,
+) -> Option<()> {
+    if record.leader()? == reporter || !record.replicas().contains(&reporter) {
+        return None;
+    }
+    record.leadership.vacate();
+    (record.leadership).update_vacancy(|vacancy| vacancy.leader_was_stale = true);
+    // Replicas in sync with the stale leader lack the same records.
+    record.replicas.update_known(|replica| {
+        if replica.standing == Standing::InSync && replica.broker_id != reporter {
+            replica.demote();
+        }
+    });
+    record.replicas.set_last_known(&[]);
+    elect_with(record, cx, false);
+    if record.leader().is_none() && cx.rules.unclean_leader_election {
+        // The topic prefers availability, and the reporter is the best replica known.
+        record.replicas.set_last_known(&[reporter]);
+        elect_with(record, cx, true);
+    }
+    Some(())
+}
+
+/// Begins or decides a challenge. Returns `None` if the report does neither.
+fn on_comparison(
+    record: &mut PartitionRecord,
+    reporter: BrokerId,
+    leader_log: ComparedLog,
+    cx: Context<'_>,
+) -> Option<()> {
+    let electable = cx.electable.for_partition(record);
+    let Some(challenge) = record.challenge().cloned() else {
+        comparison::begin(record, reporter, leader_log);
+        return comparison::is_pending(record, &electable).then_some(());
+    };
+    if reporter != challenge.leader {
+        return None;
+    }
+    if comparison::is_pending(record, &electable) && leader_log == challenge.leader_log {
+        lead_alone(record, challenge.challenger, cx.rules.min_isr_of(record));
+    } else {
+        comparison::end(record);
+        elect(record, cx);
+    }
+    Some(())
+}

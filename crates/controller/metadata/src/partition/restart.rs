@@ -1,0 +1,174 @@
+//! What a replica is still worth after its broker has restarted, or after the controller quorum was
+//! recovered from one survivor.
+
+use ottla_mutants::{Mutant, active};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
+
+use super::context::Context;
+use super::membership::{Departure, leave};
+use super::offline::{self, DirectoryChange};
+use super::replicas::{Replica, Standing};
+use super::{PartitionRecord, absent, comparison};
+use crate::{BrokerRecord, Registration};
+
+/// The state in which a restarted broker found its data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DataState {
+    /// All previously stored data is intact.
+    Clean,
+    /// Some previously stored data may be lost.
+    Unclean,
+    /// The previous log directories are missing or were replaced by an older copy.
+    Replaced,
+}
+
+/// What a new registration says about all of a broker's replicas.
+pub(crate) struct Restart<'a> {
+    /// `None` if the broker was not registered. It then has replicas only in deleted topics.
+    pub(crate) former: Option<&'a BrokerRecord>,
+    pub(crate) registration: &'a Registration,
+    pub(crate) broker_epoch: BrokerEpoch,
+    pub(crate) data: DataState,
+    /// Set if each replica is judged by the one of several directories that holds it (ADR 47).
+    pub(crate) change: Option<DirectoryChange>,
+    pub(crate) level: Level,
+}
+
+/// What a new registration says about one log.
+#[derive(Clone, Copy)]
+pub(crate) struct FoundLog<'a> {
+    pub(crate) is_damaged: bool,
+    pub(crate) is_missing: bool,
+    /// Looks up the log's flush mode, given the broker's default.
+    pub(crate) flush_mode: &'a dyn Fn(FlushMode) -> FlushMode,
+}
+
+impl FoundLog<'_> {
+    fn has_lost_records(&self, registration: &Registration) -> bool {
+        let lost_its_tail = |unset| (self.flush_mode)(unset) == FlushMode::Page;
+        self.is_damaged || registration.power_cut.is_some_and(lost_its_tail)
+    }
+}
+
+/// Updates the replica of a restarted broker, depending on whether it may have lost data.
+pub(super) fn on_restart(
+    record: &mut PartitionRecord,
+    restart: &Restart<'_>,
+    log: FoundLog<'_>,
+    cx: Context<'_>,
+) {
+    let (registration, broker_epoch) = (restart.registration, restart.broker_epoch);
+    let broker_id = registration.broker_id;
+    record.leadership.depose(broker_id);
+    record.leadership.forget_report(broker_id);
+    if let Some(former) = restart.former {
+        offline::on_registration(record, former, registration, broker_epoch);
+        if let Some(change) = &restart.change {
+            change.mark(record, former, registration);
+        }
+    }
+    // What an offline replica is worth does not depend on the directories in use.
+    let is_offline = record.is_offline_on(broker_id);
+    let is_replaced = restart.data == DataState::Replaced && !is_offline;
+    let lost_records = (registration.unclean && !is_offline) || log.has_lost_records(registration);
+    let is_unclean = lost_records || (restart.data != DataState::Clean && !is_offline);
+    let is_incomplete = lost_records || log.is_missing;
+    absent::recognize(record, registration, broker_epoch, is_incomplete);
+    let distrusts = !active(Mutant::UncleanStaysEligible);
+    if let Some(former) = restart.former
+        && is_replaced
+        && record.leader().is_none()
+        && distrusts
+    {
+        absent::remember(record, former);
+    }
+    if record.awaits_all_logs() {
+        // The replica stays a candidate: its report will show what it has.
+        if is_replaced {
+            record.replicas.set_standing(broker_id, Standing::Refilling);
+        }
+        if is_replaced || log.is_damaged {
+            lose_recovered_replica(record, broker_id);
+        }
+        return;
+    }
+    let mode = || (log.flush_mode)(registration.default_flush_mode);
+    let departure = if is_replaced && distrusts {
+        Departure::Replaced
+    } else if log.is_damaged && distrusts {
+        Departure::Damaged(mode())
+    } else if is_unclean && distrusts {
+        Departure::Unclean
+    } else if !registration.offline_directories.is_empty() {
+        Departure::DiskFailed(mode())
+    } else if log.is_missing {
+        let compares_logs = comparison::is_enabled(restart.level);
+        Departure::Missing { compares_logs }
+    } else {
+        Departure::Stopped
+    };
+    leave(record, broker_id, departure, cx);
+}
+
+/// Stops relying on a deleted topic's log that a restarted broker may have lost records of.
+/// If the broker runs on another directory, they may come back.
+pub(super) fn on_restart_while_retained(
+    record: &mut PartitionRecord,
+    restart: &Restart<'_>,
+    log: FoundLog<'_>,
+) {
+    let (registration, broker_epoch) = (restart.registration, restart.broker_epoch);
+    let broker_id = registration.broker_id;
+    if let Some(former) = restart.former
+        && restart.data == DataState::Replaced
+    {
+        absent::remember(record, former);
+    }
+    let lost_records = log.has_lost_records(registration);
+    let has_outdated = (restart.change.as_ref()).is_some_and(|change| change.has_outdated);
+    if lost_records || has_outdated || restart.data != DataState::Clean {
+        record.replicas.update(broker_id, Replica::demote);
+        lose_recovered_replica(record, broker_id);
+    }
+    absent::recognize(record, registration, broker_epoch, lost_records);
+    absent::restore(record, broker_id, broker_epoch);
+}
+
+/// Trusts no ISR after a quorum recovery: the partition waits for the log ends of all its replicas
+/// (P-37).
+pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
+    let members = [record.isr().to_vec(), record.elr().to_vec()].concat();
+    record.replicas.update_known(Replica::demote);
+    record.leadership.vacate();
+    record.leadership.update_vacancy(|vacancy| {
+        vacancy.reported_logs.clear();
+        vacancy.recovered_isr.extend(members);
+        if !vacancy.recovered_isr.is_empty() {
+            vacancy.absent_logs.clear();
+        } else if level >= Level::V2 {
+            // The survivor may have missed the return of these logs, and what was committed since.
+            for log in &mut vacancy.absent_logs {
+                log.is_recovered = true;
+            }
+        }
+    });
+    if let Some(&first) = record.recovered_isr().first() {
+        record.replicas.set_all_last_known();
+        if active(Mutant::RecoveryTrustsIsr) {
+            record.replicas.set_last_known(&[first]);
+        }
+    }
+}
+
+/// Notes that a replica lost its log after a quorum recovery. Once that is true of every replica
+/// that was known to be in sync, only an unclean election remains.
+fn lose_recovered_replica(record: &mut PartitionRecord, broker_id: BrokerId) {
+    if record.recovered_isr().contains(&broker_id) {
+        record.leadership.update_vacancy(|vacancy| {
+            vacancy.recovered_isr.retain(|member| *member != broker_id);
+        });
+        if !record.awaits_all_logs() {
+            record.replicas.set_last_known(&[]);
+        }
+    }
+}
