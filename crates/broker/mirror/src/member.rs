@@ -10,7 +10,10 @@ use ottla_broker::LedLog;
 use ottla_coordinator::GroupError;
 use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
-use ottla_rpc::peer::{call::Body, reply};
+use ottla_rpc::{
+    convert::PeerFailure,
+    peer::{call::Body, reply},
+};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
@@ -28,7 +31,7 @@ const FAILING_MIN: Duration = Duration::from_secs(10);
 pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<Reply, MirrorError> {
     let reply = async {
         if broker == cx.broker.broker_id() {
-            return Some(serve(cx, call).await.map_err(|error| error.to_string()));
+            return Some(serve(cx, call).await.map_err(PeerFailure::new));
         }
         let reply = cx.peers.call_message(broker, Body::Mirror(call.into()));
         let reply::Body::Mirror(reply) = reply.await? else {
@@ -37,7 +40,7 @@ pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<R
         decode_reply(reply).ok()
     };
     let reply = timeout(CALL_TIMEOUT, reply).await.ok().flatten();
-    (reply.unwrap_or_else(|| Err("it does not respond".to_owned())))
+    (reply.unwrap_or_else(|| Err(PeerFailure::new("it does not respond"))))
         .map_err(|reason| MirrorError::Interrupted(format!("broker {broker}: {reason}")))
 }
 

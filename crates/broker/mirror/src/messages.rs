@@ -88,8 +88,9 @@ pub(crate) fn encode_reply(reply: Result<Reply, impl Display>) -> proto::MirrorR
     proto::MirrorReply { kind: Some(kind) }
 }
 
-/// The inner error is the peer's own description of why the call failed.
-pub(crate) fn decode_reply(reply: proto::MirrorReply) -> Result<Result<Reply, String>, Malformed> {
+pub(crate) fn decode_reply(
+    reply: proto::MirrorReply,
+) -> Result<Result<Reply, convert::PeerFailure>, Malformed> {
     Ok(Ok(match convert::required(reply.kind, "kind")? {
         mirror_reply::Kind::Progress(all) => {
             Reply::Progress(convert::each(all.partitions, decode_progress)?)
@@ -101,7 +102,7 @@ pub(crate) fn decode_reply(reply: proto::MirrorReply) -> Result<Result<Reply, St
         mirror_reply::Kind::Status(all) => {
             Reply::Status(convert::each(all.mirrors, decode_status)?)
         }
-        mirror_reply::Kind::Failure(reason) => return Ok(Err(reason)),
+        mirror_reply::Kind::Failure(reason) => return Ok(Err(convert::PeerFailure { reason })),
     }))
 }
 

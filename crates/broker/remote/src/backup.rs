@@ -13,6 +13,7 @@ use ottla_bucket::{BucketError, Part, Point, names};
 use ottla_config::BACKUP_RETENTION_MS;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{Image, PartitionRecord, PointId, Record};
+use ottla_rpc::convert::PeerFailure;
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
@@ -294,12 +295,7 @@ impl<'a> Rounds<'a> {
         let call_one = |&broker: &BrokerId| async move {
             let reply = async {
                 if broker == cx.broker.broker_id() {
-                    return Some(
-                        self.member
-                            .serve(cx, call)
-                            .await
-                            .map_err(|error| error.to_string()),
-                    );
+                    return Some(self.member.serve(cx, call).await.map_err(PeerFailure::new));
                 }
                 decode_reply(cx.peers.call(broker, call.into()).await?).ok()
             };
@@ -310,8 +306,8 @@ impl<'a> Rounds<'a> {
                 .await
                 .ok()
                 .flatten();
-            let reply =
-                reply.unwrap_or_else(|| Err("it does not respond, or has no bucket".to_owned()));
+            let reply = reply
+                .unwrap_or_else(|| Err(PeerFailure::new("it does not respond, or has no bucket")));
             reply.map_err(|reason| RemoteError::Member { broker, reason })
         };
         join_all(Vec::from_iter(brokers.iter().map(call_one)))

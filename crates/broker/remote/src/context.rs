@@ -41,7 +41,10 @@ pub enum RemoteError {
     Stopping,
     /// A broker did not take its part in a backup round. It has sent the reason, or no response.
     #[error("broker {broker}: {reason}")]
-    Member { broker: BrokerId, reason: String },
+    Member {
+        broker: BrokerId,
+        reason: ottla_rpc::convert::PeerFailure,
+    },
     /// It needs an operator.
     #[error("{0}")]
     Refused(String),

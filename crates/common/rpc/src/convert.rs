@@ -14,6 +14,21 @@ use crate::{controller, peer};
 #[error("malformed field {0}")]
 pub struct Malformed(pub &'static str);
 
+/// Why another broker did not serve a call, in that broker's words.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct PeerFailure {
+    pub reason: String,
+}
+
+impl PeerFailure {
+    pub fn new(reason: impl std::fmt::Display) -> PeerFailure {
+        PeerFailure {
+            reason: reason.to_string(),
+        }
+    }
+}
+
 /// Parses a 16-byte field as a UUID.
 ///
 /// # Errors

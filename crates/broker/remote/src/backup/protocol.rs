@@ -114,8 +114,9 @@ pub(crate) fn encode_reply(reply: Result<Report, impl Display>) -> proto::Backup
     proto::BackupReply { kind: Some(kind) }
 }
 
-/// The inner error is the peer's own description of why the call failed.
-pub(super) fn decode_reply(reply: proto::BackupReply) -> Result<Result<Report, String>, Malformed> {
+pub(super) fn decode_reply(
+    reply: proto::BackupReply,
+) -> Result<Result<Report, convert::PeerFailure>, Malformed> {
     Ok(match convert::required(reply.kind, "kind")? {
         backup_reply::Kind::Report(report) => Ok(Report {
             part: Part {
@@ -124,7 +125,7 @@ pub(super) fn decode_reply(reply: proto::BackupReply) -> Result<Result<Report, S
             },
             unknown: convert::each(report.unknown, TryInto::try_into)?,
         }),
-        backup_reply::Kind::Failure(reason) => Err(reason),
+        backup_reply::Kind::Failure(reason) => Err(convert::PeerFailure { reason }),
     })
 }
 
