@@ -364,6 +364,32 @@ pub enum Download {
     Pulled(Box<Pulled>),
 }
 
+/// Why copied batches were not appended. After any of them, a download must begin again.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error("the replica is not open yet")]
+    NotOpen,
+    #[error("the partition is not being restored")]
+    NotRestoring,
+    #[error("the log has failed")]
+    Offline,
+    #[error("the disk is full")]
+    DiskFull,
+    #[error("the disk has stalled")]
+    DiskStalled,
+    #[error("the log cannot be reset")]
+    NotReset,
+    /// Compaction of the source has removed tombstones or markers that this log still needs (ADR 13).
+    #[error("the log has missed expired tombstones or markers")]
+    MissedTombstones,
+    /// The log start offset could not be saved.
+    #[error(transparent)]
+    Checkpoint(ottla_storage::LogError),
+    /// The log may have some of the batches.
+    #[error(transparent)]
+    Append(#[from] ottla_storage::AppendError),
+}
+
 /// Whole batches that a mirror has fetched from its source.
 #[derive(Clone, Debug)]
 pub struct Pulled {

@@ -65,7 +65,7 @@ mod view;
 mod worker_pool;
 
 pub use api::{
-    Acks, BrokerState, ClientRack, DeleteRecordsError, DescribeProducersError, Download,
+    Acks, BrokerState, ClientRack, CopyError, DeleteRecordsError, DescribeProducersError, Download,
     FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
     FetchedRecords, FoundOffset, Isolation, LeaderHint, ListOffsetsError, LogDirInfo, NotServed,
     OffsetQuery, ProduceEntry, ProduceError, Produced, Pulled, Reader, ReplicaRole, ReplicaStatus,

@@ -7,67 +7,59 @@
 
 mod cleaning;
 mod confirm;
+mod copy;
 mod damage;
 mod divergence;
-mod download;
 mod effects;
 mod flush;
 mod follow;
 mod idle;
+mod inherit;
 mod lead;
+mod log;
 mod log_start;
-mod mirror;
-mod moving;
+mod metadata;
 mod produce;
 mod publish;
 mod read_replica;
 mod remote;
-mod resign;
+mod session;
 mod teardown;
-mod throttling;
 mod transactions;
 mod undecided;
-mod unwritten;
-mod written;
 
-mod session;
-
+pub(crate) use idle::Activity;
 pub(crate) use lead::SubscribeOutcome;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use ottla_metadata::{Bounds, Image, Promotion};
 use ottla_replication::{
-    Assignment, BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Registered, Replica,
-    Settings, lineage::EpochStart, tail::Elections,
+    BrokerMap, Effect, IsrProposal, IsrResponse, LogMarks, Replica, Role, Settings,
+    lineage::EpochStart,
 };
 use ottla_storage::Log;
-use ottla_types::{
-    BrokerId, FlushMode, LeaderEpoch, Level, MonotonicMs, Offset, PartitionId, StrayKind,
-    WallClockMs,
-};
+use ottla_types::{MonotonicMs, PartitionId, StrayKind, WallClockMs};
 
 use crate::{
-    api::LeaderHint,
     disk::Disk,
     env::Env,
     mailbox::RecoveredLog,
     metrics::TopicMetrics,
     settings::TopicSettings,
     throttle,
-    view::{PartitionHandle, ReadReplicas, RemoteState},
+    view::{PartitionHandle, ReadReplicas},
 };
 
+use cleaning::LastPass;
 use confirm::Confirmations;
-use damage::{DamageState, Health};
+use damage::{DamageState, Repair};
 use flush::FlushState;
 use follow::FollowerState;
+use log::LogState;
 use log_start::LogStart;
+use metadata::Metadata;
 use produce::Produces;
 use publish::epoch_starts;
-
 use session::Session;
 use transactions::Transactions;
 
@@ -79,72 +71,37 @@ pub(crate) struct Now {
     pub(crate) wall: WallClockMs,
 }
 
+/// A hosted replica. [`Replica`] decides, and this type performs its effects on the log, the
+/// streams and the pending requests.
 pub(crate) struct Partition {
     id: PartitionId,
-    /// The topic id, pre-encoded for replication messages.
-    topic_id: Bytes,
     handle: Arc<PartitionHandle>,
     disk: Arc<Disk>,
     settings: Arc<TopicSettings>,
     metadata: Metadata,
-    /// The replica's log, or `None` while it is unwritten and after it has failed or was closed.
-    log: Option<Box<Log>>,
-    /// Whether the log has never had a record, and is not open yet.
-    is_unwritten: bool,
+    log: LogState,
     /// Copy of the log's leader epoch cache, shared with the published views.
     epochs: Arc<[EpochStart]>,
     flush: FlushState,
     log_start: LogStart,
-    health: Health,
-    /// Reporting state for corruption that is still present in the log.
-    damage: Option<DamageState>,
-    /// Earliest time of the next compaction pass, if the last one failed.
-    retry_cleaning_at: Option<MonotonicMs>,
+    damage: DamageState,
+    cleaning: LastPass,
     replica: Replica,
     effects: Vec<Effect>,
     produces: Produces,
     transactions: Transactions,
-    /// Follower subscriptions, while this replica is the leader.
-    sessions: BrokerMap<Session>,
-    confirmations: Confirmations,
+    leading: Leading,
     follower: FollowerState,
     read_replicas: ReadReplicas,
-    remote: Option<Arc<RemoteState>>,
-    /// The bound on tombstone removal in the last compaction pass.
-    purge_end: Offset,
     changes: Changes,
-    idle: bool,
-    /// Whether the shard has the partition among those that get timer ticks.
-    pub(crate) is_awake: bool,
+    pub(crate) activity: Activity,
 }
 
-/// Partition metadata that the replication state machine does not track.
+/// A leader's state for its followers. It is emptied when a leader epoch ends.
 #[derive(Default)]
-struct Metadata {
-    leader: LeaderHint,
-    /// Whether the leader counts only flushed offsets. If so, followers must flush every append too.
-    leader_flushes: bool,
-    /// The replica count that caps `min.insync.replicas`.
-    replication_factor: usize,
-    /// Eligible leader replicas: outside the ISR, but electable without data loss (KIP-966).
-    elr: Vec<BrokerId>,
-    elections: Elections,
-    /// Whether a leader has been alone in the ISR since this replica left it. Set only at level 1, at
-    /// which the controllers record no outage.
-    may_follow_outage: bool,
-    /// The last leader epoch of the imported records, if the partition was imported.
-    imported_epoch: Option<LeaderEpoch>,
-    /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
-    is_electable: bool,
-    /// Whether this replica may serve consumers as a follower.
-    may_serve: bool,
-    /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
-    is_internal: bool,
-    /// Whether the partition waits for a replica to download it from a restore point.
-    is_restoring: bool,
-    /// Set while only a mirror appends to the log.
-    mirror: Option<Box<Bounds>>,
-    promotion: Option<Box<Promotion>>,
+struct Leading {
+    sessions: BrokerMap<Session>,
+    confirmations: Confirmations,
 }
 
 /// Changes in the current shard round that [`Partition::finish_round`] must announce.
@@ -192,39 +149,35 @@ impl Partition {
         let epochs = log.as_deref().map(epoch_starts).unwrap_or_default();
         let mut partition = Partition {
             id,
-            topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
             handle: Arc::new(PartitionHandle::new(id, topic, disk.number, topic_metrics)),
             disk,
             settings,
             metadata: Metadata::default(),
             log_start: LogStart::new(log.as_deref()),
-            is_unwritten: log.is_none(),
-            log,
+            log: log.map_or(LogState::Unwritten, LogState::Open),
             epochs,
             flush: FlushState::default(),
-            health: if damaged {
-                Health::Refilling
-            } else {
-                Health::Healthy
+            damage: DamageState {
+                repair: if damaged {
+                    Repair::Refilling
+                } else {
+                    Repair::NotNeeded
+                },
+                report: None,
             },
-            damage: None,
-            retry_cleaning_at: None,
+            cleaning: LastPass::NONE,
             replica,
             effects: Vec::new(),
             produces: Produces::default(),
             transactions: Transactions::default(),
-            sessions: BrokerMap::default(),
-            confirmations: Confirmations::default(),
+            leading: Leading::default(),
             follower: FollowerState::default(),
             read_replicas: ReadReplicas::default(),
-            remote: None,
-            purge_end: Offset::MAX,
             changes: Changes {
                 view: true,
                 ..Changes::default()
             },
-            idle: false,
-            is_awake: false,
+            activity: Activity::Asleep,
         };
         partition.keep_lost_files(env, lost_files, StrayKind::PossibleLoss);
         partition.refresh_transactions();
@@ -245,116 +198,12 @@ impl Partition {
         self.replica.leader_epoch().is_some()
     }
 
+    fn is_preparing(&self) -> bool {
+        matches!(self.replica.role(), Role::Preparing(_))
+    }
+
     pub(crate) fn last_subscription(&self) -> u64 {
         self.replica.last_subscription()
-    }
-
-    /// Applies a metadata update. `settings` is set if the topic's configuration may have changed.
-    /// Settings are applied before the role, so that a new leader starts with them.
-    pub(crate) fn on_image(
-        &mut self,
-        env: &Env,
-        now: Now,
-        image: &Image,
-        settings: Option<Arc<TopicSettings>>,
-    ) {
-        let Some(record) = image.partition(self.id) else {
-            return;
-        };
-        let registered = record.replicas().iter().filter_map(|id| {
-            let broker = image.brokers.get(id)?;
-            let (epoch, eligible) = (
-                broker.epoch,
-                broker.in_service() && !record.is_offline_on(*id),
-            );
-            Some((*id, Registered { epoch, eligible }))
-        });
-        let assignment = Assignment {
-            replicas: record.replicas().to_vec(),
-            isr: record.isr().to_vec(),
-            leader: record.leader(),
-            leader_epoch: record.leader_epoch(),
-            partition_epoch: record.partition_epoch(),
-            recovering: record.recovering(),
-            registered: registered.collect(),
-        };
-        let factor = record.replication_factor();
-        if settings.is_some() || factor != self.metadata.replication_factor {
-            self.metadata.replication_factor = factor;
-            self.on_settings(
-                env,
-                image,
-                settings.unwrap_or_else(|| Arc::clone(&self.settings)),
-            );
-        }
-        if self.health != Health::Healthy && record.isr().contains(&env.config.broker_id) {
-            self.forget_damage(env, record);
-        }
-        let local = env.config.broker_id;
-        if record.leader() == Some(local)
-            && self
-                .metadata
-                .leader
-                .is_some_and(|(previous, _)| previous != local)
-        {
-            self.produces.rejected.on_takeover(now.at);
-        }
-        self.metadata.leader = record
-            .leader()
-            .map(|leader| (leader, record.leader_epoch()));
-        let leader = record.leader().and_then(|leader| image.broker(leader));
-        self.metadata.leader_flushes = leader.is_some_and(|leader| {
-            let unset = leader.default_flush_mode;
-            image.flush_mode(&self.handle.topic, leader.broker_id, unset) == FlushMode::Ack
-        });
-        self.metadata.imported_epoch = record.inherited().imported_epoch;
-        if let Some(log) = &mut self.log {
-            log.set_imported_epoch(record.inherited().imported_epoch);
-        }
-        self.metadata.is_internal = image.internal_topics.contains_key(&*self.handle.topic);
-        self.transactions
-            .missed
-            .clone_from(&record.inherited().missed_markers);
-        self.metadata.elr = record.elr().to_vec();
-        self.metadata.elections = divergence::elections(record, local);
-        let is_still_out = self.metadata.may_follow_outage && !record.isr().contains(&local);
-        self.metadata.may_follow_outage =
-            (record.isr().len() == 1 || is_still_out) && image.level() < Level::V2;
-        self.metadata.is_electable = record.isr().contains(&env.config.broker_id)
-            || record.elr().contains(&env.config.broker_id);
-        self.metadata.may_serve = read_replica::may_serve(image, record, env.config.broker_id);
-        self.sessions
-            .retain(|follower, _| record.replicas().contains(follower));
-        self.on_mirror(env, now, image, record, &assignment);
-        self.on_remote_log(env, now, image, record);
-        let quarantine_damage = self.may_quarantine_damage(env, record);
-        self.replica
-            .on_assignment(now.at, &assignment, &mut self.effects);
-        if quarantine_damage {
-            self.quarantine_damage(env, now);
-        }
-        self.changes.view = true;
-        self.perform(env, now);
-        self.follow_remote_start(env, now);
-        self.follow_source_start(env, now);
-        self.append_missed_markers(env, now);
-        self.report_log(env, image, record);
-        self.answer_challenge(env, record);
-    }
-
-    fn on_settings(&mut self, env: &Env, image: &Image, settings: Arc<TopicSettings>) {
-        let replication = Settings {
-            flush_mode: settings.flush_mode,
-            min_insync_replicas: image
-                .min_insync_replicas(&self.handle.topic, self.metadata.replication_factor),
-            replica_lag_time_ms_max: env.config.server.replication.replica_lag_time_max_ms,
-        };
-        if let Some(log) = self.log.as_mut() {
-            log.set_config(settings.log.clone());
-        }
-
-        self.settings = settings;
-        self.replica.on_settings(replication);
     }
 
     pub(crate) fn on_isr_response(
@@ -375,7 +224,7 @@ impl Partition {
     /// Reports the log's new offsets to the replication state machine and performs the resulting
     /// effects.
     fn on_log_changed(&mut self, env: &Env, now: Now) {
-        let Some(log) = self.log.as_ref() else { return };
+        let Some(log) = self.log.get() else { return };
         self.replica
             .on_log(now.at, log_marks(log), &mut self.effects);
         self.changes.view = true;
@@ -398,10 +247,14 @@ impl Partition {
             self.follower.ack_due = true;
         }
         // Do not resubscribe while the disk is full, because the records could not be stored.
-        if !self.follower.no_space {
+        let is_preparing = self.is_preparing();
+        if !self.follower.no_space || is_preparing {
             self.replica.on_tick(now.at, &mut self.effects);
         }
         self.perform(env, now);
+        if is_preparing {
+            self.complete_inheritance(env, now);
+        }
         for follower in Vec::from_iter(self.throttled_followers()) {
             self.advance_session(env, follower);
         }
@@ -449,7 +302,11 @@ impl Partition {
             self.handle.wake();
         }
         let deadline = self.next_deadline(now.at);
-        self.idle = self.has_no_work(deadline);
+        self.activity = if self.has_no_work(deadline) {
+            Activity::Idle
+        } else {
+            Activity::Busy
+        };
         deadline
     }
 }

@@ -11,7 +11,7 @@ use ottla_storage::{AbortedTransaction, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
-    api::{DeleteRecordsError, Download, NotServed, ReplicaRole},
+    api::{CopyError, DeleteRecordsError, Download, NotServed, ReplicaRole},
     handle::BrokerHandle,
     mailbox::Input,
     view::{PartitionHandle, RemoteState},
@@ -107,10 +107,10 @@ impl BrokerHandle {
     ///
     /// # Errors
     /// Why the download must begin again.
-    pub async fn download(&self, id: PartitionId, step: Download) -> Result<Offset, String> {
+    pub async fn download(&self, id: PartitionId, step: Download) -> Result<Offset, CopyError> {
         let (reply, response) = oneshot::channel();
         (self.shared.router.of(id)).post(Input::Download(id, step, reply));
-        response.await.map_err(|_| "the replica is not open yet")?
+        response.await.map_err(|_| CopyError::NotOpen)?
     }
 
     /// Commits a change of remote logs, and waits until the views of the partitions show it.

@@ -20,13 +20,11 @@ mod tests;
 mod threads;
 mod ticks;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
+use ottla_replication::slot::{Retry, Slots};
+use ottla_types::{MonotonicMs, PartitionId};
 
 use crate::{
     api::{NotServed, ProduceError},
@@ -56,6 +54,7 @@ struct Location {
     disk: Arc<Disk>,
 }
 
+/// The owner of a set of partitions. [`Slots`] has the state of each.
 pub(crate) struct Shard {
     number: usize,
     shards: usize,
@@ -66,7 +65,7 @@ pub(crate) struct Shard {
     /// a deleted replica, so that their late frames are ignored.
     first_subscription: u64,
     /// Partitions are boxed, because partly filled B-tree nodes would otherwise waste memory.
-    partitions: BTreeMap<PartitionId, Box<Partition>>,
+    slots: Slots<Box<Partition>, Location, deleting::Closed>,
     /// Partitions that received input in this round and must publish their changes at its end.
     touched: BTreeSet<PartitionId>,
     journals: journals::Journals,
@@ -75,18 +74,6 @@ pub(crate) struct Shard {
     /// The settings as of `image`.
     settings: Arc<Settings>,
     unclaimed: UnclaimedBatches,
-    /// Assigned partitions whose log could not be opened yet.
-    missing: BTreeMap<PartitionId, Location>,
-    /// Earliest retry time for logs that failed to open with a persistent error.
-    retry_open_at: BTreeMap<PartitionId, MonotonicMs>,
-    /// Removed partitions whose directory could not be deleted yet.
-    pending_deletions: BTreeMap<PartitionId, Location>,
-    closed: BTreeMap<PartitionId, deleting::Closed>,
-    /// Undeleted partitions whose log is missing or damaged, although the metadata relies on it.
-    incomplete: BTreeSet<PartitionId>,
-    /// Partitions that were reassigned away and back, with the leader epoch of the removal as
-    /// recorded on disk.
-    readded: BTreeMap<PartitionId, LeaderEpoch>,
     directories: directories::Directories,
     added: Vec<Arc<PartitionHandle>>,
     removed: Vec<PartitionId>,
@@ -117,7 +104,7 @@ impl Shard {
             next_maintenance: now
                 .plus_ms(env.config.server.storage.log_retention_check_interval_ms),
             env,
-            partitions: BTreeMap::new(),
+            slots: Slots::default(),
             touched: BTreeSet::new(),
             journals: journals::Journals::new(disks.len()),
             directories: directories::Directories::new(disks.len()),
@@ -126,12 +113,6 @@ impl Shard {
             image: Arc::clone(&settings.image),
             settings,
             unclaimed: UnclaimedBatches::default(),
-            missing: BTreeMap::new(),
-            retry_open_at: BTreeMap::new(),
-            pending_deletions: BTreeMap::new(),
-            closed: BTreeMap::new(),
-            incomplete: BTreeSet::new(),
-            readded: BTreeMap::new(),
             cleaning: cleaning::Cleaning::default(),
             added: Vec::new(),
             removed: Vec::new(),
@@ -190,7 +171,7 @@ impl Shard {
         self.directories.release(&mut batch.produces);
         self.postpone_produces(now, &mut batch.produces);
         for produce in batch.produces {
-            if let Some(partition) = self.partitions.get_mut(&produce.id) {
+            if let Some(partition) = self.slots.hosted_mut(produce.id) {
                 self.touched.insert(produce.id);
                 partition.claim_rejected(now, &mut self.unclaimed);
                 partition.queue(produce);
@@ -203,7 +184,7 @@ impl Shard {
             }
         }
         for id in &self.touched {
-            if let Some(partition) = self.partitions.get_mut(id)
+            if let Some(partition) = self.slots.hosted_mut(*id)
                 && partition.has_queued()
             {
                 partition.append_queued(&self.env, now);
@@ -214,7 +195,7 @@ impl Shard {
 
     fn record_rejected(&mut self, now: Now, target: BatchTarget, batch: BatchSequence) {
         if let BatchTarget::Id(id) = &target
-            && let Some(partition) = self.partitions.get_mut(id)
+            && let Some(partition) = self.slots.hosted_mut(*id)
         {
             partition.record_rejected(now, batch);
         } else {
@@ -225,16 +206,16 @@ impl Shard {
     /// Calls `handle` on the partition if this shard hosts it, and marks it for end-of-round
     /// processing.
     fn with(&mut self, id: PartitionId, handle: impl FnOnce(&mut Partition, &Env)) {
-        if let Some(partition) = self.partitions.get_mut(&id) {
+        if let Some(partition) = self.slots.hosted_mut(id) {
             handle(partition, &self.env);
             self.touched.insert(id);
         }
     }
 
     fn with_all(&mut self, mut handle: impl FnMut(&mut Partition, &Env)) {
-        for (id, partition) in &mut self.partitions {
+        for (id, partition) in self.slots.all_hosted_mut() {
             handle(partition, &self.env);
-            self.touched.insert(*id);
+            self.touched.insert(id);
         }
     }
 
@@ -249,7 +230,8 @@ impl Shard {
             }
             Input::Unopened { disk, id, topic } => {
                 let disk = Arc::clone(&self.disks[disk]);
-                self.missing.insert(id, Location { topic, disk });
+                self.slots
+                    .on_open_failed(id, Location { topic, disk }, Retry::NextTick);
             }
             Input::Image { settings, changed } => self.on_image(now, settings, &changed),
             Input::Frames(frames) => self.on_frames(now, frames),
@@ -304,7 +286,7 @@ impl Shard {
                 }
             }
             Input::DescribeProducers { id, reply } => {
-                if let Some(p) = self.partitions.get(&id) {
+                if let Some(p) = self.slots.hosted(id) {
                     let _ = reply.send(p.producers());
                 }
             }
@@ -328,7 +310,7 @@ impl Shard {
     }
 
     fn on_subscribe(&mut self, now: Now, input: SubscribeInput, until: Option<MonotonicMs>) {
-        let outcome = self.partitions.get_mut(&input.id).map(|partition| {
+        let outcome = self.slots.hosted_mut(input.id).map(|partition| {
             self.touched.insert(input.id);
             partition.on_subscribe(&self.env, now, &input)
         });
@@ -345,7 +327,7 @@ impl Shard {
     }
 
     fn reject_parked(&self, input: &SubscribeInput) {
-        if let Some(partition) = self.partitions.get(&input.id) {
+        if let Some(partition) = self.slots.hosted(input.id) {
             partition.reject_parked(&self.env, input);
         } else {
             input
@@ -379,18 +361,12 @@ impl Shard {
         let image = Arc::clone(&self.image);
         // Replica assignments are unknown until the first metadata image arrives.
         if image.index > 0 {
-            self.retry_open_at.retain(|_, at| *at > now.at);
-            let missing = self.missing.keys().copied();
-            // A deleted partition is removed immediately, without waiting for its next open
-            // attempt.
-            let is_due = |id: &PartitionId| {
-                image.partition(*id).is_none() || !self.retry_open_at.contains_key(id)
-            };
-            let leftover = self.pending_deletions.iter();
-            let leftover = leftover.filter(|(_, at)| !at.disk.log_dir.failed());
-            let failed = missing.filter(is_due).chain(leftover.map(|(id, _)| *id));
-            let failed = BTreeSet::from_iter(failed.filter(|id| !self.directories.has(*id)));
-            self.assign(now, &image, &Vec::from_iter(failed), true);
+            // A deleted partition is removed without waiting for its next open attempt.
+            let unsettled = self.slots.unsettled().map(|(id, _)| id);
+            let deleted = unsettled.filter(|id| image.partition(*id).is_none());
+            let due = self.slots.due(now.at).chain(deleted);
+            let due = BTreeSet::from_iter(due.filter(|id| !self.directories.has(*id)));
+            self.assign(now, &image, &Vec::from_iter(due), true);
         }
         self.publish_registry();
         if self.parked.iter().any(|(_, until)| now.at >= *until) {
@@ -400,14 +376,14 @@ impl Shard {
 
     fn finish_round(&mut self, now: Now) {
         for id in std::mem::take(&mut self.touched) {
-            let Some(partition) = self.partitions.get_mut(&id) else {
+            let Some(partition) = self.slots.hosted_mut(id) else {
                 continue;
             };
+            self.ticks.wake(id, partition);
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
             self.journals.enqueue(id, partition);
-            self.ticks.wake(id, partition);
         }
     }
 }

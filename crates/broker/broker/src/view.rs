@@ -243,6 +243,8 @@ impl Waiter {
 /// The part of a local partition that other threads can access: its view and its waiting fetches.
 pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
+    /// The topic id, encoded for replication messages.
+    pub(crate) topic_id: bytes::Bytes,
     pub(crate) topic: Arc<str>,
     /// The number of the disk that holds the log.
     disk: AtomicUsize,
@@ -275,6 +277,7 @@ impl PartitionHandle {
     ) -> PartitionHandle {
         PartitionHandle {
             id,
+            topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
             topic,
             disk: AtomicUsize::new(disk),
             topic_metrics,

@@ -3,6 +3,8 @@
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
+use crate::prepare::Fit;
+
 /// A proposed ISR, to be committed by the controller on `partition_epoch` (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IsrProposal {
@@ -45,6 +47,11 @@ pub enum Effect {
         leader: Option<BrokerId>,
         leader_epoch: LeaderEpoch,
     },
+    /// Change the log, report it with `on_truncated`, and then call `on_fitted`. If the disk cannot do
+    /// that now, do nothing: a later tick asks again.
+    FitLog(Fit),
+    /// The log cannot be made to fit its bounds. Take the replica offline.
+    LogUnfit,
     HighWatermark(Offset),
     /// Send this ISR change to the controller, and pass the response back to the replica.
     ProposeIsr(IsrProposal),

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, Offset, PartitionEpoch};
 
+use crate::prepare::LogBounds;
+
 /// The configs of a topic and its broker that replication depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
@@ -38,6 +40,8 @@ pub struct Assignment {
     pub recovering: bool,
     /// The broker registration of each replica. Unregistered brokers have no entry.
     pub registered: BTreeMap<BrokerId, Registered>,
+    /// What the log must satisfy before the replica takes its role.
+    pub bounds: LogBounds,
 }
 
 /// A follower's replication progress, from a subscription or an acknowledgement.

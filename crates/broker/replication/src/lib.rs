@@ -3,6 +3,8 @@
 //! [`Replica`] takes timestamped inputs and emits [`Effect`]s. It uses no I/O, clock, randomness or
 //! `HashMap`, so the same code runs in the broker, in property tests and in the simulator.
 //!
+//! [`slot`] decides when a replica's log is opened and removed, and [`Role`] what it does meanwhile.
+//!
 //! Durability is an input: a record counts as stored only once the broker ([`LogMarks`]) or a
 //! follower ([`FollowerReport`]) reports it.
 
@@ -14,7 +16,9 @@ mod input;
 mod isr;
 mod leader;
 pub mod lineage;
+mod prepare;
 mod replica;
+pub mod slot;
 pub mod tail;
 
 pub use broker_map::BrokerMap;
@@ -25,4 +29,5 @@ pub use input::{
     ReportRejected, Settings,
 };
 pub use leader::Leader;
-pub use replica::{Replica, Role};
+pub use prepare::{Cut, Fit, LogBounds};
+pub use replica::{Preparation, Replica, Role};

@@ -3,6 +3,7 @@
 //! # Invariants
 //! * log start offset ≤ high watermark ≤ log end offset.
 //! * A role belongs to one leader epoch. Metadata from an older epoch is ignored.
+//! * A replica leads or follows only with a log that fits the assignment's bounds (P-62, P-65).
 
 use std::collections::BTreeSet;
 
@@ -10,17 +11,33 @@ use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset};
 
 use crate::{
     Assignment, Effect, Follower, FollowerReport, FrameAction, FrameHeader, IsrProposal,
-    IsrResponse, Leader, LogMarks, ReportRejected, Settings, lineage::EpochStart,
+    IsrResponse, Leader, LogMarks, ReportRejected, Settings,
+    lineage::EpochStart,
+    prepare::{Fit, NextRole},
 };
 
 /// The part that a replica plays in the current leader epoch, with the state of that part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// The replica has no metadata yet, is no longer assigned, or its log has failed.
-    Offline,
+    /// The replica has no metadata yet, or is no longer assigned.
+    Unassigned,
+    /// The log must change before the replica can lead or follow.
+    Preparing(Box<Preparation>),
     Leader(Box<Leader>),
     Follower(Follower),
+    /// The log has failed or was closed. The replica takes no role again.
+    Failed,
 }
+
+/// An assignment that waits for a change of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Preparation {
+    assignment: Assignment,
+    fit: Fit,
+}
+
+/// Delay before a change of the log is requested again.
+const FIT_RETRY_MS: u64 = 200;
 
 /// The replication state machine of one replica. It does no I/O: inputs produce effects, which the
 /// broker performs.
@@ -35,13 +52,12 @@ pub struct Replica {
     /// The last subscription id used. It keeps increasing across role changes, so a stale frame
     /// never matches.
     subscription: u64,
-    failed: bool,
     /// The leaders to which a replica stream is connected.
     links: BTreeSet<BrokerId>,
 }
 
 impl Replica {
-    /// Creates an offline replica for a recovered log. `first_subscription` must not be below any
+    /// Creates an unassigned replica for a recovered log. `first_subscription` must not be below any
     /// subscription id that this broker has used for the partition, including before a restart or
     /// reassignment.
     pub fn new(
@@ -58,10 +74,9 @@ impl Replica {
             high_watermark: high_watermark
                 .min(marks.log_end_offset)
                 .max(marks.log_start_offset),
-            role: Role::Offline,
+            role: Role::Unassigned,
             leader_epoch: None,
             subscription: first_subscription,
-            failed: false,
             links: BTreeSet::new(),
         }
     }
@@ -77,14 +92,14 @@ impl Replica {
     pub fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
-            Role::Offline | Role::Follower(_) => None,
+            Role::Unassigned | Role::Preparing(_) | Role::Follower(_) | Role::Failed => None,
         }
     }
 
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
             Role::Follower(follower) => Some(follower),
-            Role::Offline | Role::Leader(_) => None,
+            Role::Unassigned | Role::Preparing(_) | Role::Leader(_) | Role::Failed => None,
         }
     }
 
@@ -103,37 +118,85 @@ impl Replica {
         self.marks
     }
 
-    /// Applies a change to the partition's metadata or to a replica's broker registration.
+    /// Applies a change to the partition's metadata or to a replica's broker registration. `epochs` is
+    /// the local leader epoch history.
     pub fn on_assignment(
         &mut self,
         now: MonotonicMs,
         assignment: &Assignment,
+        epochs: &[EpochStart],
         effects: &mut Vec<Effect>,
     ) {
-        if self.failed
-            || self
-                .leader_epoch
-                .is_some_and(|known| assignment.leader_epoch < known)
-        {
+        if matches!(self.role, Role::Failed) || Some(assignment.leader_epoch) < self.leader_epoch {
             return;
         }
-        let newer = self
-            .leader_epoch
-            .is_none_or(|known| assignment.leader_epoch > known);
         if !assignment.replicas.contains(&self.local) {
             self.end_leadership(effects);
-            self.role = Role::Offline;
+            self.role = Role::Unassigned;
             self.leader_epoch = Some(assignment.leader_epoch);
             return;
         }
-        if newer && self.leads_next_epoch(assignment) {
+        if let Some(fit) = self.next_fit(assignment, epochs) {
+            return self.prepare(assignment, fit, effects);
+        }
+        let is_newer = Some(assignment.leader_epoch) > self.leader_epoch;
+        if self.leads_next_epoch(assignment) {
             self.continue_leadership(now, assignment, effects);
-        } else if newer || matches!(self.role, Role::Offline) {
+        } else if is_newer || matches!(self.role, Role::Unassigned | Role::Preparing(_)) {
             self.take_role(now, assignment, effects);
         } else if let Role::Leader(leader) = &mut self.role {
             leader.on_assignment(now, assignment, effects);
         }
         self.sync_high_watermark();
+    }
+
+    /// Goes on after [`Effect::FitLog`]: takes the role, requests the next change, or gives up if the
+    /// last one has failed.
+    pub fn on_fitted(
+        &mut self,
+        now: MonotonicMs,
+        epochs: &[EpochStart],
+        effects: &mut Vec<Effect>,
+    ) {
+        let Role::Preparing(preparation) = &self.role else {
+            return;
+        };
+        let Preparation { assignment, fit } = Preparation::clone(preparation);
+        if self.next_fit(&assignment, epochs) == Some(fit) {
+            effects.push(Effect::LogUnfit);
+        } else {
+            self.on_assignment(now, &assignment, epochs, effects);
+        }
+    }
+
+    fn next_fit(&self, assignment: &Assignment, epochs: &[EpochStart]) -> Option<Fit> {
+        let role = if assignment.leader != Some(self.local) {
+            NextRole::Follower
+        } else if self.leads_in(assignment.leader_epoch) || self.leads_next_epoch(assignment) {
+            NextRole::SameLeader
+        } else {
+            NextRole::NewLeader
+        };
+        let log = self.marks.log_start_offset..self.marks.log_end_offset;
+        assignment.bounds.fit(role, log, epochs)
+    }
+
+    /// Gives up the present role, so that the log can change.
+    fn prepare(&mut self, assignment: &Assignment, fit: Fit, effects: &mut Vec<Effect>) {
+        // A leadership cannot begin twice in one epoch: followers would keep their subscriptions,
+        // and a pending ISR proposal would be forgotten.
+        if self.leads_in(assignment.leader_epoch) {
+            return effects.push(Effect::LogUnfit);
+        }
+        self.end_leadership(effects);
+        self.leader_epoch = Some(assignment.leader_epoch);
+        let assignment = assignment.clone();
+        self.role = Role::Preparing(Box::new(Preparation { assignment, fit }));
+        effects.push(Effect::FitLog(fit));
+    }
+
+    fn leads_in(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.leader().map(Leader::leader_epoch) == Some(leader_epoch)
     }
 
     /// Returns whether this leader also leads the very next epoch, which proves that no other
@@ -377,14 +440,14 @@ impl Replica {
     /// Takes the replica offline permanently because its log failed or was closed.
     pub fn on_log_failed(&mut self, effects: &mut Vec<Effect>) {
         self.end_leadership(effects);
-        self.role = Role::Offline;
-        self.failed = true;
+        self.role = Role::Failed;
     }
 
     /// Runs the time-based work: follower lag checks and retries.
     pub fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Offline => {}
+            Role::Unassigned | Role::Failed => {}
+            Role::Preparing(preparation) => effects.push(Effect::FitLog(preparation.fit)),
             Role::Leader(leader) => leader.on_tick(now, effects),
             Role::Follower(follower) => {
                 follower.on_tick(now, effects);
@@ -397,7 +460,8 @@ impl Replica {
     /// Returns when `on_tick` must run for a pending retry, if there is one.
     pub fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         match &self.role {
-            Role::Offline => None,
+            Role::Unassigned | Role::Failed => None,
+            Role::Preparing(_) => Some(now.plus_ms(FIT_RETRY_MS)),
             Role::Leader(leader) => leader.next_deadline(now),
             Role::Follower(follower) => follower.next_deadline(),
         }

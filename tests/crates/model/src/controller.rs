@@ -235,6 +235,7 @@ impl Controller {
             partition_epoch: record.partition_epoch(),
             recovering: record.recovering(),
             registered: registered.collect(),
+            bounds: ottla_replication::LogBounds::default(),
         }
     }
 }

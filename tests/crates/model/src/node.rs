@@ -160,7 +160,9 @@ impl Node {
         let mut effects = Vec::new();
         let mut reply = None;
         match input {
-            Input::Assignment(assignment) => replica.on_assignment(NOW, assignment, &mut effects),
+            Input::Assignment(assignment) => {
+                replica.on_assignment(NOW, assignment, &self.epochs, &mut effects)
+            }
             Input::Produce => {
                 if let Some(epoch) = replica
                     .leader()
@@ -333,6 +335,7 @@ impl Node {
                     }
                     self.proposal = Some(proposal);
                 }
+                Effect::FitLog(_) | Effect::LogUnfit => unreachable!("this model has no bounds"),
                 // Outgoing messages are derived from the state instead (`sends.rs`).
                 Effect::Subscribe { .. } | Effect::Acknowledge => {}
                 Effect::HighWatermark(_) | Effect::IsrChanged { .. } => {}

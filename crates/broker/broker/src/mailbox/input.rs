@@ -240,7 +240,7 @@ pub(crate) enum Input {
     Download(
         PartitionId,
         crate::api::Download,
-        oneshot::Sender<Result<Offset, String>>,
+        oneshot::Sender<Result<Offset, crate::api::CopyError>>,
     ),
     DeleteRecords(DeleteRecordsInput),
     /// A write of the log start offset checkpoint succeeded or failed.

@@ -82,7 +82,7 @@ impl Partition {
     pub(crate) fn on_confirm(&mut self, leader_epoch: LeaderEpoch, reply: Reply) {
         let current_epoch = self.replica.leader().map(|leader| leader.leader_epoch());
         if current_epoch == Some(leader_epoch) {
-            self.confirmations.next.push(reply);
+            self.leading.confirmations.next.push(reply);
         } else {
             let _ = reply.send(Confirmation::NotLeader);
         }
@@ -99,25 +99,28 @@ impl Partition {
 
     /// Starts confirmation rounds and completes those that the whole maximal ISR has echoed.
     pub(super) fn advance_confirmations(&mut self, env: &Env) {
-        while !self.confirmations.is_idle() {
+        while !self.leading.confirmations.is_idle() {
             let Some(leader) = self.replica.leader() else {
-                self.confirmations.reject();
+                self.leading.confirmations.reject();
                 return;
             };
             if !leader.has_min_isr() || !self.metadata.elr.is_empty() {
-                self.confirmations.complete_all(Confirmation::AskController);
+                self.leading
+                    .confirmations
+                    .complete_all(Confirmation::AskController);
                 return;
             }
-            self.confirmations
+            self.leading
+                .confirmations
                 .in_flight
                 .retain(|reply| !reply.is_closed());
-            if self.confirmations.in_flight.is_empty() {
-                if !self.confirmations.begin() {
+            if self.leading.confirmations.in_flight.is_empty() {
+                if !self.leading.confirmations.begin() {
                     return;
                 }
                 // Send the round number immediately, because a client is waiting. A follower that
                 // subscribes later receives it in the subscription response.
-                for session in self.sessions.values() {
+                for session in self.leading.sessions.values() {
                     session.lane.push_control(self.frame(session.subscription));
                 }
             }
@@ -128,11 +131,11 @@ impl Partition {
             others.remove(&env.config.broker_id);
             if !others
                 .iter()
-                .all(|member| self.confirmations.is_echoed_by(*member))
+                .all(|member| self.leading.confirmations.is_echoed_by(*member))
             {
                 return;
             }
-            for reply in self.confirmations.in_flight.drain(..) {
+            for reply in self.leading.confirmations.in_flight.drain(..) {
                 let _ = reply.send(Confirmation::Leads);
             }
         }

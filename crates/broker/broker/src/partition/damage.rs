@@ -25,17 +25,24 @@ use super::{Now, Partition};
 /// Interval between repeated reports of the same corruption to the controller.
 const REPORT_MS: u64 = 2_000;
 
+/// What a replica knows about corruption of its log. More can be found during a repair.
+pub(super) struct DamageState {
+    pub(super) repair: Repair,
+    /// Set while the log still has corruption.
+    pub(super) report: Option<DamageReport>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
-    Healthy,
-    /// Truncating the corrupt segments failed. The follower retries before it subscribes again.
+pub(super) enum Repair {
+    NotNeeded,
+    /// The corrupt segments could not be truncated yet. The follower does so before it subscribes.
     TruncationDue,
     /// The corrupt segments were removed, and the replica has not rejoined the ISR yet.
     Refilling,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DamageState {
+pub(super) struct DamageReport {
     next_report: MonotonicMs,
     /// Whether this is the only replica known to have the committed records.
     pub(super) is_last_copy: bool,
@@ -43,18 +50,18 @@ pub(super) struct DamageState {
 
 impl Partition {
     pub(super) fn found_damage(&self) -> Option<Damage> {
-        self.log.as_deref().and_then(Log::damage)
+        self.log.get().and_then(Log::damage)
     }
 
     /// Checks whether a read or a scrub has found corruption, and reports it to the controller.
     pub(super) fn check_damage(&mut self, env: &Env, now: Now) {
         let Some(damage) = self.found_damage() else {
-            self.changes.view |= self.damage.take().is_some();
+            self.changes.view |= self.damage.report.take().is_some();
             return;
         };
         let isr = self.replica.leader().map(|leader| leader.isr().len());
         let is_last_copy = isr == Some(1) && self.metadata.elr.is_empty();
-        let known = self.damage;
+        let known = self.damage.report;
         if known.is_none() {
             env.metrics.damaged_replicas_found.inc();
         }
@@ -73,7 +80,7 @@ impl Partition {
             env.link.report(Report::Damage(self.id));
             next_report = now.at.plus_ms(REPORT_MS);
         }
-        self.damage = Some(DamageState {
+        self.damage.report = Some(DamageReport {
             next_report,
             is_last_copy,
         });
@@ -99,20 +106,20 @@ impl Partition {
     /// Quarantines the first corrupt segment and all later ones, so that they are replicated again
     /// from the leader.
     pub(super) fn quarantine_damage(&mut self, env: &Env, now: Now) {
-        if self.replica.follower().is_some() && self.waits_for_disk(now) {
-            self.health = Health::TruncationDue;
+        if self.is_preparing() || (self.replica.follower().is_some() && self.waits_for_disk(now)) {
+            self.damage.repair = Repair::TruncationDue;
             return;
         }
-        let (Some(log), Some(_)) = (self.log.as_mut(), self.replica.follower()) else {
+        let (Some(log), Some(_)) = (self.log.get_mut(), self.replica.follower()) else {
             return;
         };
         // Damage that was found at startup gets here before the first tick has counted it.
-        let is_new = self.damage.is_none() && self.health == Health::Healthy;
+        let is_new = self.damage.report.is_none() && self.damage.repair == Repair::NotNeeded;
         env.metrics.damaged_replicas_found.add(u64::from(is_new));
         let outcome = log.quarantine_damage();
-        self.health = match outcome {
-            Ok(()) => Health::Refilling,
-            Err(_) => Health::TruncationDue,
+        self.damage.repair = match outcome {
+            Ok(()) => Repair::Refilling,
+            Err(_) => Repair::TruncationDue,
         };
         let end = log.log_end_offset();
         info!(topic = %self.handle.topic, partition = %self.id.partition, %end,
@@ -137,12 +144,14 @@ impl Partition {
                 .may_follow_outage
                 .then_some(StrayKind::Truncated),
         };
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let cleared = log.forget_damage(kind.is_none());
         // On failure the next metadata update retries, because a leftover marker would flag the
         // replica as corrupt at the next startup.
         if cleared.is_ok() {
-            self.health = Health::Healthy;
+            self.damage.repair = Repair::NotNeeded;
         }
         let kept = match cleared {
             Ok(kept) => kept,
@@ -162,7 +171,7 @@ impl Partition {
     /// Makes strays of the log's `.lost` files, in the background. What a crash or an error leaves
     /// is found when the log is next opened.
     pub(super) fn keep_lost_files(&self, env: &Env, files: Vec<String>, kind: StrayKind) {
-        let Some(log) = self.log.as_deref().filter(|_| !files.is_empty()) else {
+        let Some(log) = self.log.get().filter(|_| !files.is_empty()) else {
             return;
         };
         let (topic, partition) = (Arc::clone(&self.handle.topic), self.id.partition);

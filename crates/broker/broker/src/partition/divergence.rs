@@ -92,7 +92,11 @@ impl Partition {
         let from = if outage.witnesses < 2 && self.metadata.elr.is_empty() {
             Some(marks.log_start_offset)
         } else {
-            let tiered = self.remote.as_ref().filter(|remote| remote.log.is_tiered);
+            let tiered = self
+                .metadata
+                .remote
+                .as_ref()
+                .filter(|remote| remote.log.is_tiered);
             tiered.map(|remote| remote.log.start.max(marks.log_start_offset))
         };
         let kept_from = from.filter(|from| *from < marks.log_end_offset);
@@ -131,7 +135,7 @@ impl Partition {
         self.metadata
             .elections
             .outage
-            .filter(|_| self.metadata.mirror.is_none())
+            .filter(|_| self.metadata.inherited.mirror.is_none())
     }
 
     fn judge_tail(&self, frame: &FrameInput, from: Offset) -> Verdict {
@@ -236,7 +240,7 @@ impl Partition {
     /// Starts or checks the copy of the records from `offset` on. Returns the milliseconds until the
     /// next check, or `None` once the copy is durable.
     fn set_aside(&mut self, env: &Env, offset: Offset, kind: StrayKind) -> Option<u64> {
-        let log = self.log.as_deref()?;
+        let log = self.log.get()?;
         let tail = LogTail::of(log, offset);
         if self
             .follower

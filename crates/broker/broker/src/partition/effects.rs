@@ -6,7 +6,7 @@ use ottla_link::Report;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::Effect;
 
-use super::{Now, Partition};
+use super::{Now, Partition, inherit::UnfitLog};
 use crate::env::Env;
 
 impl Partition {
@@ -56,6 +56,8 @@ impl Partition {
                 self.follow(env, leader.filter(|leader| *leader != env.config.broker_id));
                 self.changes.readable = true;
             }
+            Effect::FitLog(fit) => self.fit_log(env, now, fit),
+            Effect::LogUnfit => self.fail(env, &UnfitLog),
             Effect::HighWatermark(_) => {
                 self.changes.view = true;
                 self.changes.readable = true;

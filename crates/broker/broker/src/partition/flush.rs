@@ -31,7 +31,9 @@ impl Partition {
         self.flush.in_flight = None;
         env.metrics.log_flushes.inc();
         env.metrics.log_flush_micros.add(micros);
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         if let Err(error) = log.on_flushed(done) {
             // Delay the retry until the next tick, so that a transient error does not cause a busy
             // loop.
@@ -62,7 +64,7 @@ impl Partition {
 
     /// Starts a flush of the log's own files, unless the shard's next journal sync will do.
     pub(crate) fn start_flush(&mut self, env: &Env) {
-        self.flush.awaits_journal = self.log.as_deref().is_some_and(Log::can_journal);
+        self.flush.awaits_journal = self.log.get().is_some_and(Log::can_journal);
         if !self.flush.awaits_journal
             && let Some(job) = self.begin_flush()
         {
@@ -85,7 +87,7 @@ impl Partition {
         if self.flush.in_flight.is_some() || self.flush.failed {
             return None;
         }
-        let job = self.log.as_mut()?.begin_flush()?;
+        let job = self.log.get_mut()?.begin_flush()?;
         self.flush.in_flight = Some(job.generation());
         Some(job)
     }
@@ -97,7 +99,7 @@ impl Partition {
             return;
         }
         self.flush.unflushed_since.get_or_insert(now.at);
-        let Some(log) = self.log.as_ref() else { return };
+        let Some(log) = self.log.get() else { return };
         let unflushed = log.log_end_offset().since(log.flushed_offset());
         let limit = i64::try_from(self.settings.log.flush_messages).unwrap_or(i64::MAX);
         // A rolled segment is flushed in the background, or the recovery point would never move.

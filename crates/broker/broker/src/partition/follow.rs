@@ -6,14 +6,14 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use ottla_mutants::{Mutant, active};
-use ottla_replication::{Effect, FrameAction, FrameHeader, lineage};
+use ottla_replication::{Effect, FrameAction, FrameHeader, FrameKind, lineage};
 use ottla_rpc::replication as rpc;
 use ottla_storage::{AppendError, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
-use crate::{disk::Writer, env::Env, mailbox::FrameInput};
+use crate::{api::CopyError, env::Env, mailbox::FrameInput};
 
-use super::{Health, Now, Partition, divergence::TailCopy, log_marks};
+use super::{Now, Partition, copy::Copied, damage::Repair, divergence::TailCopy, log_marks};
 
 /// Delay before a follower resubscribes after a full disk or another transient storage error.
 const NO_SPACE_BACK_OFF_MS: u64 = 1_000;
@@ -74,7 +74,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         subscription: u64,
     ) {
-        if self.health == Health::TruncationDue {
+        if self.damage.repair == Repair::TruncationDue {
             // Truncate the corrupt segments first, or the leader would count them as replicated. A
             // successful truncation resubscribes.
             self.quarantine_damage(env, now);
@@ -90,7 +90,7 @@ impl Partition {
         let last_epoch =
             lineage::last_record_epoch(&self.epochs, marks.log_start_offset, marks.log_end_offset);
         let message = rpc::Subscribe {
-            topic_id: self.topic_id.clone(),
+            topic_id: self.handle.topic_id.clone(),
             partition: self.id.partition.get(),
             leader_epoch: leader_epoch.get(),
             subscription,
@@ -101,7 +101,7 @@ impl Partition {
             unsubscribe: false,
             no_space: self.follower.no_space,
             stalled: self.disk.space.stalled(),
-            needs_producers: self.log.as_deref().is_some_and(Log::needs_producers),
+            needs_producers: self.log.get().is_some_and(Log::needs_producers),
         };
         env.peers.fetchers.subscribe(leader, message);
     }
@@ -148,13 +148,13 @@ impl Partition {
     }
 
     fn needs_producers_at(&self, offset: Offset) -> bool {
-        let log = self.log.as_ref();
+        let log = self.log.get();
         log.is_some_and(|log| log.needs_producers() && log.log_end_offset() == offset)
     }
 
     /// Takes the leader's producer state, if it has sent any, and subscribes again (P-8).
     fn adopt_producers(&mut self, env: &Env, now: Now, encoded: &[u8]) {
-        let outcome = match &mut self.log {
+        let outcome = match self.log.get_mut() {
             Some(log) if !encoded.is_empty() => log.adopt_producers(encoded),
             _ => Ok(()),
         };
@@ -165,49 +165,40 @@ impl Partition {
     }
 
     fn append_frame(&mut self, env: &Env, now: Now, input: &FrameInput) {
-        let FrameInput {
-            header, records, ..
-        } = input;
-        if self.is_replication_blocked() {
-            self.on_no_space(env, now);
+        let FrameKind::Data { base_offset, .. } = input.header.kind else {
             return;
-        }
-        if let Err(error) = self.open_log(env) {
-            return self.on_append_failed(env, now, &error);
-        }
-        if self.starts_inside_batch(header) {
-            if self.waits_for_disk(now) {
-                return;
+        };
+        let copied = Copied {
+            batches: &input.records,
+            base_offset,
+            cleaner_marks: Some(input.cleaner_marks),
+            writer: self.replica_writer(),
+        };
+        match self.append_copied(env, now, copied) {
+            Ok(()) => {
+                let bytes = input.records.iter().map(Bytes::len).sum();
+                env.metrics.replication_bytes_in.add_len(bytes);
             }
-            if let Err(error) = self.disk.log_dir.write_log_starts() {
-                self.on_log_error(env, &error.into());
-                return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
-            }
-        }
-        let Some(log) = self.log.as_mut() else { return };
-        let appended = match log.continue_from(input.cleaner_marks) {
-            Ok(true) => log.append_as_follower(records, now.wall),
-            Ok(false) => {
+            Err(CopyError::Append(error)) => self.on_frame_rejected(env, now, &error),
+            Err(CopyError::DiskFull) => return self.on_no_space(env, now),
+            Err(CopyError::MissedTombstones) => {
                 return self.refill(
                     env,
                     now,
                     "the follower missed expired tombstones or markers",
                 );
             }
-            Err(error) => Err(error.into()),
-        };
-        match appended {
-            Ok(()) => {
-                let bytes = records.iter().map(Bytes::len).sum();
-                env.metrics.replication_bytes_in.add_len(bytes);
-                self.disk.space.on_appended(bytes);
-            }
-            Err(error) => self.on_append_failed(env, now, &error),
+            Err(
+                CopyError::DiskStalled
+                | CopyError::Checkpoint(_)
+                | CopyError::Offline
+                | CopyError::NotOpen
+                | CopyError::NotRestoring
+                | CopyError::NotReset,
+            ) => return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS),
         }
-        self.refresh_epochs();
-        self.track_unflushed(env, now);
         self.on_log_changed(env, now);
-        self.apply_leader_marks(env, now, header);
+        self.apply_leader_marks(env, now, &input.header);
         if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
             self.follower.ack_due = true;
         }
@@ -224,24 +215,18 @@ impl Partition {
     }
 
     pub(super) fn is_replication_blocked(&self) -> bool {
-        self.disk.space.is_blocked(if self.metadata.is_internal {
-            Writer::Internal
-        } else {
-            Writer::Follower
-        })
+        self.disk.space.is_blocked(self.replica_writer())
     }
 
-    fn on_append_failed(&mut self, env: &Env, now: Now, error: &AppendError) {
+    fn on_frame_rejected(&mut self, env: &Env, now: Now, error: &AppendError) {
         match error {
-            AppendError::NoSpace => {
-                self.disk.space.mark_full();
-                self.on_no_space(env, now);
-            }
+            AppendError::NoSpace => self.on_no_space(env, now),
             AppendError::TooManyFiles | AppendError::Busy => {
                 warn!(topic = %self.handle.topic, partition = %self.id.partition, %error, "follower append failed");
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
             }
-            AppendError::Io(_) => self.fail(env, error),
+            // The replica is already offline.
+            AppendError::Io(_) => {}
             AppendError::Corrupt(_)
             | AppendError::BatchTooLarge { .. }
             | AppendError::OutOfOrder { .. }
@@ -287,13 +272,17 @@ impl Partition {
     }
 
     pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) {
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         if to <= log.log_start_offset() {
             self.restart_at(env, now, to);
             return;
         }
         self.record_truncation(env, to);
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         // Compaction may have removed older values in favor of the records being truncated. Compare
         // with the highest compacted offset, which can exceed the high watermark after a restart.
         // An electable replica is exempt, because it truncates only uncommitted records.
@@ -311,7 +300,9 @@ impl Partition {
             return self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
         }
         self.record_truncation(env, offset);
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let outcome = log.truncate_fully_and_start_at(offset);
         let outcome = outcome.and_then(|()| self.persist_reset_log_start(offset));
         self.after_truncation(env, now, outcome);
@@ -338,7 +329,7 @@ impl Partition {
             // learn the new offsets.
             let known = self.replica.marks().log_end_offset;
             let is_truncated = |log: &Log| log.log_end_offset() < known;
-            if !self.log.as_deref().is_some_and(is_truncated) {
+            if !self.log.get().is_some_and(is_truncated) {
                 self.replica.back_off(now.at, NO_SPACE_BACK_OFF_MS);
                 return;
             }
@@ -346,7 +337,7 @@ impl Partition {
         self.flush.unflushed_since = None;
         self.refresh_epochs();
         self.decide_undecided(now);
-        if let Some(log) = self.log.as_ref() {
+        if let Some(log) = self.log.get() {
             self.replica.on_truncated(log_marks(log), &mut self.effects);
         }
         self.changes.view = true;
@@ -369,7 +360,7 @@ impl Partition {
         }
         let marks = self.replica.marks();
         let ack = rpc::Ack {
-            topic_id: self.topic_id.clone(),
+            topic_id: self.handle.topic_id.clone(),
             partition: self.id.partition.get(),
             leader_epoch: follower.leader_epoch().get(),
             subscription: follower.subscription(),

@@ -5,28 +5,31 @@ use ottla_types::MonotonicMs;
 use super::Partition;
 use crate::log_limits::LogLimit;
 
-impl Partition {
-    /// Returns whether the partition had no pending work after its last round, and so needs fewer
-    /// ticks.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.idle
-    }
+/// How often a partition gets a timer tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// It had pending work after its last round, and gets every tick.
+    Busy,
+    /// It gets a tick once a second.
+    Idle,
+    /// It gets none until something wakes it.
+    Asleep,
+}
 
+impl Partition {
     /// Returns whether the partition needs no tick until its next input.
     pub(crate) fn may_sleep(&self) -> bool {
         let is_settled = self.replica.leader().is_none_or(|leader| {
-            leader.is_isr_caught_up() && (self.is_unwritten || self.transactions.missed.is_empty())
+            leader.is_isr_caught_up()
+                && (self.is_unwritten() || self.metadata.inherited.missed_markers.is_empty())
         });
-        let has_floor = self
-            .log
-            .as_ref()
-            .is_some_and(|log| log.has_recovery_floor());
-        self.idle && is_settled && !has_floor
+        let has_floor = self.log.get().is_some_and(|log| log.has_recovery_floor());
+        self.activity == Activity::Idle && is_settled && !has_floor
     }
 
     /// Returns whether `limit` would evict producers, or begin or end the hold on early rolls.
     pub(crate) fn is_changed_by(&self, limit: LogLimit) -> bool {
-        self.log.as_ref().is_some_and(|log| {
+        self.log.get().is_some_and(|log| {
             let exceeds = |max: Option<usize>, count| max.is_some_and(|max| count > max);
             exceeds(limit.producers, log.producer_count())
                 || exceeds(limit.segments, log.segment_count()) != log.holds_early_rolls()
@@ -42,8 +45,11 @@ impl Partition {
         let has_flush_timer = self.flush.unflushed_since.is_some()
             && self.settings.log.flush_ms < i64::MAX.unsigned_abs();
         let has_retries = self.follower.no_space || self.flush.failed || has_flush_timer;
-        let has_requests =
-            !self.produces.is_idle() || !self.confirmations.is_idle() || !self.log_start.is_idle();
-        deadline.is_none() && self.damage.is_none() && !(is_behind || has_retries || has_requests)
+        let has_requests = !self.produces.is_idle()
+            || !self.leading.confirmations.is_idle()
+            || !self.log_start.is_idle();
+        deadline.is_none()
+            && self.damage.report.is_none()
+            && !(is_behind || has_retries || has_requests)
     }
 }

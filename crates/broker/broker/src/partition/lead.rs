@@ -22,7 +22,7 @@ use crate::{
 
 use super::{
     Now, Partition,
-    session::{Session, State},
+    session::{CHUNK_BYTES, Session, State},
 };
 
 #[derive(Debug, PartialEq, Eq)]
@@ -37,18 +37,18 @@ pub(crate) enum SubscribeOutcome {
 impl Partition {
     /// Starts a new leader epoch and drops the subscriptions and confirmations of the previous one.
     pub(super) fn begin_epoch(&mut self, leader_epoch: LeaderEpoch, start: Offset) {
-        self.sessions.clear();
+        self.leading.sessions.clear();
         self.transactions.markers.clear();
-        self.confirmations.reject();
-        self.transactions.has_copied_open = true;
-        let has_own_epochs = self.metadata.mirror.is_none();
-        if let Some(log) = self.log.as_mut() {
+        self.leading.confirmations.reject();
+        self.metadata.inherited.has_copied_open = true;
+        let has_own_epochs = self.metadata.inherited.mirror.is_none();
+        if let Some(log) = self.log.get_mut() {
             // After an error the log rejects writes, and each produce request retries the rebuild.
             let _ = log.ensure_producer_state();
             if has_own_epochs {
                 log.assign_epoch(leader_epoch, start);
             }
-        } else if self.is_unwritten && has_own_epochs {
+        } else if self.is_unwritten() && has_own_epochs {
             self.epochs = Arc::new([(leader_epoch, start)]);
         }
         self.refresh_epochs();
@@ -79,13 +79,18 @@ impl Partition {
             return SubscribeOutcome::Handled;
         }
         // Ignore a late or duplicate subscription, because its offsets may be out of date.
-        let stale = self.sessions.get(&report.broker_id).is_some_and(|session| {
-            (session.incarnation, session.subscription) >= (report.incarnation, input.subscription)
-        });
+        let stale = self
+            .leading
+            .sessions
+            .get(&report.broker_id)
+            .is_some_and(|session| {
+                (session.incarnation, session.subscription)
+                    >= (report.incarnation, input.subscription)
+            });
         if stale {
             return SubscribeOutcome::Handled;
         }
-        self.sessions.remove(&report.broker_id);
+        self.leading.sessions.remove(&report.broker_id);
         match self.follower_position(leader, input) {
             Position::Matches => self.accept(env, now, input),
             Position::Diverges { epoch, end } => {
@@ -133,7 +138,7 @@ impl Partition {
             ..self.frame(input.subscription)
         };
         if input.needs_producers
-            && let Some(log) = &self.log
+            && let Some(log) = self.log.get()
         {
             lane = env.peers.streams.catch_up_lane(&lane).unwrap_or(lane);
             if !lane.has_credit() {
@@ -155,7 +160,9 @@ impl Partition {
             input.report.log_end_offset,
             now.at,
         );
-        self.sessions.insert(input.report.broker_id, session);
+        self.leading
+            .sessions
+            .insert(input.report.broker_id, session);
         // Always send the high watermark and log start offset, because earlier frames may have been
         // lost.
         input.lane.push_control(self.frame(input.subscription));
@@ -179,16 +186,17 @@ impl Partition {
 
     pub(crate) fn on_unsubscribe(&mut self, follower: BrokerId, subscription: u64) {
         if self
+            .leading
             .sessions
             .get(&follower)
             .is_some_and(|s| s.subscription == subscription)
         {
-            self.sessions.remove(&follower);
+            self.leading.sessions.remove(&follower);
         }
     }
 
     pub(crate) fn on_ack(&mut self, env: &Env, now: Now, ack: &AckInput) {
-        let Some(session) = self.sessions.get_mut(&ack.report.broker_id) else {
+        let Some(session) = self.leading.sessions.get_mut(&ack.report.broker_id) else {
             return;
         };
         // Ignore an acknowledgement from another subscription: the follower may have truncated its
@@ -199,7 +207,8 @@ impl Partition {
         }
         session.serves_from = ack.serves_from;
         session.acknowledged(ack.report.log_end_offset, now.at);
-        self.confirmations
+        self.leading
+            .confirmations
             .record_echo(ack.report.broker_id, ack.confirm);
         self.report(env, now, ack.report);
     }
@@ -213,7 +222,9 @@ impl Partition {
         self.perform(env, now);
         let follower = report.broker_id;
         self.advance_session(env, follower);
-        if (self.sessions.get(&follower)).is_some_and(|session| session.grant == Grant::Wait) {
+        if (self.leading.sessions.get(&follower))
+            .is_some_and(|session| session.grant == Grant::Wait)
+        {
             (self.replica).on_follower_throttled(now.at, follower, &mut self.effects);
             self.perform(env, now);
         }
@@ -221,11 +232,12 @@ impl Partition {
 
     pub(crate) fn on_stream_closed(&mut self, env: &Env, now: Now, follower: BrokerId, lane: u64) {
         if self
+            .leading
             .sessions
             .get(&follower)
             .is_some_and(|session| session.lane.number() == lane)
         {
-            self.sessions.remove(&follower);
+            self.leading.sessions.remove(&follower);
             self.replica
                 .on_follower_disconnected(now.at, follower, &mut self.effects);
             self.perform(env, now);
@@ -235,7 +247,7 @@ impl Partition {
     /// Sends newly appended batches to the followers from memory, without waiting for the local
     /// flush.
     pub(super) fn push_appended(&mut self, env: &Env, appended: &[Appended]) {
-        if self.sessions.is_empty() || appended.is_empty() {
+        if self.leading.sessions.is_empty() || appended.is_empty() {
             return;
         }
         let batches: Vec<Bytes> = appended.iter().map(|batch| batch.bytes.clone()).collect();
@@ -245,9 +257,9 @@ impl Partition {
     }
 
     pub(super) fn push_batches(&mut self, env: &Env, batches: &[Bytes], offsets: Range<Offset>) {
-        let followers: Vec<BrokerId> = self.sessions.keys().copied().collect();
+        let followers: Vec<BrokerId> = self.leading.sessions.keys().copied().collect();
         for follower in followers {
-            let Some(session) = self.sessions.get_mut(&follower) else {
+            let Some(session) = self.leading.sessions.get_mut(&follower) else {
                 continue;
             };
             match session.state {
@@ -264,7 +276,7 @@ impl Partition {
 
     fn send_live(&mut self, env: &Env, follower: BrokerId, batches: &[Bytes], next: Offset) {
         let bytes: usize = batches.iter().map(Bytes::len).sum();
-        let Some(session) = self.sessions.get(&follower) else {
+        let Some(session) = self.leading.sessions.get(&follower) else {
             return;
         };
         let frame = rpc::Frame {
@@ -272,7 +284,7 @@ impl Partition {
             ..self.frame(session.subscription)
         };
         let lane = Arc::clone(&session.lane);
-        let Some(session) = self.sessions.get_mut(&follower) else {
+        let Some(session) = self.leading.sessions.get_mut(&follower) else {
             return;
         };
         if lane.push_data(frame, bytes, self.id) {
@@ -291,7 +303,7 @@ impl Partition {
     /// pushes once it has caught up.
     pub(super) fn advance_session(&mut self, env: &Env, follower: BrokerId) {
         let log_end = self.replica.marks().log_end_offset;
-        let Some(session) = self.sessions.get_mut(&follower) else {
+        let Some(session) = self.leading.sessions.get_mut(&follower) else {
             return;
         };
         match session.state {
@@ -314,7 +326,8 @@ impl Partition {
         let Some(bytes) = self.catch_up_bytes(env, follower) else {
             return;
         };
-        let (Some(log), Some(session)) = (&self.log, self.sessions.get_mut(&follower)) else {
+        let (Some(log), Some(session)) = (self.log.get(), self.leading.sessions.get_mut(&follower))
+        else {
             return;
         };
         let (reader, generation) = (log.reader(), log.generation());
@@ -347,9 +360,9 @@ impl Partition {
         let marks = read.cleaner_marks;
         let same_log = self
             .log
-            .as_ref()
+            .get()
             .is_some_and(|log| (log.generation(), log.cleaner_marks()) == (read.generation, marks));
-        let Some(session) = self.sessions.get_mut(&follower) else {
+        let Some(session) = self.leading.sessions.get_mut(&follower) else {
             return;
         };
         if session.subscription != read.subscription || session.next != read.from {
@@ -391,7 +404,7 @@ impl Partition {
             let log_end = self.replica.marks().log_end_offset;
             let mut batches = vec![chunk];
             batches.extend(pending);
-            if let Some(session) = self.sessions.get_mut(&follower) {
+            if let Some(session) = self.leading.sessions.get_mut(&follower) {
                 session.state = State::Live;
             }
             self.send_live(env, follower, &batches, log_end);
@@ -408,7 +421,7 @@ impl Partition {
         next: Offset,
         compacted: Option<rpc::Compacted>,
     ) {
-        let Some(session) = self.sessions.get(&follower) else {
+        let Some(session) = self.leading.sessions.get(&follower) else {
             return;
         };
         let live = Arc::clone(&session.lane);
@@ -426,7 +439,7 @@ impl Partition {
             return;
         }
         env.metrics.replication_bytes_out.add_len(bytes);
-        if let Some(session) = self.sessions.get_mut(&follower) {
+        if let Some(session) = self.leading.sessions.get_mut(&follower) {
             session.sent(next, bytes);
             if separate {
                 session.catch_up_end = Some(next);
@@ -439,7 +452,7 @@ impl Partition {
     fn on_chunk_failed(&mut self, env: &Env, follower: BrokerId, error: &ottla_storage::ReadError) {
         if matches!(error, ottla_storage::ReadError::OutOfRange { .. }) {
             // The follower's next offset was deleted, so it must restart at the log start offset.
-            if let Some(session) = self.sessions.remove(&follower) {
+            if let Some(session) = self.leading.sessions.remove(&follower) {
                 let frame = rpc::Frame {
                     out_of_range: true,
 
@@ -452,11 +465,11 @@ impl Partition {
         if !matches!(error, ottla_storage::ReadError::Corrupt { .. }) {
             warn!(topic = %self.handle.topic, partition = %self.id.partition, %follower, %error,
                 "read for a follower failed");
-        } else if self.damage.is_none() {
+        } else if self.damage.report.is_none() {
             // Count corruption only until it is known. `damage.rs` logs and reports it.
             env.metrics.corrupt_batches.inc();
         }
-        let Some(session) = self.sessions.remove(&follower) else {
+        let Some(session) = self.leading.sessions.remove(&follower) else {
             return;
         };
         let frame = rpc::Frame {
@@ -471,7 +484,7 @@ impl Partition {
         if self.replica.leader().is_none() {
             return;
         }
-        for session in self.sessions.values() {
+        for session in self.leading.sessions.values() {
             session
                 .lane
                 .push_marks(self.id, self.frame(session.subscription));
@@ -481,14 +494,49 @@ impl Partition {
     /// Builds a replication frame with the leader's current offsets and no records.
     pub(super) fn frame(&self, subscription: u64) -> rpc::Frame {
         rpc::Frame {
-            topic_id: self.topic_id.clone(),
+            topic_id: self.handle.topic_id.clone(),
             partition: self.id.partition.get(),
             leader_epoch: self.leader_epoch().get(),
             subscription,
             high_watermark: self.replica.high_watermark().get(),
             log_start_offset: self.replica.marks().log_start_offset.get(),
-            confirm: self.confirmations.last_round(),
+            confirm: self.leading.confirmations.last_round(),
             ..rpc::Frame::default()
         }
+    }
+
+    /// Returns the size of a follower's next catch-up read, or `None` if the follower must wait.
+    fn catch_up_bytes(&mut self, env: &Env, follower: BrokerId) -> Option<usize> {
+        let session = self.leading.sessions.get_mut(&follower)?;
+        // A proposed ISR member already holds back the high watermark, so it is exempt too.
+        let leader = self.replica.leader();
+        session.grant = if leader.is_some_and(|leader| leader.maximal_isr().contains(&follower)) {
+            Grant::Unlimited
+        } else {
+            let log_bytes = usize::try_from(self.log.get()?.size_bytes()).unwrap_or(usize::MAX);
+            env.peers
+                .throttle
+                .reserve((self.id, follower), env.clock.now(), log_bytes, CHUNK_BYTES)
+        };
+        match session.grant {
+            Grant::Unlimited => Some(CHUNK_BYTES),
+            Grant::Reserved(bytes) => Some(bytes),
+            Grant::Wait => {
+                session.state = State::Waiting;
+                // A throttled follower is not stuck, so compaction must keep its tombstones.
+                session.progressed_at = env.clock.now();
+                None
+            }
+        }
+    }
+
+    /// Iterates over the followers whose next read waits for the throttle.
+    pub(super) fn throttled_followers(&self) -> impl Iterator<Item = BrokerId> {
+        let waiting = self
+            .leading
+            .sessions
+            .iter()
+            .filter(|(_, session)| session.grant == Grant::Wait);
+        waiting.map(|(follower, _)| *follower)
     }
 }

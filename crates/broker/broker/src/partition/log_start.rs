@@ -125,7 +125,9 @@ impl Partition {
 
     /// Advances the log start offset to `to`, capped at the log end offset.
     pub(super) fn move_log_start(&mut self, env: &Env, now: Now, to: Offset) {
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let to = to.min(log.log_end_offset());
         if to > log.log_start_offset() {
             let outcome = log.set_log_start_offset(to);
@@ -135,7 +137,7 @@ impl Partition {
 
     /// Deletes the segments that waited for a flush.
     pub(super) fn delete_obsolete_segments(&mut self, env: &Env, now: Now) {
-        if let Some(log) = self.log.as_mut().filter(|log| log.has_obsolete_segment()) {
+        if let Some(log) = self.log.get_mut().filter(|log| log.has_obsolete_segment()) {
             let outcome = log.set_log_start_offset(log.log_start_offset());
             self.on_segments_deleted(env, now, outcome);
         }
@@ -163,7 +165,9 @@ impl Partition {
             return;
         }
         let high_watermark = self.replica.high_watermark();
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let rolled = log.maybe_roll(now.wall);
         // Apply retention even if the roll failed on a full disk, because retention frees space.
         let outcome = self.expire(time.bounds, high_watermark);
@@ -176,7 +180,7 @@ impl Partition {
 
     /// Returns when [`Partition::apply_limit`] must next look for idle producers, if there are any.
     pub(crate) fn next_producer_check(&self, env: &Env) -> Option<MonotonicMs> {
-        let log = self.log.as_ref().filter(|log| log.has_producers())?;
+        let log = self.log.get().filter(|log| log.has_producers())?;
         let interval_ms = producer_check_interval_ms(env, log);
         Some(self.log_start.producers_checked_at.plus_ms(interval_ms))
     }
@@ -189,7 +193,9 @@ impl Partition {
         time: ClusterTime,
         limit: crate::log_limits::LogLimit,
     ) {
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let interval_ms = producer_check_interval_ms(env, log);
         let mut has_snapshot = false;
         // The settings are unknown until the first metadata arrives.
@@ -226,7 +232,9 @@ impl Partition {
     /// this process has held for `retention.ms` by the monotonic clock. A wrong clock then delays
     /// retention by at most two periods instead of filling the disk (P-35).
     fn expire_by_uptime(&mut self, env: &Env, now: Now, time: ClusterTime) {
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let is_lagging = time.expiry_lag_ms() > CLOCK_TOLERANCE_MS;
         let Some(retention_ms) = log.config().retention_ms.filter(|_| is_lagging) else {
             self.log_start.held = None;
@@ -260,7 +268,7 @@ impl Partition {
                 // Delay removing the segment files, because fetches may still be reading them.
                 let due = now.at.plus_ms(self.settings.log.file_delete_delay_ms);
                 self.disk.trash.put(deleted, due);
-                if self.log.as_deref().is_some_and(Log::has_obsolete_segment) {
+                if self.log.get().is_some_and(Log::has_obsolete_segment) {
                     self.start_flush(env);
                 }
             }
@@ -284,7 +292,7 @@ impl Partition {
     /// Records that the log was reset to start at `offset`. Rewrites the checkpoint if it is
     /// higher, because recovery would otherwise treat the new records as deleted.
     pub(super) fn persist_reset_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
-        let Some(log) = self.log.as_ref() else {
+        let Some(log) = self.log.get() else {
             return Ok(());
         };
         self.log_start.generation = log.generation();
@@ -299,19 +307,10 @@ impl Partition {
     /// Retries a failed checkpoint of a lowered log start offset. The follower must not subscribe
     /// until this succeeds.
     pub(super) fn persist_lowered_log_start(&mut self) -> Result<(), LogError> {
-        match self.log.as_deref().map(Log::log_start_offset) {
+        match self.log.get().map(Log::log_start_offset) {
             Some(start) if start < self.log_start.persisted => self.persist_reset_log_start(start),
             Some(_) | None => Ok(()),
         }
-    }
-
-    /// Returns whether an empty log is sent a batch that begins below its log start offset, which
-    /// must then be checkpointed first. The append replaces the first segment, whose file name is the
-    /// only durable record of an acknowledged DeleteRecords if the disk was too full for a log start
-    /// file.
-    pub(super) fn starts_inside_batch(&self, frame: &FrameHeader) -> bool {
-        let start = self.replica.marks().log_start_offset;
-        matches!(frame.kind, FrameKind::Data { base_offset, .. } if base_offset < start)
     }
 
     pub(crate) fn on_log_start_persisted(&mut self, done: &LogStartPersisted) {
@@ -333,7 +332,7 @@ impl Partition {
     /// Requests a checkpoint if the log start offset has advanced, and completes the DeleteRecords
     /// requests that all live replicas have applied.
     pub(super) fn advance_log_start(&mut self) {
-        if let Some(log) = self.log.as_ref() {
+        if let Some(log) = self.log.get() {
             let start = log.log_start_offset();
             if start > self.log_start.persisted && self.log_start.in_flight < Some(start) {
                 self.log_start.in_flight = Some(start);
@@ -372,8 +371,8 @@ impl Partition {
 
     /// Returns the log's active producers, or `None` if the log has failed.
     pub(crate) fn producers(&self) -> Option<Vec<ActiveProducer>> {
-        let producers = self.log.as_deref().map(Log::producers);
-        producers.or(self.is_unwritten.then(Vec::new))
+        let producers = self.log.get().map(Log::producers);
+        producers.or(self.is_unwritten().then(Vec::new))
     }
 }
 

@@ -168,14 +168,14 @@ impl Partition {
             }
             return Err(NotServed::NotLeader(self.metadata.leader).into());
         };
-        if self.metadata.mirror.is_some() {
+        if self.metadata.inherited.mirror.is_some() {
             return Err(ProduceError::ReadOnly);
         }
         if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
             let (in_sync, required) = (leader.isr().len(), leader.min_isr());
             return Err(ProduceError::NotEnoughReplicas { in_sync, required });
         }
-        if let Some(log) = self.log.as_mut() {
+        if let Some(log) = self.log.get_mut() {
             log.ensure_producer_state()
                 .map_err(|error| produce_error(&error.into()))?;
         }
@@ -247,7 +247,7 @@ impl Partition {
         input: &ProduceInput,
         continues: bool,
     ) -> Result<(), ProduceError> {
-        let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+        let log = self.log.get().ok_or(ProduceError::Storage)?;
         let checked = (input.condition).check(&input.header, continues, log, self.leader_epoch());
         checked.map_err(|unmet| match unmet {
             Unmet::LeaderEpoch => {
@@ -269,7 +269,7 @@ impl Partition {
         header: &BatchHeader,
         condition: AppendCondition,
     ) -> Result<Option<(Produced, Offset)>, ProduceError> {
-        let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+        let log = self.log.get().ok_or(ProduceError::Storage)?;
         let (log_start_offset, rejected) = (self.first_offset(), &mut self.produces.rejected);
         match (log.check_sequence(header), BatchSequence::new(header)) {
             (SequenceVerdict::New, None) => Ok(None),
@@ -348,7 +348,7 @@ impl Partition {
             return;
         }
         let epoch = self.leader_epoch();
-        let Some(log) = self.log.as_mut() else {
+        let Some(log) = self.log.get_mut() else {
             for (ticket, _) in tickets {
                 ticket.complete(Err(ProduceError::Storage));
             }
@@ -389,7 +389,7 @@ impl Partition {
                     }
                     ticket.complete(Err(failure.clone()));
                 }
-                return self.on_leader_append_failed(env, &error);
+                return self.on_append_failed(env, &error);
             }
         };
         // Missed markers have no tickets.
@@ -422,6 +422,7 @@ impl Partition {
             .iter()
             .map(|(_, header)| header.record_count.unsigned_abs());
         let bytes = appended.iter().map(|batch| batch.bytes.len()).sum();
+        self.disk.space.on_appended(bytes);
         self.count_written(env, records.map(u64::from).sum(), appended.len(), bytes);
     }
 
@@ -476,6 +477,17 @@ impl Partition {
 
     pub(super) fn leader_epoch(&self) -> LeaderEpoch {
         self.replica.leader_epoch().unwrap_or_default()
+    }
+
+    /// Counts what a leader has appended, for a producer or a mirror.
+    pub(super) fn count_written(&self, env: &Env, records: u64, batches: usize, bytes: usize) {
+        env.metrics.messages_in.add(records);
+        env.metrics.batches_in.add_len(batches);
+        env.metrics.bytes_in.add_len(bytes);
+        let topic = &self.handle.topic_metrics;
+        topic.messages_in.add(records);
+        topic.batches_in.add_len(batches);
+        topic.bytes_in.add_len(bytes);
     }
 }
 

@@ -16,7 +16,7 @@ impl Partition {
         let marks = self.replica.marks();
         let leader = self.replica.leader();
         let role = match self.replica.role() {
-            Role::Offline => ReplicaRole::Offline,
+            Role::Unassigned | Role::Preparing(_) | Role::Failed => ReplicaRole::Offline,
             Role::Leader(_) => ReplicaRole::Leader,
             Role::Follower(_) => ReplicaRole::Follower,
         };
@@ -36,7 +36,7 @@ impl Partition {
         let view = View {
             role,
             failed: self.is_offline(),
-            is_unwritten: self.is_unwritten,
+            is_unwritten: self.is_unwritten(),
             leader: self.metadata.leader,
             leader_epoch: self.replica.leader_epoch().unwrap_or_default(),
             epoch_start_offset: leader.map(|leader| leader.epoch_start_offset()),
@@ -44,28 +44,28 @@ impl Partition {
             high_watermark: self.replica.high_watermark(),
             log_end_offset: marks.log_end_offset,
             flushed_offset: marks.flushed_offset,
-            size_bytes: self.log.as_deref().map_or(0, Log::size_bytes),
+            size_bytes: self.log.get().map_or(0, Log::size_bytes),
             epochs: Arc::clone(&self.epochs),
             isr,
             partition_epoch: leader
                 .map_or_else(Default::default, |leader| leader.partition_epoch()),
             min_isr: leader.map_or(1, |leader| leader.min_isr()),
-            reader: (self.log.as_deref().map(Log::reader))
-                .or_else(|| self.is_unwritten.then(|| self.disk.empty_reader.clone())),
-            has_lost_records: self.damage.is_some_and(|damage| damage.is_last_copy),
+            reader: (self.log.get().map(Log::reader))
+                .or_else(|| self.is_unwritten().then(|| self.disk.empty_reader.clone())),
+            has_lost_records: self.damage.report.is_some_and(|damage| damage.is_last_copy),
             transactions: self.transactions.view.clone(),
             read_replicas: self.read_replicas.clone(),
-            remote: self.remote.clone(),
+            remote: self.metadata.remote.clone(),
         };
         view.check();
         self.handle.view.store(Arc::new(view));
-        if !self.is_unwritten && !self.disk.has_new_views.load(SeqCst) {
+        if !self.is_unwritten() && !self.disk.has_new_views.load(SeqCst) {
             self.disk.has_new_views.store(true, SeqCst);
         }
     }
 
     pub(crate) fn marks(&self) -> Option<PartitionMarks> {
-        let log = self.log.as_ref()?;
+        let log = self.log.get()?;
         Some(PartitionMarks {
             topic: self.handle.topic.to_string(),
             id: self.id,
@@ -117,10 +117,12 @@ impl Partition {
     }
 
     pub(super) fn drop_empty_epochs(&mut self, env: &Env) {
-        if self.is_unwritten {
+        if self.is_unwritten() {
             self.epochs = Arc::default();
         }
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let end = log.log_end_offset();
         let empty = log
             .epochs()
@@ -135,7 +137,7 @@ impl Partition {
     }
 
     pub(super) fn refresh_epochs(&mut self) {
-        let Some(log) = self.log.as_ref() else { return };
+        let Some(log) = self.log.get() else { return };
         let known = &self.epochs;
         let entries = log.epochs().entries();
         let same = entries.len() == known.len()

@@ -37,7 +37,7 @@ impl Partition {
             return;
         }
         let offers = || {
-            let sessions = self.sessions.iter();
+            let sessions = self.leading.sessions.iter();
             sessions.filter_map(|(follower, session)| Some((*follower, session.serves_from?)))
         };
         if !offers().eq(self.read_replicas.offers().iter().copied()) {
@@ -51,9 +51,9 @@ impl Partition {
     fn offer(&self) -> Option<Offset> {
         let is_current = self.metadata.may_serve && self.replica.follower()?.is_accepted();
         // Without its producer state, a log has no stable records for `read_committed`.
-        let is_healthy = self.damage.is_none()
+        let is_healthy = self.damage.report.is_none()
             && !self.follower.stalled
-            && self.log.as_ref().is_none_or(|log| log.has_producer_state());
+            && self.log.get().is_none_or(|log| log.has_producer_state());
         (is_current && is_healthy).then(|| self.replica.marks().log_start_offset)
     }
 }

@@ -6,33 +6,25 @@
 
 use std::sync::Arc;
 
-use tracing::warn;
-
 use ottla_metadata::{Image, PartitionRecord};
 use ottla_storage::{DeletedSegment, LogError};
 use ottla_types::{Offset, TimeBounds};
 
-use super::{Now, Partition};
+use super::Partition;
 use crate::{env::Env, view::RemoteState};
 
 impl Partition {
     /// Returns the log start offset that clients see.
     pub(super) fn first_offset(&self) -> Offset {
         let local = self.replica.marks().log_start_offset;
-        self.remote
+        self.metadata
+            .remote
             .as_ref()
             .map_or(local, |remote| remote.first_offset(local))
     }
 
     /// Takes over the remote log of a new image, before the replica takes the role in `record`.
-    pub(super) fn on_remote_log(
-        &mut self,
-        env: &Env,
-        now: Now,
-        image: &Image,
-        record: &PartitionRecord,
-    ) {
-        self.metadata.is_restoring = record.restoring().is_some();
+    pub(super) fn learn_remote_log(&mut self, env: &Env, image: &Image, record: &PartitionRecord) {
         let log = image.remote_log(self.id).unwrap_or_default();
         let marks = self.replica.marks();
         let is_needed = self.settings.is_uploaded
@@ -43,48 +35,16 @@ impl Partition {
         let state = is_needed.then(|| RemoteState {
             log,
             is_verified: log.is_verified(record),
-            expired: (self.remote.as_ref().filter(|_| continues))
+            expired: (self.metadata.remote.as_ref().filter(|_| continues))
                 .map_or(Offset::ZERO, |remote| remote.expired),
         });
-        if state != self.remote.as_deref().copied() {
-            if self.remote.is_none() {
+        if state != self.metadata.remote.as_deref().copied() {
+            if self.metadata.remote.is_none() {
                 // An earlier process may have kept tombstones.
-                self.purge_end = Offset::ZERO;
+                self.cleaning.purge_end = Offset::ZERO;
             }
-            self.remote = state.map(Arc::new);
+            self.metadata.remote = state.map(Arc::new);
             self.changes.readable = true;
-        }
-        // The bucket is then the longest log. Coordinators cannot read it, and go on with their own.
-        if leads
-            && !self.settings.drops_history(&log)
-            && !continues
-            && marks.log_end_offset < log.end
-            && !self.metadata.is_internal
-            && !self.is_offline()
-        {
-            warn!(topic = %self.handle.topic, partition = %self.id.partition, end = %log.end,
-                "the new leader has less than the bucket, and continues at the bucket's end");
-            if !self.disk.space.stalled() {
-                self.restart_at(env, now, log.end);
-                self.perform(env, now);
-            }
-            if self.replica.marks().log_end_offset != log.end {
-                self.fail(
-                    env,
-                    &std::io::Error::other("cannot continue at the end of the bucket"),
-                );
-            }
-        }
-    }
-
-    /// As leader, deletes the local records below the log start offset in the metadata.
-    pub(super) fn follow_remote_start(&mut self, env: &Env, now: Now) {
-        if let Some(remote) = self
-            .remote
-            .as_ref()
-            .filter(|_| self.replica.leader().is_some())
-        {
-            self.move_log_start(env, now, remote.log.start);
         }
     }
 
@@ -95,12 +55,12 @@ impl Partition {
         time: TimeBounds,
         below: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let Some(log) = self.log.as_mut() else {
+        let Some(log) = self.log.get_mut() else {
             return Ok(Vec::new());
         };
         // A mirror deletes only what its source has deleted.
-        let is_own = self.metadata.mirror.is_none();
-        let Some(remote) = &mut self.remote else {
+        let is_own = self.metadata.inherited.mirror.is_none();
+        let Some(remote) = &mut self.metadata.remote else {
             return if is_own {
                 log.apply_retention(time, below)
             } else {
@@ -138,7 +98,8 @@ impl Partition {
 
     /// Returns the offset from which tombstones must stay, because the bucket may have older values.
     pub(super) fn current_purge_end(&self) -> Offset {
-        self.remote
+        self.metadata
+            .remote
             .as_ref()
             .map_or(Offset::MAX, |remote| remote.log.clean)
     }

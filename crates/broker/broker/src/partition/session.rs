@@ -13,9 +13,9 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 
-use ottla_types::{BrokerEpoch, MonotonicMs, Offset};
+use ottla_types::{BrokerEpoch, MonotonicMs, Offset, PartitionId};
 
-use crate::{lane::Lane, throttle::Grant};
+use crate::{env::Env, lane::Lane, throttle::Grant};
 
 /// Size of one disk read for a follower that is catching up.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -134,5 +134,14 @@ impl Session {
     /// flow-control window.
     pub(super) fn is_over_share(&self) -> bool {
         self.outstanding_bytes > self.lane.window_bytes() / 4
+    }
+
+    /// Charges a completed catch-up read to the throttle that granted it.
+    pub(super) fn settle_throttle(&self, env: &Env, id: PartitionId, bytes: usize) {
+        if let Grant::Reserved(reserved) = self.grant {
+            let (replica, now) = ((id, self.lane.follower), env.clock.now());
+            env.peers.throttle.settle(replica, now, reserved, bytes);
+            env.metrics.throttled_replication_bytes.add_len(bytes);
+        }
     }
 }

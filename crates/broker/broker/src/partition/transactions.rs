@@ -6,13 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::MissedMarker;
-use ottla_records::{end_transaction, end_transaction_marker};
+use ottla_records::end_transaction;
 use ottla_types::Offset;
 
-use super::{Now, Partition};
+use super::Partition;
 use crate::{
-    api::ProduceError, append_condition::AppendCondition, env::Env, mailbox::ProduceInput,
+    api::ProduceError, append_condition::AppendCondition, mailbox::ProduceInput,
     view::TransactionView,
 };
 
@@ -41,15 +40,11 @@ pub(super) struct Transactions {
     /// The id and offset of each producer's last marker in the current leader epoch.
     pub(super) markers: BTreeMap<i64, (MarkerId, Offset)>,
     pub(super) view: TransactionView,
-    /// The markers that were missed while the topic was deleted, and may still have to be appended.
-    pub(super) missed: Vec<MissedMarker>,
-    /// Whether this leader has yet to end the open transactions that a mirror copied, if there was one.
-    pub(super) has_copied_open: bool,
 }
 
 impl Partition {
     pub(super) fn check_marker(&self, input: &ProduceInput) -> Result<MarkerVerdict, ProduceError> {
-        let log = self.log.as_ref().ok_or(ProduceError::Storage)?;
+        let log = self.log.get().ok_or(ProduceError::Storage)?;
         let header = &input.header;
         let Ok(Some(marker)) = end_transaction(&input.batch) else {
             return Err(ProduceError::Corrupt);
@@ -89,65 +84,11 @@ impl Partition {
         }
     }
 
-    /// As leader, ends the transactions that are still open because their marker came while the topic
-    /// was deleted (P-39), or after the cut of its mirror (P-65). Returns false if that failed: no
-    /// producer may append until it succeeds.
-    pub(super) fn append_missed_markers(&mut self, env: &Env, now: Now) -> bool {
-        let promotion = self.metadata.promotion.as_deref();
-        let promotion = promotion.filter(|_| self.transactions.has_copied_open);
-        if (self.transactions.missed.is_empty() && promotion.is_none())
-            || self.replica.leader().is_none()
-        {
-            return true;
-        }
-        let epoch = self.leader_epoch();
-        let Some(log) = self.log.as_mut() else {
-            // An unwritten log has no open transaction.
-            return self.is_unwritten;
-        };
-        if log.ensure_producer_state().is_err() {
-            return false;
-        }
-        let mut batches = BTreeMap::new();
-        let closing = promotion.map(|promotion| super::mirror::closing_markers(log, promotion));
-        for marker in closing.iter().flatten().chain(&self.transactions.missed) {
-            let began_in = log.producer(marker.producer_id.get()).and_then(|producer| {
-                let start = producer
-                    .transaction_start_offset?
-                    .max(log.log_start_offset());
-                self.epochs.iter().rfind(|(_, first)| *first <= start)
-            });
-            if began_in.is_some_and(|(epoch, _)| *epoch <= marker.leader_epoch) {
-                // The oldest marker that applies is the transaction's own.
-                batches.entry(marker.producer_id).or_insert_with(|| {
-                    let (id, coordinator) = (marker.producer_id, marker.coordinator_epoch.get());
-                    end_transaction_marker(
-                        now.wall.0,
-                        id,
-                        marker.producer_epoch,
-                        marker.commit,
-                        coordinator,
-                    )
-                });
-            }
-        }
-        if !batches.is_empty() {
-            let outcome =
-                log.append_many_as_leader(batches.into_values().collect(), epoch, now.wall);
-            let is_appended = outcome.is_ok();
-            self.on_appended(env, now, Vec::new(), outcome);
-            if !is_appended {
-                return false;
-            }
-        }
-        self.transactions.missed.clear();
-        self.transactions.has_copied_open = false;
-        true
-    }
-
     /// Copies the log's transaction state for the next view, and wakes fetches if they are affected.
     pub(super) fn refresh_transactions(&mut self) {
-        let Some(log) = self.log.as_mut() else { return };
+        let Some(log) = self.log.get_mut() else {
+            return;
+        };
         let view = &mut self.transactions.view;
         let current = (
             log.advance_last_stable_offset(self.replica.high_watermark()),

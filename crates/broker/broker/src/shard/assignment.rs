@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_metadata::{Changed, Image};
+use ottla_replication::slot::{Expectations, Placement};
 use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
-use super::Shard;
+use super::{Shard, opening::must_be_complete};
 use crate::{
     mailbox::{RecoveredLog, shard_of},
     partition::{Now, Partition},
@@ -36,12 +37,12 @@ impl Shard {
                 ids.extend(self.hosted_of(*topic_id));
             }
             if changed.brokers {
-                ids.extend(self.partitions.keys());
+                ids.extend(self.slots.hosted_ids(..));
             }
         } else {
             let assigned = image.partitions_of(self.env.config.broker_id);
             ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
-            ids.extend(self.partitions.keys());
+            ids.extend(self.slots.hosted_ids(..));
         }
         // Process deleted partitions first, because a re-created topic reuses their directory names
         //
@@ -72,7 +73,6 @@ impl Shard {
         self.change_directories(now, ids);
         for id in ids {
             if self.is_assigned(image, *id) {
-                self.record_readded(*id);
                 let topic = image.topics.get(&id.topic_id).filter(|_| configs);
                 let settings = topic.map(|topic| Arc::clone(self.settings.of(&topic.name)));
                 self.with(*id, |partition, env| {
@@ -98,7 +98,7 @@ impl Shard {
         partition.claim_rejected(self.now(), &mut self.unclaimed);
         self.added.push(Arc::clone(partition.handle()));
         self.ticks.wake(id, &mut partition);
-        self.partitions.insert(id, Box::new(partition));
+        self.slots.on_opened(id, Box::new(partition));
     }
 
     pub(super) fn publish_registry(&mut self) {
@@ -113,13 +113,31 @@ impl Shard {
             .is_some_and(|record| record.replicas().contains(&self.env.config.broker_id))
     }
 
+    /// Returns what the current metadata says about this broker's replica.
+    pub(super) fn placement(&self, id: PartitionId) -> Placement {
+        let (image, broker_id) = (&self.image, self.env.config.broker_id);
+        let record = image.partition(id);
+        if let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) {
+            Placement::Assigned(Expectations {
+                must_be_complete: must_be_complete(image, id, broker_id),
+                is_offline: record.is_offline_on(broker_id),
+            })
+        } else if image.retained_topics.contains_key(&id.topic_id) {
+            Placement::Retained
+        } else if image.deleted_topics.contains(&id.topic_id) {
+            Placement::Deleted
+        } else {
+            let removal = image.last_removal(id, broker_id);
+            removal.map_or(Placement::Unknown, Placement::Reassigned)
+        }
+    }
+
     fn hosted_of(&self, topic_id: TopicId) -> impl Iterator<Item = PartitionId> {
         let id = |index| PartitionId {
             topic_id,
             partition: PartitionIndex(index),
         };
-        let hosted = self.partitions.range(id(0)..=id(i32::MAX));
-        hosted.map(|(id, _)| *id)
+        self.slots.hosted_ids(id(0)..=id(i32::MAX))
     }
 
     fn owns(&self, id: PartitionId) -> bool {

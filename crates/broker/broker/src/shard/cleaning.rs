@@ -38,7 +38,7 @@ impl Shard {
         }
         self.cleaning.last_scan = now.at;
         let (mut due, mut gauges) = (Vec::new(), CleanerGauges::default());
-        for (id, partition) in &mut self.partitions {
+        for (id, partition) in self.slots.all_hosted_mut() {
             let plan = partition.plan_cleaning(&self.env, now);
             gauges = gauges.merge(CleanerGauges {
                 uncleanable_partitions: usize::from(partition.is_uncleanable()),
@@ -46,7 +46,7 @@ impl Shard {
                 max_compaction_delay_ms: plan.as_ref().map_or(0, |plan| plan.overdue_ms),
             });
             if let Some(plan) = plan.filter(|plan| plan.is_due) {
-                due.push((Reverse((plan.overdue_ms, plan.dirty_percent)), *id));
+                due.push((Reverse((plan.overdue_ms, plan.dirty_percent)), id));
             }
         }
         due.sort_unstable();
@@ -57,8 +57,8 @@ impl Shard {
     /// Starts a compaction pass, unless the partition was removed or no longer needs one.
     pub(super) fn on_clean_admitted(&mut self, now: Now, id: PartitionId) {
         match self
-            .partitions
-            .get_mut(&id)
+            .slots
+            .hosted_mut(id)
             .and_then(|p| p.begin_cleaning(&self.env, now))
         {
             Some(pass) => {

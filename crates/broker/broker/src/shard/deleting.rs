@@ -1,18 +1,19 @@
 //! Removes partitions that are no longer assigned to this broker.
-//!
-//! # Invariant
-//! A log is deleted only if the metadata records that its topic was deleted or this replica was
-//! reassigned. Absence from the metadata is not enough, because the controllers may have been
-//! restored from a backup (S-20).
+//! [`ottla_replication::slot`] decides what happens to their directories.
 
 use std::sync::Arc;
 
+use ottla_replication::slot::{self, Remains, Removing};
 use ottla_storage::{Disposal, FinalState, Log, LogDir, LogDirError};
-use ottla_types::{LeaderEpoch, Offset, PartitionId};
+use ottla_types::{Offset, PartitionId};
 use tracing::{info, warn};
 
 use super::{Location, Shard};
-use crate::{api::ProduceError, partition::Now, view::LogCounts};
+use crate::{
+    api::ProduceError,
+    partition::{Now, Partition},
+    view::LogCounts,
+};
 
 /// What a replica leaves for the removal of its directory.
 #[derive(Default)]
@@ -21,31 +22,20 @@ pub(super) struct Closed {
     log: Option<Box<Log>>,
     /// Set if the topic may be undeleted.
     final_state: Option<FinalState>,
-    /// Whether the log is newer than its deletion, as after controllers were restored to a time
-    /// before an undelete.
-    outlived_deletion: bool,
 }
 
 /// The disk work that removes the directory of a closed log.
 pub(super) struct Removal {
     id: PartitionId,
     topic: Arc<str>,
-    reason: Reason,
-    log: Option<Box<Log>>,
-}
-
-enum Reason {
-    Decided(Disposal),
-    /// The replica was removed in this leader epoch, which its log may have outlived.
-    Reassigned(LeaderEpoch),
-    /// The partition came back before its log was removed.
-    Cancelled,
+    decision: slot::Removal,
+    closed: Closed,
 }
 
 impl Removal {
     /// Returns the partition if its directory is dealt with. Otherwise the next tick retries.
     pub(super) fn run(mut self, log_dir: &LogDir) -> Option<PartitionId> {
-        if let Some(log) = self.log.take() {
+        if let Some(log) = self.closed.log.take() {
             log_dir.release_log(*log);
         }
         let (id, topic) = (self.id, &self.topic);
@@ -65,37 +55,45 @@ impl Removal {
     }
 
     fn disposal(&self, log_dir: &LogDir) -> Result<Option<Disposal>, LogDirError> {
-        Ok(match self.reason {
-            Reason::Decided(disposal) => Some(disposal),
-            Reason::Reassigned(epoch) => {
+        Ok(match self.decision {
+            slot::Removal::Delete => Some(Disposal::Delete),
+            slot::Removal::DeleteUnlessNewer(epoch) => {
                 Some(log_dir.disposal_after(&self.topic, self.id.partition, epoch)?)
             }
-            Reason::Cancelled => None,
+            slot::Removal::Retain => Some(Disposal::Retain(self.closed.final_state)),
+            slot::Removal::KeepAsStray => Some(Disposal::KeepAsStray),
+            slot::Removal::Cancel => None,
         })
     }
 
     /// Returns whether the directory may have to be purged afterwards.
     pub(super) fn may_delete(&self) -> bool {
         matches!(
-            self.reason,
-            Reason::Decided(Disposal::Delete) | Reason::Reassigned(_)
+            self.decision,
+            slot::Removal::Delete | slot::Removal::DeleteUnlessNewer(_)
         )
     }
 }
 
 impl Shard {
-    /// Closes a partition whose topic was deleted or whose replica was reassigned, and adds
-    /// it to `pending_deletions`. `was_assigned` is for a log that was opened too late to get metadata.
+    /// Ends a replica whose topic was deleted or that was reassigned. `was_assigned` is for a
+    /// log that was opened too late to get metadata.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
-        self.incomplete.remove(&id);
-        let Some(mut partition) = self.partitions.remove(&id) else {
-            if let Some(location) = self.missing.remove(&id) {
-                // The log was never opened, but its directory may exist and would block a
-                // re-created topic.
-                self.pending_deletions.insert(id, location);
-            }
-            return;
-        };
+        if let Some(partition) = self.slots.on_unassigned(id)
+            && let Some(removing) = self.close_replica(now, id, partition, was_assigned)
+        {
+            self.slots.on_closed(id, removing);
+        }
+    }
+
+    /// Returns the replica's directory, unless its disk has failed.
+    fn close_replica(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        mut partition: Box<Partition>,
+        was_assigned: bool,
+    ) -> Option<Removing<Location, Closed>> {
         let location = Location {
             topic: Arc::clone(&partition.handle().topic),
             disk: Arc::clone(partition.disk()),
@@ -117,7 +115,6 @@ impl Shard {
             Some(_) => ProduceError::OutcomeUnknown,
             None => ProduceError::DeletedAfterAppend,
         };
-        self.readded.remove(&id);
         let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
         let has_metadata = was_assigned || partition.has_metadata();
         let is_unwritten = partition.is_unwritten();
@@ -125,7 +122,7 @@ impl Shard {
         let mut log = partition.end(&self.env, &error);
         let log_dir = &disk.log_dir;
         if log_dir.failed() {
-            return;
+            return None;
         }
         let final_state = match log.as_mut().zip(marks) {
             Some((log, marks)) => Some(FinalState {
@@ -147,68 +144,36 @@ impl Shard {
             outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
                 || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
         }
-        let closed = Closed {
-            log,
-            final_state: final_state.filter(|_| is_retained),
-            outlived_deletion,
+        let final_state = final_state.filter(|_| is_retained);
+        let remains = match final_state {
+            _ if outlived_deletion => Remains::OutlivedDeletion,
+            Some(_) => Remains::Retained,
+            None => Remains::Ordinary,
         };
-        self.closed.insert(id, closed);
-        self.pending_deletions.insert(id, location);
-    }
-
-    /// Decides by the current metadata what happens to the directory of a pending deletion.
-    pub(super) fn plan_removal(&mut self, id: PartitionId) -> Option<Removal> {
-        let Location { topic, disk } = self.pending_deletions.get(&id)?;
-        let (image, is_assigned) = (&self.image, self.is_assigned(&self.image, id));
-        let closed = self.closed.entry(id).or_default();
-        let (log, state) = (closed.log.take(), closed.final_state);
-        let reason = if closed.outlived_deletion {
-            Reason::Decided(Disposal::KeepAsStray)
-        } else if image.retained_topics.contains_key(&id.topic_id)
-            // An undeleted log is set aside too, because restoring it records the undelete (S-20).
-            || (is_assigned && state.is_some())
-        {
-            Reason::Decided(Disposal::Retain(state))
-        } else if is_assigned {
-            Reason::Cancelled
-        } else if image.deleted_topics.contains(&id.topic_id) {
-            Reason::Decided(Disposal::Delete)
-        } else {
-            let removal = image.last_removal(id, self.env.config.broker_id);
-            removal.map_or(Reason::Decided(Disposal::KeepAsStray), Reason::Reassigned)
-        };
-        let topic = Arc::clone(topic);
-        (!disk.log_dir.failed()).then_some(Removal {
-            id,
-            topic,
-            reason,
-            log,
+        Some(Removing {
+            place: location,
+            remains,
+            closed: Closed { log, final_state },
         })
     }
 
-    pub(super) fn on_removed(&mut self, id: PartitionId) {
-        self.pending_deletions.remove(&id);
-        self.closed.remove(&id);
-        // Retry failed opens now, because the directory may have blocked a re-created topic.
-        self.retry_open_at.clear();
-    }
-
-    /// Records on disk that an earlier removal does not apply to this assigned partition's log. A
-    /// failure is retried when the partition next changes, as it does when the replica joins the ISR.
-    pub(super) fn record_readded(&mut self, id: PartitionId) {
-        if let Some(removal) = self.image.last_removal(id, self.env.config.broker_id)
-            && self.readded.get(&id) != Some(&removal)
-            && let Some(partition) = self.partitions.get(&id)
-            && !partition.disk().space.stalled()
-        {
-            let (topic, disk) = (&partition.handle().topic, partition.disk());
-            match disk.log_dir.record_readded(topic, id.partition, removal) {
-                Ok(()) => drop(self.readded.insert(id, removal)),
-                Err(error) => {
-                    warn!(%topic, partition = %id.partition, %error, "could not record the re-added replica")
-                }
-            }
+    /// Returns the work for a directory that waits for its removal, by the current metadata.
+    pub(super) fn plan_removal(&mut self, id: PartitionId) -> Option<Removal> {
+        let decision = self.slots.removal(id, self.placement(id))?;
+        let Removing { place, closed, .. } = self.slots.removing_mut(id)?;
+        if place.disk.log_dir.failed() {
+            self.slots.on_gone(id);
+            return None;
         }
+        Some(Removal {
+            id,
+            topic: Arc::clone(&place.topic),
+            decision,
+            closed: Closed {
+                log: closed.log.take(),
+                final_state: closed.final_state,
+            },
+        })
     }
 }
 

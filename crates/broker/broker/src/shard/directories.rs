@@ -15,6 +15,7 @@ use std::{
 
 use parking_lot::Mutex;
 
+use ottla_replication::slot::Slot;
 use ottla_types::{PartitionId, TopicId};
 
 use super::{
@@ -126,11 +127,11 @@ impl Shard {
         let mut by_disk = vec![Vec::new(); self.disks.len()];
         let mut names_in_use = None;
         for &id in ids {
-            if self.partitions.contains_key(&id) || self.directories.has(id) {
+            if self.slots.hosted(id).is_some() || self.directories.has(id) {
                 continue;
             }
             let opening = self.plan_opening(id);
-            if opening.is_none() && !self.pending_deletions.contains_key(&id) {
+            if opening.is_none() && self.slots.removing(id).is_none() {
                 continue;
             }
             let disk = self.disk_for(id);
@@ -161,9 +162,13 @@ impl Shard {
 
     /// Returns the topics whose directories a job has yet to remove, or creates in vain.
     fn names_being_removed(&self) -> BTreeSet<Arc<str>> {
-        let removals = self.pending_deletions.iter();
-        let removals = removals.filter(|(id, _)| self.directories.has(**id));
-        let mut names = BTreeSet::from_iter(removals.map(|(_, at)| Arc::clone(&at.topic)));
+        let busy = self
+            .slots
+            .unsettled()
+            .filter(|(id, _)| self.directories.has(*id));
+        let removals = busy.filter_map(|(id, _)| self.slots.removing(id));
+        let mut names =
+            BTreeSet::from_iter(removals.map(|removing| Arc::clone(&removing.place.topic)));
         let creations = self
             .directories
             .by_disk
@@ -191,7 +196,7 @@ impl Shard {
             return;
         }
         let waiting = || queue.waiting.keys().copied();
-        let is_removal = |id: &PartitionId| self.pending_deletions.contains_key(id);
+        let is_removal = |id: &PartitionId| self.slots.removing(*id).is_some();
         let openings = waiting().filter(|id| !is_removal(id));
         let ids = Vec::from_iter(waiting().filter(is_removal).chain(openings).take(JOB_MAX));
         queue.running.extend(&ids);
@@ -201,7 +206,7 @@ impl Shard {
             self.image
                 .retained_topics
                 .contains_key(&opening.id.topic_id)
-                && !self.pending_deletions.contains_key(&opening.id)
+                && self.slots.removing(opening.id).is_none()
                 && opening.is_new(&self.disks[disk].log_dir)
         });
         let mut job = self.plan(now, disk, ids);
@@ -224,7 +229,10 @@ impl Shard {
     /// Runs what is left of a job, and takes over its results.
     fn finish(&mut self, now: Now, job: &mut Job) {
         job.run();
-        job.removed.drain(..).for_each(|id| self.on_removed(id));
+        if !job.removed.is_empty() {
+            self.slots.retry_soon();
+        }
+        job.removed.drain(..).for_each(|id| self.slots.on_gone(id));
         for opened in job.opened.drain(..) {
             self.on_opened(now, job.disk.number, opened);
         }
@@ -240,9 +248,13 @@ impl Shard {
         let was_opening = BTreeSet::from_iter(job.opened.iter().map(|opened| opened.id));
         self.finish(now, &mut job);
         // What has failed waits for the next tick.
-        let has_failed = |id: &PartitionId| {
-            self.missing.contains_key(id)
-                || (self.pending_deletions.contains_key(id) && !was_opening.contains(id))
+        let has_failed = |id: &PartitionId| match self.slots.get(*id) {
+            Some(Slot::Unopened(_)) => true,
+            // A log that was opened too late has not had its removal yet.
+            Some(Slot::Removing(_)) => {
+                !was_opening.contains(id) || self.is_assigned(&self.image, *id)
+            }
+            Some(Slot::Hosted(_)) | None => false,
         };
         let ids = Vec::from_iter(ids.into_iter().filter(|id| !has_failed(id)));
         self.assign(now, &Arc::clone(&self.image), &ids, true);

@@ -37,13 +37,16 @@ impl Shard {
         }
         for id in ids {
             // The command that unlisted the directory marked all replicas that were not open.
-            if self.missing.get(id).is_some_and(|at| is_gone(&at.disk)) {
-                self.missing.remove(id);
-                self.retry_open_at.remove(id);
+            if self
+                .slots
+                .unopened(*id)
+                .is_some_and(|unopened| is_gone(&unopened.place.disk))
+            {
+                self.slots.on_gone(*id);
             }
             if self
-                .partitions
-                .get(id)
+                .slots
+                .hosted(*id)
                 .is_some_and(|partition| is_gone(partition.disk()))
                 && image
                     .partition(*id)
@@ -52,13 +55,6 @@ impl Shard {
                 self.delete(now, *id, false);
             }
         }
-    }
-
-    /// Returns whether the replica's log may be on a disk that is gone.
-    pub(super) fn awaits_disk(&self, image: &Image, id: PartitionId) -> bool {
-        let is_marked = (image.partition(id))
-            .is_some_and(|record| record.is_offline_on(self.env.config.broker_id));
-        is_marked && !self.missing.contains_key(&id)
     }
 
     pub(super) fn on_switch(&mut self, now: Now, switch: Switch) {

@@ -33,7 +33,7 @@ impl Shard {
         self.reject_queued(&ProduceError::ShuttingDown);
         self.settle_directories();
         let (closed, all_closed) = std::sync::mpsc::channel();
-        for (id, mut partition) in std::mem::take(&mut self.partitions) {
+        for (id, partition) in self.slots.all_hosted_mut() {
             let mark = partition.marks();
             let Some(log) = partition.end(&self.env, &ProduceError::OutcomeUnknown) else {
                 continue;
@@ -62,7 +62,7 @@ impl Shard {
     /// Simulates a crash: nothing is flushed, and pending produces fail with an unknown outcome.
     fn kill(mut self) {
         self.reject_queued(&ProduceError::OutcomeUnknown);
-        for partition in self.partitions.values_mut() {
+        for (_, partition) in self.slots.all_hosted_mut() {
             drop(partition.end(&self.env, &ProduceError::OutcomeUnknown));
         }
     }

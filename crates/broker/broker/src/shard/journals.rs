@@ -54,7 +54,7 @@ impl Shard {
             }
             let begin = |id| {
                 // A partition that was removed and added again may be on another disk by now.
-                let partition = self.partitions.get_mut(&id);
+                let partition = self.slots.hosted_mut(id);
                 let partition =
                     partition.filter(|partition| partition.disk().number == disk.number)?;
                 Some((id, partition.begin_journaled_flush(&self.env)?))

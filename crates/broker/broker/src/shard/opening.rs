@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Image;
+use ottla_replication::slot::Retry;
 use ottla_storage::{LogConfig, LogDir, LogError};
 use ottla_types::{BrokerId, PartitionId};
 use tracing::warn;
@@ -100,13 +101,7 @@ impl Shard {
     /// Returns the work for a partition that is assigned to this broker and not hosted yet.
     pub(super) fn plan_opening(&self, id: PartitionId) -> Option<Opening> {
         let (image, broker_id) = (&self.image, self.env.config.broker_id);
-        if self.partitions.contains_key(&id) || !self.is_assigned(image, id) {
-            return None;
-        }
-        if self.incomplete.contains(&id) && must_be_complete(image, id, broker_id) {
-            return None; // Wait until the controller has processed the report.
-        }
-        if self.awaits_disk(image, id) {
+        if !self.slots.needs_opening(id, self.placement(id)) {
             return None;
         }
         let topic = image.topic_name(id.topic_id)?;
@@ -135,8 +130,9 @@ impl Shard {
         };
         let is_usable =
             |at: &&Location| !at.disk.log_dir.failed() || !self.is_assigned(&self.image, id);
-        let left = self.pending_deletions.get(&id);
-        let known = (self.missing.get(&id)).or(left.filter(is_usable));
+        let left = self.slots.removing(id).map(|removing| &removing.place);
+        let unopened = self.slots.unopened(id).map(|unopened| &unopened.place);
+        let known = unopened.or(left.filter(is_usable));
         let works = |disk: &Disk| !disk.log_dir.failed();
         (known.map(|location| location.disk.number))
             .or_else(|| {
@@ -158,17 +154,9 @@ impl Shard {
         };
         let is_assigned = self.is_assigned(&self.image, id);
         match result {
-            Ok(Some(log)) => {
-                self.incomplete.remove(&id);
-                self.missing.remove(&id);
-                self.retry_open_at.remove(&id);
-                // The replica was assigned again before its old log was deleted, and reuses that log.
-                self.pending_deletions.remove(&id);
-                self.closed.remove(&id);
-                self.adopt(disk, RecoveredLog::new(id, location.topic, log));
-            }
+            Ok(Some(log)) => self.adopt(disk, RecoveredLog::new(id, location.topic, log)),
             // A purge may have overtaken the undelete, which is no damage.
-            _ if !is_assigned => drop(self.missing.insert(id, location)),
+            _ if !is_assigned => drop(self.slots.on_open_failed(id, location, Retry::NextTick)),
             Ok(None) => self.on_incomplete(location, id),
             Err(error) => self.on_open_failed(now, location, id, &error),
         }
@@ -181,8 +169,8 @@ impl Shard {
     fn on_incomplete(&mut self, location: Location, id: PartitionId) {
         let topic = &location.topic;
         warn!(%topic, partition = %id.partition, "the log of an undeleted partition is missing or damaged");
-        self.incomplete.insert(id);
-        self.missing.insert(id, location);
+        self.slots
+            .on_open_failed(id, location, Retry::WhenNotCountedOn);
         self.env.link.reregister_with_damage(&[id]);
     }
 
@@ -195,10 +183,12 @@ impl Shard {
             disk.failed.notify_one();
         }
         let is_persistent = matches!(error, LogError::Disk(error) if !error.is_transient());
-        if is_persistent {
-            self.retry_open_at.insert(id, now.at.plus_ms(REOPEN_MS));
-        }
-        if self.missing.insert(id, location.clone()).is_none() {
+        let retry = if is_persistent {
+            Retry::At(now.at.plus_ms(REOPEN_MS))
+        } else {
+            Retry::NextTick
+        };
+        if self.slots.on_open_failed(id, location.clone(), retry) {
             warn!(%topic, partition = %id.partition, %error, "could not open log");
             if matches!(error, LogError::TopicIdMismatch { found: None, .. }) {
                 self.env.link.reregister_with_damage(&[id]);
@@ -236,7 +226,7 @@ fn open(
 
 /// Returns whether an undeleted partition counts on this replica's old log (P-39). After an unclean
 /// election, the operator has accepted whatever the leader has.
-fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
+pub(super) fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     let record = image.partition(id);
     record.is_some_and(|record| {
         record.inherited().undeleted && !record.recovering() && record.is_complete_on(broker_id)

@@ -44,7 +44,7 @@ fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
         leader: PEER,
         header: FrameHeader {
             leader_epoch: LeaderEpoch::ZERO,
-            subscription: rig.shard.partitions[&id].last_subscription(),
+            subscription: rig.shard.slots.hosted(id).unwrap().last_subscription(),
             high_watermark: Offset::ZERO,
             log_start_offset: Offset::ZERO,
             kind: FrameKind::Data {

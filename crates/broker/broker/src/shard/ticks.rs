@@ -13,7 +13,7 @@ use ottla_types::{MonotonicMs, PartitionId};
 use super::Shard;
 use crate::{
     log_limits::LogLimits,
-    partition::{Now, Partition},
+    partition::{Activity, Now, Partition},
 };
 
 /// An idle partition is processed only once in this many ticks, which is a full tick.
@@ -34,7 +34,8 @@ pub(super) struct Ticks {
 
 impl Ticks {
     pub(super) fn wake(&mut self, id: PartitionId, partition: &mut Partition) {
-        if !std::mem::replace(&mut partition.is_awake, true) {
+        if partition.activity == Activity::Asleep {
+            partition.activity = Activity::Busy;
             self.awake.insert(id);
         }
     }
@@ -51,7 +52,7 @@ impl Shard {
         });
         let Ticks { awake, alarms, .. } = &mut self.ticks;
         awake.retain(|id| {
-            let Some(partition) = self.partitions.get_mut(id) else {
+            let Some(partition) = self.slots.hosted_mut(*id) else {
                 return false;
             };
             if let Some((time, limits)) = &full {
@@ -59,7 +60,7 @@ impl Shard {
                 partition.apply_limit(&self.env, now, *time, limits.of(*id));
                 let after = partition.handle().counts();
                 self.registry.log_totals.replace(before, after);
-            } else if partition.is_idle() {
+            } else if partition.activity == Activity::Idle {
                 return true;
             }
             partition.on_tick(&self.env, now);
@@ -68,10 +69,10 @@ impl Shard {
             }
             self.journals.enqueue(*id, partition);
             if full.is_some() && partition.may_sleep() {
-                partition.is_awake = false;
+                partition.activity = Activity::Asleep;
                 alarms.extend(partition.next_producer_check(&self.env).map(|at| (at, *id)));
             }
-            partition.is_awake
+            partition.activity != Activity::Asleep
         });
     }
 
@@ -82,9 +83,9 @@ impl Shard {
         let has_damage = std::mem::replace(&mut ticks.damage_reports, reports) != reports;
         let was_limited = std::mem::replace(&mut ticks.was_limited, !limits.is_empty());
         if has_damage || was_limited || !limits.is_empty() {
-            for (id, partition) in &mut self.partitions {
-                if has_damage || partition.is_changed_by(limits.of(*id)) {
-                    ticks.wake(*id, partition);
+            for (id, partition) in self.slots.all_hosted_mut() {
+                if has_damage || partition.is_changed_by(limits.of(id)) {
+                    ticks.wake(id, partition);
                 }
             }
         }
@@ -92,7 +93,7 @@ impl Shard {
             && at <= now.at
         {
             ticks.alarms.pop_first();
-            if let Some(partition) = self.partitions.get_mut(&id) {
+            if let Some(partition) = self.slots.hosted_mut(id) {
                 ticks.wake(id, partition);
             }
         }
@@ -121,7 +122,15 @@ mod tests {
             rig.tick(1);
             assert!(awake(&rig) <= 2, "{} are awake", awake(&rig));
         }
-        let producers = |id| rig.shard.partitions[&id].producers().unwrap().len();
+        let producers = |id| {
+            rig.shard
+                .slots
+                .hosted(id)
+                .unwrap()
+                .producers()
+                .unwrap()
+                .len()
+        };
         assert_eq!([id(1, 0), id(2, 0)].map(producers), [6, 4]);
     }
 }

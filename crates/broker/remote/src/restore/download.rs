@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use tracing::info;
 
-use ottla_broker::Download;
+use ottla_broker::{CopyError, Download};
 use ottla_bucket::{Part, Point};
 use ottla_metadata::{Image, PointId, RemoteCommand};
 use ottla_tasks::Backoff;
@@ -106,7 +106,7 @@ async fn restore(
             // It was rebuilt on another disk.
             Ok(flushed) if flushed < end => continue,
             Ok(_) => again.push(target),
-            Err(reason) => result = Err(RemoteError::Interrupted(reason)),
+            Err(reason) => result = Err(RemoteError::Interrupted(reason.to_string())),
         }
         targets.remove(&original);
     }
@@ -157,7 +157,7 @@ struct Filler<'a> {
     /// Only for the partitions of a topic that is restored by itself.
     open: BTreeMap<PartitionId, OpenTransactions>,
     /// Why the broker takes no more records of these partitions.
-    refusals: BTreeMap<PartitionId, String>,
+    refusals: BTreeMap<PartitionId, CopyError>,
     filled: &'a mut Filled,
 }
 

@@ -1,4 +1,4 @@
-//! Unit tests for individual leader rules. `tests/model.rs` tests them together under faults.
+//! Unit tests for individual leader rules. The model checker and the simulator test them together.
 
 mod idle;
 mod joining;
@@ -33,6 +33,7 @@ fn assignment(partition_epoch: i32, isr: &[BrokerId]) -> Assignment {
         leader_epoch: LeaderEpoch::saturating(4),
         partition_epoch: PartitionEpoch::saturating(partition_epoch),
         recovering: false,
+        bounds: crate::LogBounds::default(),
         registered: [ME, B2, B3]
             .into_iter()
             .map(|broker| (broker, registered))
@@ -112,6 +113,8 @@ fn proposed(effects: &[Effect]) -> Option<Vec<BrokerId>> {
         | Effect::LeadershipContinues { .. }
         | Effect::LeadershipEnded
         | Effect::BecameFollower { .. }
+        | Effect::FitLog(_)
+        | Effect::LogUnfit
         | Effect::HighWatermark(_)
         | Effect::IsrChanged { .. }
         | Effect::Subscribe { .. }

@@ -28,12 +28,13 @@ pub(super) fn replicate() -> Result<Iteration> {
         leader_epoch: LeaderEpoch::ZERO,
         partition_epoch: PartitionEpoch::default(),
         recovering: false,
+        bounds: ottla_replication::LogBounds::default(),
         registered: brokers.map(|broker| (broker, registered)).into(),
     };
     let mut effects = Vec::new();
     let mut marks = LogMarks::default();
     let mut replica = Replica::new(brokers[0], settings, marks, Offset::ZERO, 1);
-    replica.on_assignment(now, &assignment, &mut effects);
+    replica.on_assignment(now, &assignment, &[], &mut effects);
     Ok(Box::new(move || {
         marks.log_end_offset = marks.log_end_offset.plus(100);
         replica.on_log(now, marks, &mut effects);

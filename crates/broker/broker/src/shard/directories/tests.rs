@@ -15,7 +15,7 @@ const ALL: usize = MANY as usize;
 
 fn hosted(rig: &Rig, number: u128) -> usize {
     let all = rig.shard.registry.all();
-    assert_eq!(all.len(), rig.shard.partitions.len());
+    assert_eq!(all.len(), rig.shard.slots.hosted_ids(..).count());
     let topic_id = id(number, 0).topic_id;
     let led = all.keys().filter(|id| rig.parts.handle().leads(**id));
     led.filter(|id| id.topic_id == topic_id).count()
@@ -111,7 +111,12 @@ fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
         let mut rig = written();
         rig.apply(&purge(1));
         rig.apply(&topic(2, "t", partitions, &on(1)));
-        assert!(rig.shard.missing.is_empty());
+        assert!(
+            rig.shard
+                .slots
+                .unsettled()
+                .all(|(_, slot)| !matches!(slot, Slot::Unopened(_)))
+        );
         assert_eq!(append(&mut rig, 2, 0), 0);
         assert_eq!(hosted(&rig, 2), usize::try_from(partitions).unwrap());
     }
@@ -229,6 +234,10 @@ fn p39_an_undeleted_partition_without_its_log_is_not_served() {
     .unwrap();
     rig.apply(&topic(1, "t", 1, &undeleted));
     rig.settle();
-    assert!(rig.shard.incomplete.contains(&id(1, 0)));
+    let unopened = rig.shard.slots.unopened(id(1, 0)).unwrap();
+    assert_eq!(
+        unopened.retry,
+        ottla_replication::slot::Retry::WhenNotCountedOn
+    );
     assert_eq!((hosted(&rig, 1), rig.directories("")), (0, 0));
 }

@@ -1,0 +1,76 @@
+//! Decides how a log must change before its replica takes a role.
+//!
+//! A log that was copied from elsewhere, or whose older part is in the bucket, can disagree with
+//! the metadata. [`Replica`](crate::Replica) takes no role until it fits.
+//!
+//! # Invariants
+//! * A cut removes only copied records, never those of this cluster's own leaders (P-65).
+//! * A log is emptied only to continue at a later offset, so no offset is used twice (P-62).
+
+use std::ops::Range;
+
+use ottla_types::{LeaderEpoch, Offset};
+
+use crate::lineage::{self, EpochStart};
+
+/// What the metadata demands of a partition's logs. The default demands nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct LogBounds {
+    /// Where the copied records of a promoted mirror end. It applies to every replica.
+    pub cut: Option<Cut>,
+    /// The log start offset of a mirror's source. No leader's log ends below it.
+    pub source_start: Offset,
+    /// The end offset of the records in the bucket. No new leader's log ends below it.
+    pub bucket_end: Offset,
+}
+
+/// The end of the copied records that a promotion keeps (ADR 50).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Cut {
+    pub offset: Offset,
+    /// Copied batches have this leader epoch or a lower one, and all later batches a higher one.
+    pub last_epoch: LeaderEpoch,
+}
+
+/// A change that brings a log closer to its [`LogBounds`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Fit {
+    /// Remove the records from this offset on. It may be below the log start offset.
+    Truncate { to: Offset },
+    /// Remove all records, and continue at this offset, which is beyond the log end offset.
+    RestartAt { offset: Offset },
+}
+
+/// The role that an assignment gives a replica, as far as the bounds depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NextRole {
+    Follower,
+    /// Another broker may have led since this replica last did.
+    NewLeader,
+    /// This replica has led without interruption, so the bucket has only its own records.
+    SameLeader,
+}
+
+impl LogBounds {
+    /// Returns the next change that a log with these offsets and epochs needs, if any.
+    pub(crate) fn fit(
+        &self,
+        role: NextRole,
+        log: Range<Offset>,
+        epochs: &[EpochStart],
+    ) -> Option<Fit> {
+        if let Some(cut) = self.cut {
+            let first = cut.offset.max(log.start);
+            let is_copied = |epoch| epoch <= cut.last_epoch;
+            if first < log.end && lineage::epoch_at(epochs, first).is_some_and(is_copied) {
+                return Some(Fit::Truncate { to: cut.offset });
+            }
+        }
+        let offset = match role {
+            NextRole::Follower => return None,
+            NextRole::NewLeader => self.source_start.max(self.bucket_end),
+            NextRole::SameLeader => self.source_start,
+        };
+        (log.end < offset).then_some(Fit::RestartAt { offset })
+    }
+}

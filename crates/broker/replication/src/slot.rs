@@ -1,0 +1,298 @@
+//! The life of a replica's directory on a broker: not yet open, hosted, or being removed.
+//!
+//! [`Slots`] decides which disk work each partition needs, and takes its results. The broker does the
+//! work. What it keeps with each state is opaque here: `H` for a hosted replica, `P` for the place of
+//! a directory, and `C` for what a closed replica leaves behind.
+//!
+//! # Invariants
+//! * A log is deleted only if the metadata records that its topic was deleted or this replica was
+//!   reassigned. Absence from the metadata is not enough, because the controllers may have been
+//!   restored from a backup (S-20).
+//! * An undeleted log that lacks records is not opened again while the partition counts on it (P-39).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeBounds,
+};
+
+use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
+
+/// The state of one partition on a broker. A partition without a slot has no known directory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Slot<H, P, C> {
+    /// The directory may exist, but its log could not be opened.
+    Unopened(Box<Unopened<P>>),
+    /// The replica runs. Its [`Role`](crate::Role) tells the rest.
+    Hosted(H),
+    /// The replica was closed, and its directory is still in place.
+    Removing(Box<Removing<P, C>>),
+}
+
+/// A directory whose log is not open.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Unopened<P> {
+    pub place: P,
+    pub retry: Retry,
+}
+
+/// When a log is opened again, besides whenever its partition's metadata changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Retry {
+    NextTick,
+    /// After a persistent disk error, since each attempt may block for seconds.
+    At(MonotonicMs),
+    /// The log was undeleted and lacks records. The controller must first stop counting on it.
+    WhenNotCountedOn,
+}
+
+/// A directory that waits for its removal.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Removing<P, C> {
+    pub place: P,
+    pub remains: Remains,
+    pub closed: C,
+}
+
+/// What was known about a log when its replica was closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Remains {
+    Ordinary,
+    /// Its topic was deleted, and could be undeleted.
+    Retained,
+    /// It is newer than its deletion, as after the controllers were restored to a time before an
+    /// undelete.
+    OutlivedDeletion,
+}
+
+/// What the metadata says about this broker's replica of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Placement {
+    Assigned(Expectations),
+    /// The topic was deleted, and may be undeleted.
+    Retained,
+    /// The topic was deleted for good.
+    Deleted,
+    /// A reassignment removed the replica in this leader epoch.
+    Reassigned(LeaderEpoch),
+    /// The metadata has no record of the replica or of its removal.
+    Unknown,
+}
+
+/// What the metadata expects of an assigned replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Expectations {
+    /// Whether the partition was undeleted, and counts on this replica's old log (P-39).
+    pub must_be_complete: bool,
+    /// Whether the log may be on a disk that is gone. An empty one must not take its place (P-60).
+    pub is_offline: bool,
+}
+
+/// What happens to the directory of a closed replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Removal {
+    Delete,
+    /// Delete it, unless its log was written after the replica's removal in this leader epoch.
+    DeleteUnlessNewer(LeaderEpoch),
+    /// Park it for an undelete.
+    Retain,
+    /// Park it until an operator decides.
+    KeepAsStray,
+    /// Leave it in place, because the replica is assigned again.
+    Cancel,
+}
+
+/// The slots of the partitions that one shard owns.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Slots<H, P, C> {
+    all: BTreeMap<PartitionId, Slot<H, P, C>>,
+    /// The slots that are not hosted, so that a tick visits no others.
+    unsettled: BTreeSet<PartitionId>,
+}
+
+impl<H, P, C> Default for Slots<H, P, C> {
+    fn default() -> Self {
+        Slots {
+            all: BTreeMap::new(),
+            unsettled: BTreeSet::new(),
+        }
+    }
+}
+
+impl<H, P, C> Slot<H, P, C> {
+    fn hosted(&self) -> Option<&H> {
+        match self {
+            Slot::Hosted(hosted) => Some(hosted),
+            Slot::Unopened(_) | Slot::Removing(_) => None,
+        }
+    }
+
+    fn hosted_mut(&mut self) -> Option<&mut H> {
+        match self {
+            Slot::Hosted(hosted) => Some(hosted),
+            Slot::Unopened(_) | Slot::Removing(_) => None,
+        }
+    }
+}
+
+/// Transitions.
+impl<H, P, C: Default> Slots<H, P, C> {
+    /// Hosts a replica whose log is open. If it was being removed, it uses its old log again.
+    pub fn on_opened(&mut self, id: PartitionId, hosted: H) {
+        self.unsettled.remove(&id);
+        self.all.insert(id, Slot::Hosted(hosted));
+    }
+
+    /// Records that a log could not be opened, and returns whether that is news. A removal that is
+    /// still due goes first, and the log is opened again after it.
+    pub fn on_open_failed(&mut self, id: PartitionId, place: P, retry: Retry) -> bool {
+        let is_first = match self.all.get(&id) {
+            Some(Slot::Hosted(_) | Slot::Removing(_)) => return false,
+            Some(Slot::Unopened(_)) => false,
+            None => true,
+        };
+        self.unsettle(id, Slot::Unopened(Box::new(Unopened { place, retry })));
+        is_first
+    }
+
+    /// Ends a replica that is no longer assigned. Returns it if it was hosted: close it, and pass its
+    /// directory to [`Slots::on_closed`] unless its disk has failed.
+    pub fn on_unassigned(&mut self, id: PartitionId) -> Option<H> {
+        let removing = match self.all.remove(&id)? {
+            Slot::Hosted(hosted) => return Some(hosted),
+            // The directory may exist, and would block a new topic of the same name.
+            Slot::Unopened(unopened) => Removing {
+                place: unopened.place,
+                remains: Remains::Ordinary,
+                closed: C::default(),
+            },
+            Slot::Removing(removing) => *removing,
+        };
+        self.on_closed(id, removing);
+        None
+    }
+
+    /// Keeps the directory of a closed replica until it is removed.
+    pub fn on_closed(&mut self, id: PartitionId, removing: Removing<P, C>) {
+        self.unsettle(id, Slot::Removing(Box::new(removing)));
+    }
+
+    /// Forgets a directory that is not hosted, because it was removed or its disk is gone.
+    pub fn on_gone(&mut self, id: PartitionId) {
+        if self.unsettled.remove(&id) {
+            self.all.remove(&id);
+        }
+    }
+
+    /// Ends the delays of unopened logs, because a removed directory may have been in their way.
+    pub fn retry_soon(&mut self) {
+        for id in &self.unsettled {
+            if let Some(Slot::Unopened(unopened)) = self.all.get_mut(id)
+                && let Retry::At(_) = unopened.retry
+            {
+                unopened.retry = Retry::NextTick;
+            }
+        }
+    }
+
+    fn unsettle(&mut self, id: PartitionId, slot: Slot<H, P, C>) {
+        self.unsettled.insert(id);
+        self.all.insert(id, slot);
+    }
+}
+
+/// Decisions.
+impl<H, P, C> Slots<H, P, C> {
+    /// Returns whether the partition's log must be opened or created, after its removal if any.
+    pub fn needs_opening(&self, id: PartitionId, placement: Placement) -> bool {
+        let Placement::Assigned(expected) = placement else {
+            return false;
+        };
+        match self.all.get(&id) {
+            Some(Slot::Hosted(_)) => false,
+            // Its directory is known, so it is tried even if the replica is offline.
+            Some(Slot::Unopened(unopened)) => {
+                !(expected.must_be_complete && unopened.retry == Retry::WhenNotCountedOn)
+            }
+            None | Some(Slot::Removing(_)) => !expected.is_offline,
+        }
+    }
+
+    /// Returns what happens to the partition's directory, if it waits for its removal.
+    pub fn removal(&self, id: PartitionId, placement: Placement) -> Option<Removal> {
+        Some(match (self.removing(id)?.remains, placement) {
+            (Remains::OutlivedDeletion, _) | (_, Placement::Unknown) => Removal::KeepAsStray,
+            // An undeleted log is parked too, because bringing it back records the undelete (S-20).
+            (_, Placement::Retained) | (Remains::Retained, Placement::Assigned(_)) => {
+                Removal::Retain
+            }
+            (Remains::Ordinary, Placement::Assigned(_)) => Removal::Cancel,
+            (_, Placement::Deleted) => Removal::Delete,
+            (_, Placement::Reassigned(epoch)) => Removal::DeleteUnlessNewer(epoch),
+        })
+    }
+
+    /// Iterates over the partitions whose opening or removal a tick at `now` must try again.
+    pub fn due(&self, now: MonotonicMs) -> impl Iterator<Item = PartitionId> {
+        self.unsettled().filter_map(move |(id, slot)| match slot {
+            Slot::Unopened(unopened) if matches!(unopened.retry, Retry::At(at) if now < at) => None,
+            Slot::Unopened(_) | Slot::Removing(_) => Some(id),
+            Slot::Hosted(_) => None,
+        })
+    }
+}
+
+/// Lookups.
+impl<H, P, C> Slots<H, P, C> {
+    pub fn get(&self, id: PartitionId) -> Option<&Slot<H, P, C>> {
+        self.all.get(&id)
+    }
+
+    pub fn hosted(&self, id: PartitionId) -> Option<&H> {
+        self.all.get(&id)?.hosted()
+    }
+
+    pub fn hosted_mut(&mut self, id: PartitionId) -> Option<&mut H> {
+        self.all.get_mut(&id)?.hosted_mut()
+    }
+
+    pub fn unopened(&self, id: PartitionId) -> Option<&Unopened<P>> {
+        match self.all.get(&id)? {
+            Slot::Unopened(unopened) => Some(unopened),
+            Slot::Hosted(_) | Slot::Removing(_) => None,
+        }
+    }
+
+    pub fn removing(&self, id: PartitionId) -> Option<&Removing<P, C>> {
+        match self.all.get(&id)? {
+            Slot::Removing(removing) => Some(removing),
+            Slot::Hosted(_) | Slot::Unopened(_) => None,
+        }
+    }
+
+    pub fn removing_mut(&mut self, id: PartitionId) -> Option<&mut Removing<P, C>> {
+        match self.all.get_mut(&id)? {
+            Slot::Removing(removing) => Some(removing),
+            Slot::Hosted(_) | Slot::Unopened(_) => None,
+        }
+    }
+
+    /// Iterates over the ids of the hosted partitions in a range.
+    pub fn hosted_ids(
+        &self,
+        ids: impl RangeBounds<PartitionId>,
+    ) -> impl Iterator<Item = PartitionId> {
+        let slots = self.all.range(ids);
+        slots.filter_map(|(id, slot)| slot.hosted().map(|_| *id))
+    }
+
+    pub fn all_hosted_mut(&mut self) -> impl Iterator<Item = (PartitionId, &mut H)> {
+        let slots = self.all.iter_mut();
+        slots.filter_map(|(id, slot)| Some((*id, slot.hosted_mut()?)))
+    }
+
+    /// Iterates over the slots that are not hosted, without visiting the others.
+    pub fn unsettled(&self) -> impl Iterator<Item = (PartitionId, &Slot<H, P, C>)> {
+        let ids = self.unsettled.iter();
+        ids.filter_map(|id| Some((*id, self.all.get(id)?)))
+    }
+}
