@@ -17,11 +17,13 @@ mod controller;
 mod describe;
 mod facts;
 mod interner;
+mod life_cycle;
 mod moves;
 mod node;
 mod rules;
 mod search;
 mod world;
 
+pub use life_cycle::{search_directories, search_preparations};
 pub use rules::{Bounds, Guard, Rules};
 pub use search::{Counterexample, Report, search};

@@ -77,3 +77,19 @@ fn r3_a_flush_from_before_a_truncation_must_not_count() {
 fn r14_an_unclean_restart_must_leave_the_isr_and_elr() {
     assert_eq!(violated_without(Guard::RemoveAfterUncleanRestart), "R-5");
 }
+
+#[test]
+fn s20_r18_p39_hold_in_every_life_of_a_directory() {
+    let states =
+        ottla_model::search_directories().unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{states} states");
+    assert!(states > 100);
+}
+
+#[test]
+fn p62_p65_a_replica_takes_a_role_only_with_a_log_that_fits() {
+    let states =
+        ottla_model::search_preparations().unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{states} states");
+    assert!(states > 500);
+}
