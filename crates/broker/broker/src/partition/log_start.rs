@@ -218,11 +218,7 @@ impl Partition {
         env.metrics.evicted_producers.add_len(evicted);
         let count = log.producer_count();
         self.handle.producer_count.store(count, Ordering::Relaxed);
-        if self.transactions.markers.len() > count {
-            self.transactions
-                .markers
-                .retain(|id, _| log.knows_producer(*id));
-        }
+        self.transactions.forget_markers(now.at, log);
         if has_snapshot || evicted > 0 {
             self.start_flush(env);
         }

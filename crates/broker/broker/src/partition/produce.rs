@@ -21,7 +21,7 @@ use crate::{
 
 use super::{
     Now, Partition,
-    transactions::{MarkerId, MarkerVerdict},
+    transactions::{LastMarker, MarkerId, MarkerVerdict},
     undecided::{UndecidedBatches, WaitingProduce},
 };
 
@@ -224,7 +224,7 @@ impl Partition {
         if !header.attributes.is_control() {
             return self.check_data_batch(env, now, header, input.condition);
         }
-        match self.check_marker(input)? {
+        match self.check_marker(now.at, input)? {
             MarkerVerdict::New(id) => {
                 group.markers.extend(id.map(|id| (group.tickets.len(), id)));
                 Ok(None)
@@ -358,7 +358,11 @@ impl Partition {
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
         if let Ok(appended) = &outcome {
             for (at, id) in markers {
-                let last = (id, appended[at].base_offset);
+                let last = LastMarker {
+                    id,
+                    offset: appended[at].base_offset,
+                    received_at: now.at,
+                };
                 self.transactions
                     .markers
                     .insert(tickets[at].1.producer_id, last);

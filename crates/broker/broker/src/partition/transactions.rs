@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use ottla_records::end_transaction;
-use ottla_types::Offset;
+use ottla_storage::Log;
+use ottla_types::{MonotonicMs, Offset};
 
 use super::Partition;
 use crate::{
@@ -19,11 +20,23 @@ use crate::{
 /// verified with the coordinator every time.
 const PUBLISHED_OPEN_MAX: usize = 256;
 
+/// How long a marker's id outlasts its producer's state, which an eviction can drop at once. No copy
+/// of a marker is in flight for that long, because a broker closes a peer's silent connection in 4 s.
+const MARKER_MEMORY_MS: u64 = 60_000;
+
 /// The position of a marker among those that coordinators sent for one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MarkerId {
     coordinator_epoch: i32,
     sequence: u64,
+}
+
+/// A producer's last marker in the current leader epoch.
+pub(super) struct LastMarker {
+    pub(super) id: MarkerId,
+    pub(super) offset: Offset,
+    /// When it or a copy of it last arrived.
+    pub(super) received_at: MonotonicMs,
 }
 
 /// The result of checking a valid marker.
@@ -37,13 +50,29 @@ pub(super) enum MarkerVerdict {
 /// The transaction state of a replica that is not stored in its log.
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// The id and offset of each producer's last marker in the current leader epoch.
-    pub(super) markers: BTreeMap<i64, (MarkerId, Offset)>,
+    /// By producer id. They keep a late copy of a marker from ending the next transaction (P-52).
+    pub(super) markers: BTreeMap<i64, LastMarker>,
     pub(super) view: TransactionView,
 }
 
+impl Transactions {
+    /// Drops the markers of the producers that `log` has forgotten, once no copy can arrive.
+    pub(super) fn forget_markers(&mut self, now: MonotonicMs, log: &Log) {
+        if self.markers.len() > log.producer_count() {
+            self.markers.retain(|producer_id, last| {
+                log.knows_producer(*producer_id)
+                    || now.ms_since(last.received_at) < MARKER_MEMORY_MS
+            });
+        }
+    }
+}
+
 impl Partition {
-    pub(super) fn check_marker(&self, input: &ProduceInput) -> Result<MarkerVerdict, ProduceError> {
+    pub(super) fn check_marker(
+        &mut self,
+        now: MonotonicMs,
+        input: &ProduceInput,
+    ) -> Result<MarkerVerdict, ProduceError> {
         let log = self.log.get().ok_or(ProduceError::Storage)?;
         let header = &input.header;
         let Ok(Some(marker)) = end_transaction(&input.batch) else {
@@ -61,11 +90,12 @@ impl Partition {
             | AppendCondition::CoordinatorState(_)
             | AppendCondition::AtOffset(_) => None,
         };
-        if let Some((last, offset)) = self.transactions.markers.get(&header.producer_id)
-            && last.coordinator_epoch == coordinator_epoch
-            && id.is_some_and(|id| id <= *last)
+        if let Some(last) = self.transactions.markers.get_mut(&header.producer_id)
+            && last.id.coordinator_epoch == coordinator_epoch
+            && id.is_some_and(|id| id <= last.id)
         {
-            return Ok(MarkerVerdict::Duplicate(*offset));
+            last.received_at = now;
+            return Ok(MarkerVerdict::Duplicate(last.offset));
         }
         // The epochs of another cluster's coordinators say nothing here.
         match log.producer(header.producer_id) {

@@ -133,4 +133,48 @@ mod tests {
         };
         assert_eq!([id(1, 0), id(2, 0)].map(producers), [6, 4]);
     }
+
+    #[test]
+    fn p52_a_late_marker_does_not_end_the_next_transaction_of_an_evicted_producer() {
+        use ottla_records::{BatchBuilder, BatchHeader, EndTransaction};
+        use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId, WallClockMs};
+
+        use crate::{AppendCondition, ProduceEntry, shard::testing::offsets};
+
+        let mut rig = Rig::new(|config| config.server.storage.state_bytes_max = 2 * PRODUCER_BYTES);
+        rig.apply(&topic(1, "t", 1, &on(1)));
+        let (id, producer, epoch) = (id(1, 0), ProducerId(100), ProducerEpoch::saturating(1));
+        let marker = || {
+            let end = EndTransaction {
+                commit: true,
+                coordinator_epoch: 0,
+            };
+            let condition = AppendCondition::Marker {
+                leader_epoch: LeaderEpoch::ZERO,
+                sequence: 1,
+            };
+            ProduceEntry::marker(id, producer, epoch, end, WallClockMs(0), condition)
+        };
+        drop(rig.produce([marker()]));
+        drop(rig.produce((0..4).map(|other| batch(id, (other, 0)))));
+        rig.tick(10);
+        let producers = rig.shard.slots.hosted(id).unwrap().producers().unwrap();
+        assert!(producers.iter().all(|known| known.producer_id != producer));
+
+        let mut builder = BatchBuilder::new(1)
+            .producer(producer, epoch, 0)
+            .transactional();
+        builder.push(0, None, Some(b"value"), &[]);
+        let batch = builder.build();
+        let header = BatchHeader::parse(&batch).unwrap();
+        let next = ProduceEntry {
+            id,
+            batch,
+            header,
+            condition: AppendCondition::Added,
+        };
+        let results = rig.produce([next, marker()]);
+        rig.settle();
+        assert_eq!(offsets(results), [5, 0]);
+    }
 }
