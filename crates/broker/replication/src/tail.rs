@@ -105,9 +105,19 @@ impl Tail<'_> {
             Verdict::Challenge {
                 leader_end: leader.log_end_offset,
             }
+        } else if self.is_below_log_start(unclean) {
+            Verdict::RemoveLeader
         } else {
             Verdict::SetAside(elections.stray_kind(outage))
         }
+    }
+
+    /// Returns whether the leader lacks offsets that this log has already deleted. Only committed
+    /// records are deleted, so that shows a stale leader even if the saved high watermark does not.
+    fn is_below_log_start(&self, last_unclean_epoch: Option<LeaderEpoch>) -> bool {
+        let first_epoch =
+            lineage::epoch_at(self.epochs, self.log.start).filter(|_| !self.log.is_empty());
+        self.from < self.log.start && first_epoch.is_some() && first_epoch >= last_unclean_epoch
     }
 
     fn contains(&self, leader: &LeaderLog) -> bool {
@@ -156,6 +166,24 @@ mod tests {
             }),
             ..Elections::default()
         }
+    }
+
+    #[test]
+    fn r23_a_leader_that_lacks_deleted_offsets_is_stale() {
+        let at = Offset::saturating;
+        let tail = Tail {
+            epochs: &[(LeaderEpoch::saturating(1), at(20))],
+            log: at(20)..at(30),
+            high_watermark: at(20),
+            from: at(5),
+        };
+        let judge = |elections| tail.judge(elections, Some(leader(4, 8, 4)));
+        assert_eq!(judge(outage_until_epoch_4(1)), Verdict::RemoveLeader);
+        let unclean = Elections {
+            last_unclean_epoch: LeaderEpoch::new(4),
+            ..outage_until_epoch_4(1)
+        };
+        assert_eq!(judge(unclean), Verdict::SetAside(Truncated));
     }
 
     #[test]
