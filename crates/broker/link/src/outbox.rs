@@ -333,6 +333,7 @@ mod tests {
 
     fn log(end: i64) -> LogReport {
         LogReport {
+            log_start_offset: None,
             id: id(),
             last_epoch: None,
             log_end_offset: Offset::saturating(end),

@@ -360,6 +360,9 @@ pub struct LogReport {
     pub log_end_offset: Offset,
     /// The reported ends of the other logs that are a prefix of this one.
     pub contains: BTreeSet<LogEnd>,
+    /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_start_offset: Option<Offset>,
 }
 
 /// The type of a requested leader election (KIP-460).

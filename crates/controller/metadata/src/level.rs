@@ -68,6 +68,11 @@ impl Command {
             Command::Quorum(command) => command.since(),
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
+            Command::ReportLogs { logs, .. }
+                if logs.iter().any(|log| log.log_start_offset.is_some()) =>
+            {
+                Level::V2
+            }
             Command::AlterConfigs { alterations, .. }
                 if (alterations.iter())
                     .any(|alteration| matches!(alteration.resource, ClientMetrics(_))) =>

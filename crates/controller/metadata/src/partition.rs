@@ -279,6 +279,7 @@ impl PartitionRecord {
             || self.challenge().is_some()
             || !self.uncompared().is_empty()
             || self.has_disk_faults()
+            || (self.reported_logs().iter()).any(|log| log.log_start_offset.is_some())
             || self.managed()
             || self.balancing()
             || self.wanted_replicas().is_some()

@@ -6,6 +6,7 @@ use ottla_link::Report;
 use ottla_metadata::{Image, LogReport, PartitionRecord, ReportedLog};
 use ottla_replication::{Role, lineage, lineage::EpochStart};
 use ottla_storage::{Log, PartitionMarks};
+use ottla_types::{Level, Offset};
 
 use crate::{api::ReplicaRole, env::Env, view::View};
 
@@ -107,7 +108,10 @@ impl Partition {
                 && log.contains == contains
         });
         if !is_reported {
+            let tells_deletions = image.level() >= Level::V2 && self.metadata.remote.is_none();
             env.link.report(Report::Log(LogReport {
+                log_start_offset: Some(start)
+                    .filter(|start| tells_deletions && *start > Offset::ZERO),
                 id: self.id,
                 last_epoch,
                 log_end_offset,

@@ -126,6 +126,7 @@ impl Draft<'_> {
                 last_epoch: log.last_epoch,
                 log_end_offset: log.log_end_offset,
                 contains: log.contains.clone(),
+                log_start_offset: log.log_start_offset,
             });
             self.on_replica(log.id, broker_id, event, &electable);
         }

@@ -144,6 +144,9 @@ pub struct ReportedLog {
     /// The reported ends of the other logs that are a prefix of this one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub contains: BTreeSet<LogEnd>,
+    /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_start_offset: Option<Offset>,
 }
 
 /// The leader epoch of a log's last record and its end offset, which identify its contents.

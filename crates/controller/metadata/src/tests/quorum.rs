@@ -35,6 +35,7 @@ pub(super) fn report(
         broker_id: BrokerId(broker),
         broker_epoch: world.epoch(broker),
         logs: vec![LogReport {
+            log_start_offset: None,
             id,
             last_epoch: epoch.map(LeaderEpoch::saturating),
             log_end_offset: Offset::saturating(end),
@@ -94,6 +95,29 @@ fn p37_the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
     );
     assert_eq!(record.last_unclean_epoch(), None, "R-23 still applies");
     assert!(!record.awaits_all_logs());
+}
+
+#[test]
+fn r17_of_equal_logs_one_leads_that_has_applied_the_deletions() {
+    let mut world = World::with_brokers(3);
+    super::balancer::finalize(&mut world);
+    let id = world.create_on(1, &[1, 2, 3]);
+    recover(&mut world, 1);
+    for (broker, start) in [(1, 7), (2, 9), (3, 7)] {
+        world.start(broker);
+        world.apply(Command::ReportLogs {
+            broker_id: BrokerId(broker),
+            broker_epoch: world.epoch(broker),
+            logs: vec![LogReport {
+                id,
+                last_epoch: Some(LeaderEpoch::ZERO),
+                log_end_offset: Offset::saturating(50),
+                contains: Default::default(),
+                log_start_offset: Some(Offset::saturating(start)),
+            }],
+        });
+    }
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
 }
 
 #[test]

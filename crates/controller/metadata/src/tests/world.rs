@@ -233,6 +233,7 @@ impl World {
         let (last_epoch, log_end_offset) = end(&own);
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let logs = vec![LogReport {
+            log_start_offset: None,
             id: partition,
             last_epoch,
             log_end_offset,

@@ -23,7 +23,8 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
     candidates
 }
 
-/// Returns the replicas with the longest log, by last epoch and then end offset. The result is
+/// Returns the replicas with the longest log, by last epoch and then end offset. Among equal
+/// logs, those count that have applied the latest DeleteRecords. The result is
 /// empty until the ISR and ELR are empty and every last known ELR member has reported.
 pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     if !record.complete_replicas().is_empty() {
@@ -32,7 +33,7 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     let length = |broker: &BrokerId| {
         let mut reports = record.reported_logs().iter();
         let log = reports.find(|log| log.broker_id == *broker)?;
-        Some((log.last_epoch, log.log_end_offset))
+        Some((log.last_epoch, log.log_end_offset, log.log_start_offset))
     };
     let lengths: Option<Vec<_>> = record.last_known_elr().iter().map(length).collect();
     let longest = lengths.and_then(|lengths| lengths.into_iter().max());
