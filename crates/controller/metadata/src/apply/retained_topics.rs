@@ -13,7 +13,7 @@ use std::{
 };
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
 use super::{Draft, topic_names::MetricNames};
 use crate::elections::electable;
@@ -141,6 +141,9 @@ impl Draft<'_> {
         for (&partition, before) in &topic.partitions {
             let mut registered = before.replicas().to_vec();
             registered.retain(|id| self.image.brokers.contains_key(id));
+            if registered.is_empty() && self.image.level() >= Level::V2 {
+                return Err(no_complete_log(partition, before, &logs));
+            }
             let undelete = Undelete {
                 intact: &intact_replicas(partition, before, &logs)?,
                 registered,

@@ -182,6 +182,9 @@ fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>)
         record.placement.wanted_replicas = factor.min(brokers).max(1).try_into().ok();
     }
     if has_left {
+        record.replicas.update_known(|replica| {
+            (replica.disk_fault).take_if(|_| !undelete.registered.contains(&replica.broker_id));
+        });
         restrict(record, undelete.registered);
         record.adding_replicas.clear();
         record.removing_replicas.clear();
