@@ -17,11 +17,10 @@ from confluent_kafka.admin import NewTopic
 from faults.reassign.moves import Moves, Plan, Tool
 from harness import http, kafka, topics
 from harness.acks import longest_stalls
-from harness.audit import audit
 from harness.cluster import Violation
 from harness.console import Console
 from harness.history import History, require_verifier
-from harness.load import SteadyLoad, number_in, number_of
+from harness.load import SteadyLoad, number_in
 from harness.local import LocalCluster
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
@@ -85,7 +84,7 @@ class Scenario:
         self.tool = Tool(home, cluster.bootstrap) if home and size.with_tool else None
 
     def run(self) -> None:
-        """Runs all steps under load, then audits the logs and verifies the history."""
+        """Runs all steps under load, then reads the logs back and verifies the history."""
         self._create(TOPIC, self.size.partitions, self.factor)
         self._create(SMALL, SMALL_PARTITIONS, 1)
         bootstrap, size = self.cluster.bootstrap, self.size
@@ -105,7 +104,7 @@ class Scenario:
                 label = f"{step.__name__[1:].replace('_', ' ')}, {time.monotonic() - began:.1f} s"
                 self._stalls(label, load, began, limit_s)
         for topic, sent in ((TOPIC, load), (SMALL, small)):
-            self._audit(topic, sent)
+            self._read_back(topic, sent)
         against = history_violations(self.history)
         if against:
             raise Violation(against)
@@ -278,13 +277,13 @@ class Scenario:
         if problems:
             raise Violation(problems)
 
-    def _audit(self, topic: str, load: SteadyLoad) -> None:
-        promised = load.acks.places()
+    def _read_back(self, topic: str, load: SteadyLoad) -> None:
+        """Records the final read, from which the verifier checks the log, and checks that no produce failed."""
         reader = LogReader(self.cluster.bootstrap, topic, recorded=FinalRead(self.history, topic, number_in))
-        found = audit(reader, promised, lambda: len(load.acks), number_of)
-        problems = [*(f"produce: {error}" for error in load.acks.errors), *found.violations]
+        records = sum(1 for _ in reader)
+        problems = [f"produce: {error}" for error in load.acks.errors]
         if load.acks.acked != len(load.acks):
             problems.append(f"{len(load.acks) - load.acks.acked} records of {topic} were never acknowledged")
         if problems:
             raise Violation(problems)
-        self.console.step(f"{topic}: {len(found.places):,} records in the log, {len(promised):,} acknowledged")
+        self.console.step(f"{topic}: {records:,} records in the log, {load.acks.acked:,} acknowledged")
