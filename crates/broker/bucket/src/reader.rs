@@ -52,7 +52,8 @@ impl Bucket {
     /// `Unavailable` if the store fails.
     pub async fn read(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         offset: Offset,
         tenant: &Tenant,
     ) -> Result<RemoteChunk, BucketError> {
@@ -80,7 +81,8 @@ impl Bucket {
     /// the store fails.
     pub async fn read_since(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         mut offset: Offset,
         timestamp: i64,
         tenant: &Tenant,
@@ -112,7 +114,8 @@ impl Bucket {
     /// fails.
     pub async fn max_timestamp(
         &self,
-        (id, log): (PartitionId, &RemoteLog),
+        id: PartitionId,
+        log: &RemoteLog,
         tenant: &Tenant,
     ) -> Result<(i64, Offset), BucketError> {
         let manifest = self.manifest(id, log, tenant).await?;

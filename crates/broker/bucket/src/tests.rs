@@ -124,7 +124,7 @@ async fn a_sequential_read_takes_many_chunks_per_request() {
     let requests = || bucket.traffic().requests[Operation::Get as usize].load(Relaxed);
     let before = requests();
     for offset in 0..17 {
-        let chunk = bucket.read((id(), &log), at(offset), &tenant).await;
+        let chunk = bucket.read(id(), &log, at(offset), &tenant).await;
         assert_eq!(chunk.unwrap().end, at(offset + 1));
     }
     assert_eq!(
@@ -155,7 +155,7 @@ async fn every_damaged_byte_and_every_gap_is_an_error_that_names_its_place() {
         segment(&bucket, 3..4).await.unwrap(),
     ];
     let (_, log) = log_of(&bucket, segments.clone()).await;
-    let gap = bucket.read((id(), &log), at(2), &tenant).await.unwrap_err();
+    let gap = bucket.read(id(), &log, at(2), &tenant).await.unwrap_err();
     assert!(gap.to_string().starts_with("offset 2 of logs/"), "{gap}");
 
     let name = names::segment(id(), segments[0].data.id);
@@ -169,12 +169,12 @@ async fn every_damaged_byte_and_every_gap_is_an_error_that_names_its_place() {
             .objects
             .insert(name.clone(), damaged.into());
         let fresh = Bucket::new(Arc::new(store.clone()), 1 << 20);
-        let error = fresh.read((id(), &log), at(1), &tenant).await.unwrap_err();
+        let error = fresh.read(id(), &log, at(1), &tenant).await.unwrap_err();
         assert!(error.to_string().starts_with(&name), "{position}: {error}");
     }
-    assert!(bucket.read((id(), &log), at(1), &tenant).await.is_err());
+    assert!(bucket.read(id(), &log, at(1), &tenant).await.is_err());
     store.contents.lock().objects.insert(name, intact);
-    let read = bucket.read((id(), &log), at(1), &tenant).await.unwrap();
+    let read = bucket.read(id(), &log, at(1), &tenant).await.unwrap();
     assert_eq!(
         read.batches,
         [batch(0), batch(1)].concat(),

@@ -79,7 +79,8 @@ impl<S: StateMachine> Handle<S> {
     /// # Errors
     /// The state machine rejects the call, or the runtime fails it with a [`CoordinatorError`].
     pub async fn call<C: Call<S>>(&self, call: C) -> Result<C::Response, S::Error> {
-        self.send(Request::call(call)).await
+        let (request, response) = Request::call(call);
+        self.send(request, response).await
     }
 
     /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns.
@@ -91,8 +92,8 @@ impl<S: StateMachine> Handle<S> {
         tenant: &Tenant,
         call: C,
     ) -> Result<C::Response, S::Error> {
-        self.send(Request::call_as(Some(tenant.clone()), call))
-            .await
+        let (request, response) = Request::call_as(Some(tenant.clone()), call);
+        self.send(request, response).await
     }
 
     /// Runs calls in concurrent chunks, so that others are served in between. Returns the results
@@ -118,7 +119,8 @@ impl<S: StateMachine> Handle<S> {
         &self,
         read: impl FnMut(&S) -> Vec<T> + Send + 'static,
     ) -> Result<Vec<T>, S::Error> {
-        self.send(Request::scan(read)).await
+        let (request, response) = Request::scan(read);
+        self.send(request, response).await
     }
 
     /// Passes all rows of the partitions that this broker coordinates to `visit`. They are read in
@@ -182,7 +184,8 @@ impl<S: StateMachine> Handle<S> {
 
     async fn send<T>(
         &self,
-        (request, response): (Request<S>, PendingResponse<T, S::Error>),
+        request: Request<S>,
+        response: PendingResponse<T, S::Error>,
     ) -> Result<T, S::Error> {
         // Dropping a request that could not be enqueued fails its response with `NotAvailable`.
         drop(self.inbox.send_timeout(request, INBOX_TIMEOUT).await);

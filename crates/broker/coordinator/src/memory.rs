@@ -164,6 +164,19 @@ impl StateBudget {
     }
 }
 
+/// A cost and the tenant that pays for it. The default is no charge.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Charge<'a> {
+    pub(crate) owner: Option<&'a Tenant>,
+    pub(crate) cost: Cost,
+}
+
+impl<'a> Charge<'a> {
+    pub(crate) fn new(owner: Option<&'a Tenant>, cost: Cost) -> Self {
+        Charge { owner, cost }
+    }
+}
+
 /// What one partition has charged to the broker's budget. Dropping it releases all of that.
 #[derive(Debug)]
 pub(crate) struct Charges {
@@ -186,13 +199,13 @@ impl Charges {
         owner.unwrap_or(&self.unknown)
     }
 
-    /// Replaces one charge by another. Each is an owner and its cost.
-    pub(crate) fn replace(&mut self, old: (Option<&Tenant>, Cost), new: (Option<&Tenant>, Cost)) {
-        if old.0 == new.0 {
-            self.change(new.0, old.1, new.1);
+    /// Replaces one charge by another.
+    pub(crate) fn replace(&mut self, old: Charge<'_>, new: Charge<'_>) {
+        if old.owner == new.owner {
+            self.change(new.owner, old.cost, new.cost);
         } else {
-            self.change(old.0, old.1, Cost::default());
-            self.change(new.0, Cost::default(), new.1);
+            self.change(old.owner, old.cost, Cost::default());
+            self.change(new.owner, Cost::default(), new.cost);
         }
     }
 

@@ -185,7 +185,8 @@ impl SourceState {
             }
             Some(OffsetsRecord::Share(record)) => {
                 self.store_share(
-                    (record.group_id, record.partition),
+                    record.group_id,
+                    record.partition,
                     record.value.map(Into::into),
                 );
             }
@@ -227,11 +228,18 @@ impl SourceState {
         let key = (group_id, id);
         let share =
             value.map(|value| MirroredShare::from_kafka(self.shares.get(&key), kind == 0, value));
-        self.store_share(key, share.transpose()?.flatten());
+        let (group_id, id) = key;
+        self.store_share(group_id, id, share.transpose()?.flatten());
         Ok(())
     }
 
-    fn store_share(&mut self, key: (String, PartitionId), share: Option<MirroredShare>) {
+    fn store_share(
+        &mut self,
+        group_id: String,
+        partition: PartitionId,
+        share: Option<MirroredShare>,
+    ) {
+        let key = (group_id, partition);
         if self.shares.get(&key) != share.as_ref() {
             self.changed_shares.insert(key.clone());
             match share {

@@ -104,7 +104,7 @@ impl BrokerHandle {
         let source = self.remote_source(id, view);
         async move {
             let (bucket, log, tenant) = source.ok_or(FetchError::Storage)?;
-            let chunk = bucket.read((id, &log), offset, &tenant).await;
+            let chunk = bucket.read(id, &log, offset, &tenant).await;
             chunk.map_err(|_| FetchError::Storage)
         }
     }

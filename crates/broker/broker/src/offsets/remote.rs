@@ -27,18 +27,21 @@ impl BrokerHandle {
         let (bucket, log, tenant) = self
             .remote_source(id, view)
             .ok_or(ListOffsetsError::Storage)?;
-        let (source, failed) = ((id, &log), |_| ListOffsetsError::Storage);
+        let failed = |_| ListOffsetsError::Storage;
         let timestamp = if let OffsetQuery::Timestamp(timestamp) = query {
             timestamp
         } else {
             let (mut largest, cut_end) = bucket
-                .max_timestamp(source, &tenant)
+                .max_timestamp(id, &log, &tenant)
                 .await
                 .map_err(failed)?;
             // Deleted records of the first segment do not count.
             let mut offset = log.start;
             while offset < cut_end {
-                let chunk = bucket.read(source, offset, &tenant).await.map_err(failed)?;
+                let chunk = bucket
+                    .read(id, &log, offset, &tenant)
+                    .await
+                    .map_err(failed)?;
                 largest = batches_from(&chunk, offset)
                     .fold(largest, |a, (header, _)| a.max(header.max_timestamp));
                 offset = chunk.end;
@@ -48,7 +51,7 @@ impl BrokerHandle {
         let mut offset = log.start;
         while offset < view.log_start_offset
             && let Some(chunk) = bucket
-                .read_since(source, offset, timestamp, &tenant)
+                .read_since(id, &log, offset, timestamp, &tenant)
                 .await
                 .map_err(failed)?
         {
@@ -80,7 +83,7 @@ impl BrokerHandle {
     ) -> Option<i64> {
         let (bucket, log, tenant) = self.remote_source(id, view)?;
         let chunk = bucket
-            .read_since((id, &log), offset, i64::MIN, &tenant)
+            .read_since(id, &log, offset, i64::MIN, &tenant)
             .await
             .ok()??;
         Some(batches_from(&chunk, offset).next()?.0.max_timestamp)

@@ -13,7 +13,7 @@ use crate::{
     classic::ClassicGroup,
     committed::CommittedGroup,
     group::Group,
-    memory::{Allowance, Charges, Cost, entry, heap},
+    memory::{Allowance, Charge, Charges, Cost, entry, heap},
     outbox::Purpose,
 };
 
@@ -106,7 +106,10 @@ impl Coordinator {
                 if (!has_members || account.owner.is_none())
                     && charges.budget.admits(caller, cost + growth)
                 {
-                    charges.replace((account.owner.as_ref(), cost), (Some(caller), cost));
+                    charges.replace(
+                        Charge::new(account.owner.as_ref(), cost),
+                        Charge::new(Some(caller), cost),
+                    );
                     account.owner = Some(caller.clone());
                 }
                 growth
@@ -175,8 +178,8 @@ impl Coordinator {
         let pending = self.committed.pending.bytes_of(group_id);
         if live.is_none() && stored.is_none() && pending == 0 {
             if let Some(old) = accounts.groups.remove(group_id) {
-                let charged = (old.owner.as_ref(), old.charged);
-                accounts.charges.replace(charged, (None, Cost::default()));
+                let charged = Charge::new(old.owner.as_ref(), old.charged);
+                accounts.charges.replace(charged, Charge::default());
             }
             return;
         }
@@ -204,8 +207,10 @@ impl Coordinator {
             + stored.map_or_else(Cost::default, |stored| stored.cost)
             + account.reserved
             + Cost::active(account.member_bytes.max(member_records) + pending);
-        let charged = (account.owner.as_ref(), account.charged);
-        accounts.charges.replace(charged, (owner.as_ref(), cost));
+        let charged = Charge::new(account.owner.as_ref(), account.charged);
+        accounts
+            .charges
+            .replace(charged, Charge::new(owner.as_ref(), cost));
         (account.owner, account.charged) = (owner, cost);
     }
 

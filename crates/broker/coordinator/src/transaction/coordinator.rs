@@ -10,7 +10,7 @@ use ottla_types::{LeaderEpoch, MonotonicMs};
 
 use crate::{
     effect::{CoordinatorError, Effect, Now, PersistToken, ReplyToken},
-    memory::{Charges, Cost, StateBudget},
+    memory::{Charge, Charges, Cost, StateBudget},
 };
 
 use super::{
@@ -107,7 +107,7 @@ impl TxnCoordinator {
             .map(|live| live.charged)
         {
             self.charges
-                .replace((owner.as_ref(), cost), (None, Cost::default()));
+                .replace(Charge::new(owner.as_ref(), cost), Charge::default());
         }
         self.timers.clear();
         self.outbox = Outbox::default();
@@ -248,14 +248,14 @@ impl TxnCoordinator {
         if let Some(deadline) = live.next_deadline() {
             self.timers.insert((deadline, id.to_owned()));
         }
-        let (owner, mut cost) = charge(id, live.current.as_ref());
+        let Charge { owner, mut cost } = charge(id, live.current.as_ref());
         cost = if live.is_idle() {
             Cost::default()
         } else {
-            cost - charge(id, self.committed.get(id).as_deref()).1
+            cost - charge(id, self.committed.get(id).as_deref()).cost
         };
-        let old = (live.charged.0.as_ref(), live.charged.1);
-        self.charges.replace(old, (owner, cost));
+        let old = Charge::new(live.charged.0.as_ref(), live.charged.1);
+        self.charges.replace(old, Charge { owner, cost });
         live.charged = (owner.cloned(), cost);
         if live.is_idle() {
             self.live.remove(id);
@@ -263,6 +263,8 @@ impl TxnCoordinator {
     }
 }
 
-fn charge<'a>(id: &str, txn: Option<&'a TxnMetadata>) -> (Option<&'a Tenant>, Cost) {
-    txn.map_or_else(Default::default, |txn| (txn.tenant.as_ref(), txn.cost(id)))
+fn charge<'a>(id: &str, txn: Option<&'a TxnMetadata>) -> Charge<'a> {
+    txn.map_or_else(Charge::default, |txn| {
+        Charge::new(txn.tenant.as_ref(), txn.cost(id))
+    })
 }

@@ -182,9 +182,14 @@ impl Pass {
             last_stable_offset: transaction.first_offset,
         }));
         let secret = cx.bucket.new_object(0).unique;
-        let key_map = (secret.as_bytes(), cleaner(cx).dedupe_buffer_bytes);
-        let rules = (self.config, cx.broker.time().bounds);
-        let mut compactor = Compactor::new(self.dirty.clone(), &aborted, rules, key_map);
+        let mut compactor = Compactor::new(
+            self.dirty.clone(),
+            &aborted,
+            self.config,
+            cx.broker.time().bounds,
+            secret.as_bytes(),
+            cleaner(cx).dedupe_buffer_bytes,
+        );
         for (segment, chunks) in dirty {
             for part in chunks.chunks(CHUNKS_PER_REQUEST) {
                 if part[0].start >= compactor.end() {

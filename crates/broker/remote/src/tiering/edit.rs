@@ -167,7 +167,7 @@ impl<'a> Edit<'a> {
             return Ok(None);
         }
         let tenant = owner_of(&cx.broker.image(), id.topic_id);
-        let chunk = match cx.bucket.read((id, log), end.plus(-1), &tenant).await {
+        let chunk = match cx.bucket.read(id, log, end.plus(-1), &tenant).await {
             Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => return Ok(None),
             chunk => chunk?,
         };

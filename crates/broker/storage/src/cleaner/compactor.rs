@@ -18,8 +18,10 @@ impl Compactor {
     pub fn new(
         dirty: Range<Offset>,
         aborted: &[AbortedTransaction],
-        (config, now): (CompactionConfig, TimeBounds),
-        (secret, key_map_bytes): (&[u8; 16], usize),
+        config: CompactionConfig,
+        now: TimeBounds,
+        secret: &[u8; 16],
+        key_map_bytes: usize,
     ) -> Compactor {
         Compactor(Filter {
             keys: KeyMap::new(secret, key_map_bytes),
