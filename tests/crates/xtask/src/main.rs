@@ -17,7 +17,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check crate dependencies, file lengths, module docs and use of unsafe code.
+    /// Check crate dependencies, import cycles, docstrings, error types and use of unsafe code.
     Tidy,
     /// Print the import graph of a crate's top-level modules, lowest layer first.
     Modules {

@@ -1,5 +1,6 @@
 //! Structural checks of the workspace that the compiler and clippy do not cover.
 
+mod docstrings;
 mod edges;
 mod errors;
 mod files;
@@ -10,6 +11,7 @@ use anyhow::{Result, bail};
 /// Runs all checks and prints every problem found.
 pub(crate) fn run() -> Result<()> {
     let mut problems = edges::check()?;
+    problems.extend(docstrings::check()?);
     problems.extend(errors::check()?);
     problems.extend(files::check()?);
     problems.extend(modules::check()?);

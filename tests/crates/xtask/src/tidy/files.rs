@@ -1,4 +1,4 @@
-//! Per-file checks: length, module docs, naming, `unsafe`, and the lints of the pure crates.
+//! Per-file checks: module docs, naming, `unsafe`, and the lints of the pure crates.
 
 use std::{
     fs,
@@ -6,12 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-
-/// Maximum number of lines per source file.
-const LINES_MAX: usize = 500;
-
-/// Files exempt from the line limit, each with its own maximum, which may only decrease.
-const LONG_FILES: &[(&str, usize)] = &[];
+use proc_macro2::{Spacing, TokenStream, TokenTree};
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
 const UNSAFE_FILES: &[&str] = &["crates/broker/storage/src/files/os.rs"];
@@ -39,41 +34,22 @@ pub(crate) fn check() -> Result<Vec<String>> {
         let text = fs::read_to_string(path).with_context(|| format!("read {name}"))?;
         problems.extend(check_file(&name, &text));
     }
-    for (name, _) in LONG_FILES {
-        if !root.join(name).exists() {
-            problems.push(format!(
-                "{name} is listed as a long file and does not exist"
-            ));
-        }
-    }
     problems.extend(check_pure_lints(&root)?);
     Ok(problems)
 }
 
 fn check_file(name: &str, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
-    let lines = text.lines().count();
-    match LONG_FILES.iter().find(|(long, _)| *long == name) {
-        Some((_, max)) if lines > *max => {
-            problems.push(format!(
-                "{name} has grown from {max} to {lines} lines: split it"
-            ));
-        }
-        Some(_) if lines <= LINES_MAX => {
-            problems.push(format!("{name} is no longer long: take it off the list"));
-        }
-        None if lines > LINES_MAX => {
-            problems.push(format!(
-                "{name} has {lines} lines: split it (limit {LINES_MAX})"
-            ));
-        }
-        Some(_) | None => {}
-    }
     if name.ends_with("/mod.rs") {
         problems.push(format!("{name}: write foo.rs with foo/bar.rs, no mod.rs"));
     }
     if !text.starts_with("//!") {
         problems.push(format!("{name} has no module header (//!)"));
+    }
+    if text.parse().is_ok_and(names_a_parameter_it) {
+        problems.push(format!(
+            "{name} has a closure parameter `it`: name it after what it holds"
+        ));
     }
     if uses_unsafe(text) && !UNSAFE_FILES.contains(&name) {
         problems.push(format!(
@@ -81,6 +57,37 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
         ));
     }
     problems
+}
+
+/// Returns whether a closure in `tokens` binds the name `it`, also within a pattern.
+fn names_a_parameter_it(tokens: TokenStream) -> bool {
+    let (mut in_parameters, mut expects_operand) = (false, true);
+    for token in tokens {
+        match &token {
+            // After an operand, a bar is an operator. `||` has no parameters either way.
+            TokenTree::Punct(bar) if bar.as_char() == '|' => {
+                in_parameters = !in_parameters && expects_operand;
+                expects_operand = bar.spacing() == Spacing::Alone;
+                continue;
+            }
+            _ if in_parameters && mentions_it(token.clone()) => return true,
+            TokenTree::Group(group) if names_a_parameter_it(group.stream()) => return true,
+            _ => {}
+        }
+        expects_operand = match &token {
+            TokenTree::Punct(punct) => punct.as_char() != '?',
+            TokenTree::Ident(word) => word == "move" || word == "async" || word == "return",
+            TokenTree::Group(_) | TokenTree::Literal(_) => false,
+        };
+    }
+    false
+}
+
+fn mentions_it(token: TokenTree) -> bool {
+    match token {
+        TokenTree::Group(group) => group.stream().into_iter().any(mentions_it),
+        _ => matches!(token, TokenTree::Ident(name) if name == "it"),
+    }
 }
 
 fn uses_unsafe(text: &str) -> bool {
@@ -141,9 +148,17 @@ mod tests {
         assert_eq!(check_file("a.rs", "//! Owns a.\n"), Vec::<String>::new());
         assert!(check_file("a.rs", "fn a() {}\n")[0].contains("head"));
         assert!(check_file("a/mod.rs", "//! A.\n")[0].contains("mod.rs"));
-        let long = format!("//! A.\n{}", "\n".repeat(LINES_MAX));
-        assert!(check_file("a.rs", &long)[0].contains("split"));
         let code = concat!("//! A.\nfn a() { un", "safe { b() } }\n");
         assert!(check_file("a.rs", code)[0].contains("unsafe"));
+    }
+
+    #[test]
+    fn a_closure_parameter_named_it_is_found_in_code_only() {
+        let is_found = |code: &str| names_a_parameter_it(code.parse().unwrap());
+        assert!(is_found("a.map(|it| it.b)"));
+        assert!(is_found("assert!(a.all(move |(_, &it)| it))"));
+        assert!(is_found("let f = |a, it: u8| a;"));
+        assert!(!is_found("a.map(|item| item.b) // |it|"));
+        assert!(!is_found("f(a | it, b || it, || it, \"|it|\")"));
     }
 }

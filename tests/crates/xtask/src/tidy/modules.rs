@@ -1,8 +1,9 @@
-//! The import graph of a crate's top-level modules, and the rule that it has no cycle.
+//! The import graph of a crate's modules, and the rule that siblings form no cycle, at any depth.
 //!
-//! A path that starts with `crate::`, or reaches the crate root through `super::`, is an edge. A
-//! name that the crate root re-exports counts as an import of the module that defines it. Code under
-//! `#[cfg(test)]` does not count, since a test may drive a module through those above it.
+//! A module imports its sibling if a path in it or below it leads into that sibling. A name that a
+//! module re-exports or imports with `use` leads on to the module that defines it. A name that the
+//! parent defines belongs to no sibling. Code under `#[cfg(test)]` does not count, since a test may
+//! drive a module through those above it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,8 @@ use std::{
 use anyhow::{Result, anyhow, ensure};
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
-/// Maps each top-level module to those that it imports, each with the first import that does so.
+/// Maps each module, such as `log/segment`, to the siblings that it imports, each with the first
+/// import that does so.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn check() -> Result<Vec<String>> {
@@ -44,11 +46,11 @@ pub(super) fn packages() -> Result<Vec<PathBuf>> {
     Ok(packages)
 }
 
-/// Prints each module with its layer and its imports, lowest layer first.
+/// Prints each top-level module with its layer and its imports, lowest layer first.
 pub(crate) fn print(name: &str) -> Result<()> {
     let package = packages()?.into_iter().find(|path| path.ends_with(name));
     let graph = read_graph(&package.ok_or_else(|| anyhow!("no crate is named {name}"))?)?;
-    let mut left: BTreeSet<&String> = graph.keys().collect();
+    let mut left: BTreeSet<&String> = graph.keys().filter(|name| !name.contains('/')).collect();
     for number in 0.. {
         let is_lowest = |module: &&String| graph[*module].keys().all(|to| !left.contains(to));
         let layer: Vec<&String> = left.iter().copied().filter(is_lowest).collect();
@@ -66,6 +68,11 @@ pub(crate) fn print(name: &str) -> Result<()> {
 }
 
 fn read_graph(package: &Path) -> Result<Graph> {
+    build_graph(&read_sources(package)?)
+}
+
+/// Reads the source texts of a crate, keyed by their path below `src` without the extension.
+pub(super) fn read_sources(package: &Path) -> Result<BTreeMap<String, String>> {
     let root = package.join("src");
     let (mut paths, mut files) = (Vec::new(), BTreeMap::new());
     super::files::collect(&root, &mut paths)?;
@@ -76,15 +83,14 @@ fn read_graph(package: &Path) -> Result<Graph> {
             fs::read_to_string(path)?,
         );
     }
-    build_graph(&files)
+    Ok(files)
 }
 
-/// Builds the graph from source texts, keyed by their path below `src` without the extension.
-fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
-    let (mut files, mut root_paths) = (BTreeMap::new(), Vec::new());
+/// Parses the result of [`read_sources`], and leaves out the files and items under `#[cfg(test)]`.
+pub(super) fn parse(sources: &BTreeMap<String, String>) -> Result<BTreeMap<&str, TokenStream>> {
+    let mut files = BTreeMap::new();
     // The directories of test modules. Parents sort before their children, and the roots go first.
-    let mut skipped = vec!["bin/".to_owned()];
-    let is_root = |file: &str| file == "lib" || file == "main";
+    let mut skipped: Vec<String> = Vec::new();
     let (roots, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(file, _)| is_root(file));
     for (file, text) in roots.into_iter().chain(others) {
         let directory = format!("{file}/");
@@ -94,48 +100,131 @@ fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
         let tokens = text.parse().map_err(|error| anyhow!("{file}: {error}"))?;
         let parent = if is_root(file) { "" } else { &directory };
         let tokens = without_tests(tokens, &mut |name| skipped.push(format!("{parent}{name}/")));
-        if is_root(file) {
-            root_paths.extend(paths(tokens, 0));
-        } else {
-            files.insert(file.as_str(), paths(tokens, file.split('/').count()));
-        }
+        files.insert(file.as_str(), tokens);
     }
+    Ok(files)
+}
+
+fn is_root(file: &str) -> bool {
+    file == "lib" || file == "main"
+}
+
+fn build_graph(sources: &BTreeMap<String, String>) -> Result<Graph> {
+    let mut files = parse(sources)?;
+    files.retain(|file, _| !file.starts_with("bin/"));
+    let mut tree = Tree::default();
+    for (file, tokens) in &files {
+        let module = if is_root(file) { "" } else { file };
+        tree.uses.entry(module).or_default().extend(uses(tokens));
+    }
+    files.retain(|file, _| !is_root(file));
     let mut graph = Graph::new();
-    for (file, found) in &files {
-        let module = file.split('/').next().unwrap_or(file);
-        let imports = graph.entry(module.to_owned()).or_default();
-        for (depth, path) in found {
+    for (file, tokens) in files {
+        graph.entry(file.to_owned()).or_default();
+        for (depth, path) in paths(tokens, 0) {
+            // Each inline module around the path takes one `super` to leave.
             let supers = path.iter().take_while(|part| *part == "super").count();
-            let name = match path.first() {
-                Some(first) if first == "crate" => path.get(1),
-                _ if supers == *depth => path.get(*depth),
-                _ => None,
-            };
-            let Some(name) = name else { continue };
-            let owners = if files.contains_key(name.as_str()) {
-                vec![name]
-            } else {
-                exporters(&root_paths, name)
-            };
-            for owner in owners {
-                if owner != module && files.contains_key(owner.as_str()) {
-                    let cause = || format!("{file}.rs: {}", path.join("::"));
-                    imports.entry(owner.clone()).or_insert_with(cause);
-                }
+            let relative = &path[supers.min(depth)..];
+            // A name on its own is local, or has a `use` that counts for it.
+            if relative.len() < 2 {
+                continue;
+            }
+            let mut reached = BTreeSet::new();
+            tree.follow(file, relative, REEXPORTS_MAX, &mut reached);
+            for [from, to] in reached.iter().filter_map(|target| siblings(file, target)) {
+                let imports = graph.entry(from.to_owned()).or_default();
+                let cause = || format!("{file}.rs: {}", path.join("::"));
+                imports.entry(to.to_owned()).or_insert_with(cause);
             }
         }
     }
     Ok(graph)
 }
 
-/// Returns the first segments of the crate root's paths that may supply `name`. A glob on either
-/// side counts as a match.
-fn exporters<'a>(root_paths: &'a [(usize, Vec<String>)], name: &str) -> Vec<&'a String> {
-    let supplies = |last: &String| name == "*" || last == name || last == "*";
-    (root_paths.iter().map(|(_, path)| path))
-        .filter(|path| path.last().is_some_and(supplies))
-        .filter_map(|path| path.iter().find(|part| *part != "crate" && *part != "self"))
-        .collect()
+/// How many `use` declarations in a row a name is followed through. Globs may refer to each other.
+const REEXPORTS_MAX: usize = 6;
+
+/// The modules of a crate that have a file. The root is named by the empty string.
+#[derive(Default)]
+struct Tree<'a> {
+    /// The paths in each module's `use` declarations.
+    uses: BTreeMap<&'a str, Vec<Vec<String>>>,
+}
+
+impl<'a> Tree<'a> {
+    /// Adds to `reached` the modules that `path`, as written in `module`, may take a name from.
+    fn follow(
+        &self,
+        module: &'a str,
+        path: &[String],
+        hops: usize,
+        reached: &mut BTreeSet<&'a str>,
+    ) {
+        let Some((name, rest)) = path.split_first() else {
+            reached.insert(module);
+            return;
+        };
+        if let Some(next) = self.step(module, name) {
+            return self.follow(next, rest, hops, reached);
+        }
+        reached.insert(module);
+        let (Some(hops), Some(uses)) = (hops.checked_sub(1), self.uses.get(module)) else {
+            return;
+        };
+        for used in uses {
+            let onward = match used.as_slice() {
+                // A glob supplies no first segment that would lead back to the same glob.
+                [first, .., last] if last == "*" && first != name => {
+                    [&used[..used.len() - 1], path].concat()
+                }
+                [first, .., last] if name == "*" || (last == name && first != name) => {
+                    [used, rest].concat()
+                }
+                _ => continue,
+            };
+            self.follow(module, &onward, hops, reached);
+        }
+    }
+
+    /// Returns the module that the path segment `name` denotes in `module`, if it denotes one.
+    fn step(&self, module: &'a str, name: &str) -> Option<&'a str> {
+        match name {
+            "crate" => Some(""),
+            "self" => Some(module),
+            "super" => Some(module.rsplit_once('/').map_or("", |(parent, _)| parent)),
+            _ => {
+                let child = format!("{module}/{name}");
+                let found = self.uses.get_key_value(child.trim_start_matches('/'));
+                found.map(|(child, _)| *child)
+            }
+        }
+    }
+}
+
+/// Returns the two siblings that contain `from` and `to`, unless one of these contains the other.
+fn siblings<'a>(from: &'a str, to: &'a str) -> Option<[&'a str; 2]> {
+    let ancestors = |module: &'a str| {
+        let ends = module.match_indices('/').map(|(end, _)| end);
+        ends.chain([module.len()]).map(move |end| &module[..end])
+    };
+    let mut pairs = ancestors(from).zip(ancestors(to));
+    let (from, to) = pairs.find(|(from, to)| from != to && !to.is_empty())?;
+    Some([from, to])
+}
+
+/// Returns the paths in the `use` declarations at the top level of a file.
+fn uses(tokens: &TokenStream) -> Vec<Vec<String>> {
+    let mut found = Vec::new();
+    let mut tokens = tokens.clone().into_iter();
+    while tokens.any(|token| matches!(token, TokenTree::Ident(word) if word == "use")) {
+        let tree = (tokens.by_ref())
+            .take_while(|token| !matches!(token, TokenTree::Punct(end) if end.as_char() == ';'));
+        for (_, mut path) in paths(tree.collect(), 0) {
+            path.pop_if(|last| last == "self");
+            found.push(path);
+        }
+    }
+    found
 }
 
 /// Removes everything under `#[cfg(test)]`, and reports the names of the modules among it.
@@ -168,7 +257,7 @@ pub(super) fn without_tests(tokens: TokenStream, on_module: &mut dyn FnMut(Strin
     kept.into_iter().collect()
 }
 
-/// Returns every path in `tokens` with the module depth at which it occurs. Use trees are
+/// Returns every path in `tokens` with the number of inline modules around it. Use trees are
 /// flattened, and the alias in `a::b as c` becomes the last segment.
 fn paths(tokens: TokenStream, depth: usize) -> Vec<(usize, Vec<String>)> {
     let tokens: Vec<TokenTree> = tokens.into_iter().collect();
@@ -283,6 +372,48 @@ mod tests {
     c -> d (c.rs: crate::d::D)
     d -> c (d/inner.rs: crate::c::C)";
         assert_eq!(found, [first, second]);
+    }
+
+    /// Checks a crate in which `log/high` imports `log/low`, which contains `source`.
+    fn nested_cycle(source: &str) -> Option<String> {
+        let files = [
+            ("lib", "mod log; pub use log::Top;"),
+            (
+                "log",
+                "mod high; mod low; pub use self::high::Top; use high::Private; struct Shared;",
+            ),
+            ("log/high", "mod deep; use super::{Shared, low::Bottom};"),
+            ("log/high/deep", ""),
+            ("log/low", source),
+        ];
+        let found = cycles_of(&files).pop()?;
+        found.lines().next().map(str::to_owned)
+    }
+
+    #[test]
+    fn siblings_in_a_directory_form_a_cycle_also_through_their_ancestors() {
+        for source in [
+            "use super::high::Top;",
+            "use crate::log::high::deep::Thing;",
+            "use super::Top;",
+            "use super::Private;",
+            "use crate::Top;",
+            "use crate::log; fn f(top: log::Top) {}",
+            "use super::*;",
+        ] {
+            assert_eq!(
+                nested_cycle(source).as_deref(),
+                Some("import cycle among log/high, log/low"),
+                "{source}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_the_parent_defines_belongs_to_no_sibling() {
+        for source in ["use super::Shared;", "use crate::log::Shared;"] {
+            assert_eq!(nested_cycle(source), None, "{source}");
+        }
     }
 
     #[test]
