@@ -30,11 +30,13 @@ mod active_file;
 mod append;
 mod compact;
 mod damage;
+mod damage_files;
 mod dir_sync;
 mod flush;
 mod handover;
 mod journaling;
 mod open;
+mod open_inputs;
 mod page_cache;
 mod producer_state;
 mod rebuild;
@@ -46,10 +48,10 @@ mod truncate;
 mod unsaved;
 
 pub use append::Appended;
-pub(crate) use damage::write_damage_marker;
+pub(crate) use damage_files::write_damage_marker;
 pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;
-pub(crate) use open::{Marks, OpenLog};
+pub(crate) use open_inputs::{Marks, OpenLog};
 pub use page_cache::OldPages;
 pub use retention::DeletedSegment;
 

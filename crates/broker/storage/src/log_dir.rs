@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use ottla_types::{BrokerEpoch, BrokerId};
+use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex};
 
 use crate::config::JournalConfig;
 use crate::dir_state::DirState;
@@ -50,6 +50,9 @@ pub use tails::{LogTail, SetAsideError};
 use checkpoints::Checkpoints;
 use identity::{boot_changed, open_meta, record_boot, take_clean_shutdown};
 use reservations::NameReservations;
+
+/// Topic name and partition index, the key of a checkpoint entry.
+type Key = (String, PartitionIndex);
 
 /// Size limit for small metadata files such as `meta.properties`.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
@@ -93,7 +96,7 @@ pub struct LogDir {
     reservations: NameReservations,
     parking: parked::Parking,
     /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
-    misplaced: OnceLock<BTreeMap<checkpoints::Key, String>>,
+    misplaced: OnceLock<BTreeMap<Key, String>>,
     lock: Box<dyn Lock>,
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ottla_client::{MirrorAction, MirrorRequest, MirrorStage, SourceProperty};
 
-pub use check::{MirrorSource, SourceReport, SourceTopic, SurveySource};
+pub use check::{SourceReport, SourceTopic, SurveySource};
+pub use source::MirrorSource;
 
 use self::source::{Selection, SourceArguments};
 use crate::{

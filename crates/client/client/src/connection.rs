@@ -9,6 +9,7 @@
 
 mod io;
 mod sasl;
+mod socket;
 mod versions;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -94,11 +95,12 @@ impl Connection {
             let ((reading, mut writing), security) = match &config.local_broker {
                 Some(local) if local.address == address => {
                     let halves =
-                        io::connect_local(local).map_err(|error| fail(error.to_string()))?;
+                        socket::connect_local(local).map_err(|error| fail(error.to_string()))?;
                     (halves, ClientSecurity::default())
                 }
                 Some(_) | None => {
-                    let connecting = timeout_at(deadline, io::connect(address, &config.security));
+                    let connecting =
+                        timeout_at(deadline, socket::connect(address, &config.security));
                     (
                         connecting.await.map_err(timed_out)??,
                         config.security.clone(),

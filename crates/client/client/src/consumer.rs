@@ -12,6 +12,7 @@ mod fetch;
 mod fetching;
 mod heartbeat;
 mod join;
+mod leave;
 mod lookup;
 mod membership;
 mod offsets;
@@ -176,7 +177,7 @@ impl Consumer {
         let deadline = Instant::now() + self.config.client.request_timeout;
         self.cancel_join(deadline).await;
         if let Some(membership) = self.membership.take() {
-            membership::leave(&membership.coordinator, &membership.committer(), deadline).await;
+            leave::leave(&membership.coordinator, &membership.committer(), deadline).await;
         }
         self.subscription_number += 1;
         self.joined = None;

@@ -26,6 +26,7 @@ mod quorum_state;
 mod salvage;
 mod sequence;
 mod service;
+mod shared;
 mod state_machine;
 mod store;
 mod traffic;

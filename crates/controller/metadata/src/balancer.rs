@@ -14,6 +14,7 @@ mod outlook;
 mod round;
 mod slots;
 mod status;
+mod view;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod console;
+mod contact;
 mod controller_gateway;
 mod events;
 mod http;

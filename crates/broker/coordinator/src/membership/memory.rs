@@ -5,7 +5,7 @@ use crate::{
     memory::{Allowance, entry, heap, names, tree},
 };
 
-use super::{Member, Membership, Profile, streams::Topology};
+use super::{Member, Membership, Profile};
 
 /// A partition or task is in a target, an assignment, the unreported units, the claims and a record.
 const UNIT_BYTES: usize = 288;
@@ -41,23 +41,6 @@ pub(super) fn member_bytes(member_id: &str, profile: &Profile) -> usize {
         + names(profile.topics.iter())
         + names(profile.matches.iter());
     MEMBER_BYTES + 4 * heap(member_id.len()) + 2 * declared.max(512)
-}
-
-/// Returns the memory of a topology, of its record and of the layout that follows from it.
-pub(super) fn topology_bytes(topology: &Topology) -> usize {
-    let subtopologies = topology.subtopologies.iter().map(|sub| {
-        let internal = sub.changelogs.iter().chain(&sub.repartition_sources);
-        let internal = internal.map(|(name, topic)| {
-            1_024 + heap(name.len()) + names(topic.configs.keys()) + names(topic.configs.values())
-        });
-        let joined = sub.copartitioned.iter().map(|set| 320 + names(set.iter()));
-        size_of_val(sub)
-            + heap(sub.id.len())
-            + names(sub.sources.iter())
-            + names(sub.repartition_sinks.iter())
-            + internal.chain(joined).sum::<usize>()
-    });
-    2 * subtopologies.sum::<usize>()
 }
 
 impl Membership {

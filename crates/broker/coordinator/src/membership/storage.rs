@@ -13,7 +13,7 @@ use crate::{GroupError, GroupRules, MembershipKey, Now};
 use super::{
     Member, Membership, Profile, Role, Unit, Units,
     member::{HeldUnits, Holding},
-    memory::topology_bytes,
+    streams::topology_bytes,
 };
 
 pub(super) const MEMBER_ID_BYTES_MAX: usize = 1_024;

@@ -14,7 +14,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_types::MonotonicMs;
 
-use crate::{GroupError, MembershipKey, Now, Topics, memory::heap};
+use crate::{
+    GroupError, MembershipKey, Now, Topics,
+    memory::{heap, names},
+};
 
 pub use self::{
     description::{Description, DescriptionUpdate, Node},
@@ -23,9 +26,7 @@ pub use self::{
 };
 
 use self::assignor::Tasks;
-use super::{
-    Assigned, JOIN_EPOCH, MemberHeartbeat, Membership, Role, Unit, Units, memory::topology_bytes,
-};
+use super::{Assigned, JOIN_EPOCH, MemberHeartbeat, Membership, Role, Unit, Units};
 
 /// A StreamsGroupHeartbeat request, apart from its [`MemberHeartbeat`]. `None` means unchanged.
 #[derive(Clone, Debug, Default)]
@@ -284,4 +285,21 @@ impl Membership {
             ))
         }))
     }
+}
+
+/// Returns the memory of a topology, of its record and of the layout that follows from it.
+pub(super) fn topology_bytes(topology: &Topology) -> usize {
+    let subtopologies = topology.subtopologies.iter().map(|sub| {
+        let internal = sub.changelogs.iter().chain(&sub.repartition_sources);
+        let internal = internal.map(|(name, topic)| {
+            1_024 + heap(name.len()) + names(topic.configs.keys()) + names(topic.configs.values())
+        });
+        let joined = sub.copartitioned.iter().map(|set| 320 + names(set.iter()));
+        size_of_val(sub)
+            + heap(sub.id.len())
+            + names(sub.sources.iter())
+            + names(sub.repartition_sinks.iter())
+            + internal.chain(joined).sum::<usize>()
+    });
+    2 * subtopologies.sum::<usize>()
 }

@@ -10,34 +10,32 @@
 //! * Recovered data is synced before it becomes readable.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use arc_swap::ArcSwap;
 
-use ottla_types::{Offset, PartitionId, WallClockMs};
+use ottla_types::Offset;
 
 use super::Log;
 use super::active_file::ActiveFile;
 use super::compact::FirstSeen;
-use super::damage::write_damage_marker;
+use super::damage_files::write_damage_marker;
 use super::dir_sync::DirSync;
 use super::journaling::Journaling;
+use super::open_inputs::{Listing, OpenLog};
 use super::producer_state::ProducerState;
 use super::recover::{Recovered, recover_segments};
 use super::truncate::decode_floor;
-use super::unsaved::UnsavedProducers;
 use crate::aborted::AbortedIndex;
 use crate::active::ActiveSegment;
 use crate::cleaner_marks::CleanerCheckpoint;
-use crate::config::LogConfig;
 use crate::derived::DerivedFiles;
-use crate::dir_state::{DirState, check_partition_read};
+use crate::dir_state::check_partition_read;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::files::{Entry, is_unreadable, read_small_file};
-use crate::journal::{Journal, Link};
+use crate::journal::Link;
 use crate::names;
 use crate::reader::{Shared, Snapshot};
 
@@ -63,59 +61,6 @@ pub struct Recovery {
     /// Bytes replayed after the latest snapshot to rebuild the producer state.
     pub replayed_bytes: u64,
     pub indexes_rebuilt: usize,
-}
-
-/// The checkpointed offsets of one log.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Marks {
-    pub(crate) recovery_point: Option<Offset>,
-    pub(crate) log_start_offset: Option<Offset>,
-    pub(crate) high_watermark: Option<Offset>,
-    /// Whether everything below the checkpointed high watermark had been fsynced (flush mode
-    /// `ack`). Recovery needs this before the topic's configuration is known.
-    pub(crate) high_watermark_is_durable: bool,
-    /// The lowest offset the log was truncated to since the last checkpoint. Checkpointed offsets
-    /// above it are stale.
-    pub(crate) durable_floor: Option<Offset>,
-    /// The `cleaner-marks` file; `None` if it is damaged.
-    pub(crate) cleaner: Option<CleanerCheckpoint>,
-}
-
-/// Everything needed to open a log whose directory exists.
-#[derive(Clone, Debug)]
-pub(crate) struct OpenLog {
-    pub(crate) state: Arc<DirState>,
-    pub(crate) journal: Arc<Journal>,
-    pub(crate) topic: String,
-    pub(crate) id: PartitionId,
-    pub(crate) dir: PathBuf,
-    pub(crate) config: LogConfig,
-    pub(crate) marks: Marks,
-    /// Whether the log was shut down cleanly, so that recovery can be skipped.
-    pub(crate) clean: bool,
-    pub(crate) created: bool,
-    /// Whether the directory existed with only its topic id. The first flush then syncs it.
-    pub(crate) was_unwritten: bool,
-    /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
-    /// reboot.
-    pub(crate) same_boot: bool,
-    /// Whether to verify every batch, not only those from the recovery point on.
-    pub(crate) check_all: bool,
-    pub(crate) now: WallClockMs,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Listing {
-    pub(super) logs: BTreeSet<Offset>,
-    pub(super) indexed: BTreeSet<Offset>,
-    snapshots: BTreeSet<Offset>,
-    txn_indexes: BTreeSet<Offset>,
-    log_start: Option<Offset>,
-    unsaved: UnsavedProducers,
-    /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
-    /// controller.
-    pub(super) damaged: bool,
-    lost_files: Vec<String>,
 }
 
 impl OpenLog {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_types::Offset;
 
-use super::open::{Listing, OpenLog};
+use super::open_inputs::{Listing, OpenLog};
 use crate::active::{ActiveSegment, FoundSegment};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};

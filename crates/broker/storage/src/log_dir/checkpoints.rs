@@ -14,7 +14,7 @@ use parking_lot::MutexGuard;
 
 use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
-use super::{LogDir, page_logs};
+use super::{Key, LogDir, page_logs};
 use crate::checkpoint::{self, Offsets};
 use crate::dir_state::{ClampedOffsets, DirState};
 use crate::error::{DiskError, LogDirError};
@@ -42,9 +42,6 @@ pub struct PartitionMarks {
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
 }
-
-/// Topic name and partition index, the key of a checkpoint entry.
-pub(super) type Key = (String, PartitionIndex);
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::checkpoints::Key;
+use super::Key;
 use ottla_format::Format;
 use ottla_types::PartitionIndex;
 

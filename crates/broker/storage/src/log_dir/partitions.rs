@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
 
-use super::checkpoints::Key;
+use super::Key;
 use super::reservations::Reservation;
 use super::{Disposal, LogDir, SMALL_BYTES_MAX};
 use crate::config::LogConfig;

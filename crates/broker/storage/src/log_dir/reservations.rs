@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use ottla_types::TopicId;
 use parking_lot::Mutex;
 
-use super::checkpoints::Key;
+use super::Key;
 
 #[derive(Debug, Default)]
 pub(super) struct NameReservations(Mutex<BTreeMap<Key, TopicId>>);

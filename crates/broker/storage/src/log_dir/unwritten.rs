@@ -15,8 +15,8 @@ use std::sync::atomic::AtomicI64;
 use arc_swap::ArcSwap;
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
+use super::Key;
 use super::LogDir;
-use super::checkpoints::Key;
 use super::removals::READDED;
 use super::reservations::Reservation;
 use crate::error::{DiskError, LogError};

@@ -4,10 +4,9 @@
 
 use clap::Args;
 use futures::future::LocalBoxFuture;
-use ottla_client::Properties;
 use serde::Serialize;
 
-use super::{Selection, SourceArguments, lines};
+use super::{MirrorSource, Selection, SourceArguments, lines};
 use crate::{
     arguments::Format,
     failure::{Failure, Outcome},
@@ -35,16 +34,6 @@ pub(super) struct CheckArguments {
 /// Reads a source without changing it. An error must hold no credentials.
 pub type SurveySource =
     fn(MirrorSource) -> LocalBoxFuture<'static, Result<SourceReport, Box<dyn std::error::Error>>>;
-
-/// How to reach the cluster that a mirror would copy, and which parts of it to copy.
-#[derive(Debug, Default)]
-pub struct MirrorSource {
-    pub bootstrap: Vec<String>,
-    pub controllers: Vec<String>,
-    pub properties: Option<Properties>,
-    pub topics: Option<String>,
-    pub skips_access: bool,
-}
 
 /// The JSON output of `ottla mirror check`.
 #[derive(Debug, Serialize)]

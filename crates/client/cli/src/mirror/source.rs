@@ -3,13 +3,23 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_client::Properties;
 
-use super::MirrorSource;
 use crate::{
     command_config::read_properties,
     failure::{Failure, Outcome},
     session::brokers,
 };
+
+/// How to reach the cluster that a mirror would copy, and which parts of it to copy.
+#[derive(Debug, Default)]
+pub struct MirrorSource {
+    pub bootstrap: Vec<String>,
+    pub controllers: Vec<String>,
+    pub properties: Option<Properties>,
+    pub topics: Option<String>,
+    pub skips_access: bool,
+}
 
 #[derive(Debug, Args)]
 pub(super) struct SourceArguments {

@@ -14,7 +14,7 @@ use ottla_wire::{
 
 use super::{
     Shared,
-    io::{Writer, write_all},
+    socket::{Writer, write_all},
 };
 use crate::error::{RequestError, check};
 

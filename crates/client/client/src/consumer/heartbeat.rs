@@ -11,6 +11,7 @@ use ottla_wire::{
     messages::{GroupId, HeartbeatRequest},
 };
 
+use super::leave::leave;
 use crate::{
     cluster::Lane,
     error::code,
@@ -142,7 +143,7 @@ async fn run(
                 group = coordinator.key(),
                 "max poll interval exceeded, leaving the group"
             );
-            super::membership::leave(&coordinator, &member, now + timing.interval).await;
+            leave(&coordinator, &member, now + timing.interval).await;
             return heartbeat_state.report(
                 &stop,
                 MemberStatus::Lost {

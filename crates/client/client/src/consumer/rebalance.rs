@@ -10,7 +10,8 @@ use super::{
     Consumer, Event,
     heartbeat::MemberStatus,
     join::{self, JoinError, Joined},
-    membership::{self, Stage},
+    leave::leave,
+    membership::Stage,
     partition::{PartitionState, Phase},
     record::{ConsumerError, RebalanceEvent},
 };
@@ -163,7 +164,7 @@ impl Consumer {
                 // member.
                 let member = stale(member_id, heartbeat.instance_id);
                 let deadline = Instant::now() + timeout;
-                return membership::leave(&heartbeat.coordinator, &member, deadline).await;
+                return leave(&heartbeat.coordinator, &member, deadline).await;
             }
             if let Ok(joined) = &result {
                 heartbeat.start(member_id.clone(), joined.generation);
@@ -213,7 +214,7 @@ impl Consumer {
                 let member = stale(member_id, self.config.group_instance_id.clone());
                 let deadline = Instant::now() + self.config.client.request_timeout;
                 self.spawn_task(async move {
-                    membership::leave(&coordinator, &member, deadline).await;
+                    leave(&coordinator, &member, deadline).await;
                 });
             }
             return;

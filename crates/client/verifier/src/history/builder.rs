@@ -120,7 +120,7 @@ impl Builder {
     /// Builds the history's indexes. Operations that never completed keep an unknown outcome.
     pub(super) fn finish(mut self) -> Result<History, FormatError> {
         self.open.clear();
-        super::transactions::apply_outcomes(&mut self.history);
+        super::resolve::apply_outcomes(&mut self.history);
         super::resolve::resolve(&mut self.history)?;
         Ok(self.history)
     }

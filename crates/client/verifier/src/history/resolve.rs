@@ -1,4 +1,8 @@
-//! Post-processes a complete history: infers unknown partitions and builds the indexes.
+//! Post-processes a complete history: applies each transaction's outcome to its writes, infers
+//! unknown partitions and builds the indexes.
+//!
+//! A write in an aborted transaction becomes a failed write, and a write in a transaction with an
+//! unknown outcome becomes an unknown write. Most rules therefore need no transaction logic.
 
 use std::collections::HashMap;
 
@@ -108,4 +112,30 @@ fn find_seen(history: &mut History) {
         }
     }
     history.seen = seen;
+}
+
+/// Limits the outcome of each transactional write to the outcome of its transaction.
+pub(super) fn apply_outcomes(history: &mut History) {
+    let aborted = history.texts.intern("its transaction did not commit");
+    history.transaction_of.retain(|index, transaction| {
+        let commit = history.transactions[*transaction as usize].commit;
+        let commit = commit.map(|commit| history.operations[commit as usize]);
+        let operation = &mut history.operations[*index as usize];
+        if operation.outcome == Outcome::Fail {
+            return false;
+        }
+        if !matches!(operation.op, Op::Send | Op::CommitOffset) {
+            return true;
+        }
+        if let Some(commit) = commit.filter(|commit| commit.outcome != Outcome::Fail) {
+            operation.completed_at = operation.completed_at.max(commit.completed_at);
+            if commit.outcome == Outcome::Info {
+                operation.outcome = Outcome::Info;
+            }
+        } else {
+            operation.outcome = Outcome::Fail;
+            history.errors.extend(aborted.map(|text| (*index, text)));
+        }
+        true
+    });
 }

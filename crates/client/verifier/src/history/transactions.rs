@@ -1,12 +1,9 @@
-//! Assigns operations to transactions, and applies each transaction's outcome to its writes.
-//!
-//! A write in an aborted transaction becomes a failed write, and a write in a transaction with an
-//! unknown outcome becomes an unknown write. Most rules therefore need no transaction logic.
+//! Assigns operations to transactions.
 
-use crate::format::{FormatError, Op};
+use crate::format::FormatError;
 
 use super::{
-    History, Outcome, Transaction,
+    Transaction,
     builder::{Builder, LineContext},
     fill::to_index,
 };
@@ -36,30 +33,4 @@ impl Builder {
         self.history.transactions[index as usize].commit = commit;
         Ok(())
     }
-}
-
-/// Limits the outcome of each transactional write to the outcome of its transaction.
-pub(super) fn apply_outcomes(history: &mut History) {
-    let aborted = history.texts.intern("its transaction did not commit");
-    history.transaction_of.retain(|index, transaction| {
-        let commit = history.transactions[*transaction as usize].commit;
-        let commit = commit.map(|commit| history.operations[commit as usize]);
-        let operation = &mut history.operations[*index as usize];
-        if operation.outcome == Outcome::Fail {
-            return false;
-        }
-        if !matches!(operation.op, Op::Send | Op::CommitOffset) {
-            return true;
-        }
-        if let Some(commit) = commit.filter(|commit| commit.outcome != Outcome::Fail) {
-            operation.completed_at = operation.completed_at.max(commit.completed_at);
-            if commit.outcome == Outcome::Info {
-                operation.outcome = Outcome::Info;
-            }
-        } else {
-            operation.outcome = Outcome::Fail;
-            history.errors.extend(aborted.map(|text| (*index, text)));
-        }
-        true
-    });
 }

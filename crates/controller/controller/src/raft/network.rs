@@ -19,7 +19,7 @@ use ottla_rpc::raft::{RaftMessage, raft_client::RaftClient};
 
 use super::freshness::Report;
 use super::message::{AppendEntriesResponse, VoteMessage, decode_body, split_snapshot};
-use super::quorum::Shared;
+use super::shared::Shared;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{config::Voter, peers::Peers};
 

@@ -23,12 +23,12 @@ use ottla_types::{BrokerId, Level};
 
 use super::disk::Disk;
 use super::failure::ControllerFailure;
-use super::freshness::{Freshness, Report};
-use super::guards::Acknowledged;
+use super::freshness::Freshness;
 use super::latency::Latency;
 use super::log_store::LogStore;
 use super::network::Network;
 use super::quorum_state::QuorumState;
+use super::shared::Shared;
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
 use super::traffic::RaftTraffic;
@@ -77,31 +77,6 @@ pub(crate) struct Quorum {
     failures: mpsc::Sender<ControllerFailure>,
     lease: Duration,
     commit_latency: Latency,
-}
-
-/// State that outgoing and incoming raft calls share.
-pub(super) struct Shared {
-    state: watch::Receiver<Arc<QuorumState>>,
-    pub(super) freshness: Mutex<Freshness>,
-    pub(super) acknowledged: Mutex<Acknowledged>,
-    pub(super) log_reversions: AtomicU64,
-    pub(super) traffic: Mutex<RaftTraffic>,
-}
-
-impl Shared {
-    pub(super) fn state(&self) -> Arc<QuorumState> {
-        self.state.borrow().clone()
-    }
-
-    pub(super) fn report(&self) -> Report {
-        let state = self.state();
-        self.freshness.lock().report(&state)
-    }
-
-    pub(super) fn on_report(&self, from: ReplicaKey, report: Report) {
-        let state = self.state();
-        self.freshness.lock().on_report(from, report, &state);
-    }
 }
 
 pub(crate) async fn open_disk(path: &Path, node_id: BrokerId) -> Result<Disk, StoreError> {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ottla_placement::Striping;
 use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
-use super::topics::check_capacity;
 use super::{Draft, Occurrences};
 use crate::elections::startable;
 use crate::internal::protection_message;
@@ -200,4 +200,26 @@ impl Draft<'_> {
             self.emit(Record::Partition { id, state });
         }
     }
+}
+
+/// Rejects a placement that has too few brokers or no broker that can lead.
+pub(super) fn check_capacity(
+    image: &Image,
+    placement: &Striping<'_>,
+    replicas: usize,
+) -> Result<(), CommandError> {
+    let available = placement.capacity();
+    if replicas > available {
+        let mut reason = format!(
+            "replication factor {replicas} is larger than the number of brokers: {available}"
+        );
+        let refusals = image.brokers.values().filter_map(|broker| broker.refusal());
+        reason.extend(refusals.map(|refusal| format!("; {refusal}")));
+        return Err(CommandError::InvalidReplicationFactor(reason));
+    }
+    if !placement.can_lead() {
+        let reason = "all brokers are fenced".to_owned();
+        return Err(CommandError::InvalidReplicationFactor(reason));
+    }
+    Ok(())
 }

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use ottla_placement::Striping;
 use ottla_types::{BrokerId, Level, TopicId, validate_topic_name};
 
 use super::configs::check_topic_configs;
 use super::partition_limit::cost_of_configs;
-use super::partitions::{Assignments, check_partition_total};
+use super::partitions::{Assignments, check_capacity, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
 use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::startable;
 use crate::internal::protection_message;
 use crate::partition::Electable;
 use crate::{
-    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Image, Outcome,
+    CommandError, ConfigResource, CreateTopic, CreatedTopic, DeleteTopic, Deletion, Outcome,
     Record, TopicRef,
 };
 
@@ -248,26 +247,4 @@ fn check_replication_factor(factor: i16) -> Result<usize, CommandError> {
                 "the replication factor cannot be {factor}"
             ))
         })
-}
-
-/// Rejects a placement that has too few brokers or no broker that can lead.
-pub(super) fn check_capacity(
-    image: &Image,
-    placement: &Striping<'_>,
-    replicas: usize,
-) -> Result<(), CommandError> {
-    let available = placement.capacity();
-    if replicas > available {
-        let mut reason = format!(
-            "replication factor {replicas} is larger than the number of brokers: {available}"
-        );
-        let refusals = image.brokers.values().filter_map(|broker| broker.refusal());
-        reason.extend(refusals.map(|refusal| format!("; {refusal}")));
-        return Err(CommandError::InvalidReplicationFactor(reason));
-    }
-    if !placement.can_lead() {
-        let reason = "all brokers are fenced".to_owned();
-        return Err(CommandError::InvalidReplicationFactor(reason));
-    }
-    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Balancer, round::View};
+use super::{Balancer, view::View};
 use crate::{BrokerRecord, PartitionRecord};
 
 impl Balancer {

@@ -3,14 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ottla_placement::{Goals, Move, Partition, Plan, Reason};
-use ottla_types::{BrokerId, Level, PartitionId};
+use ottla_types::{BrokerId, Level};
 
 use super::{
-    Balancer, BalancerSettings, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope,
-    Survey, slots::Slots,
+    Balancer, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope, Survey, slots::Slots,
+    view::View,
 };
 use crate::elections::electable;
-use crate::partition::Electable;
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
 
 /// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
@@ -18,17 +17,6 @@ use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, Pl
 const TOLERANCE_PERCENT: [u64; 2] = [10, 5];
 /// Bounds the size of a command, and the leaders that change at once.
 const MOVES_PER_ROUND_MAX: usize = 1_000;
-
-/// The metadata that one round works on.
-pub(super) struct View<'a> {
-    pub(super) image: &'a Image,
-    pub(super) records: Vec<(PartitionId, &'a PartitionRecord)>,
-    /// The planner's input for each of `records`.
-    pub(super) partitions: Vec<Partition>,
-    pub(super) electable: Electable,
-    pub(super) now: Duration,
-    settings: BalancerSettings,
-}
 
 impl Balancer {
     /// Runs a round. `live` holds the brokers with a heartbeat stream. With `preview`, the survey
@@ -242,22 +230,5 @@ fn leveling(reason: Reason) -> Option<Leveling> {
         | Reason::ReplicationFactor
         | Reason::Racks
         | Reason::DiskSpace => None,
-    }
-}
-
-impl View<'_> {
-    /// Returns the move, unless the controllers would skip it.
-    pub(super) fn checked(
-        &self,
-        at: usize,
-        replicas: Option<Vec<BrokerId>>,
-    ) -> Option<PlannedMove> {
-        let (id, record) = self.records[at];
-        let step = PlannedMove {
-            id,
-            partition_epoch: record.partition_epoch(),
-            replicas,
-        };
-        self.image.after_move(&step, &self.electable).map(|_| step)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
 use ottla_types::{BrokerCondition, BrokerId, MoveState, PartitionId, PartitionIndex, TopicId};
 
-use super::{Balancer, Hold, Usage, outlook::within, round::View};
+use super::{Balancer, Hold, Usage, outlook::within, view::View};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// The number of partitions in each state that a status lists.

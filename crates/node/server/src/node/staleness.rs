@@ -1,64 +1,22 @@
-//! Whether a node's metadata is stale, for `/readyz`, the metrics, the console and the log (P-55).
+//! Reports in the log and as events when a node's metadata is stale (P-55).
 
 use std::{sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use ottla_broker::{BrokerHandle, BrokerState, Staleness};
-use ottla_config::ServerConfig;
-use ottla_controller::ControllerHandle;
 use ottla_events::{Kind, Severity};
 
+use super::{contact::ELECTION_GRACE, state::NodeState};
+
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A shorter gap is part of a normal controller election.
-const ELECTION_GRACE: Duration = Duration::from_secs(2);
 /// A node that starts gets this long to find the quorum before it warns.
 const START_GRACE: Duration = Duration::from_secs(10);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The contact of a node's roles with the controller quorum.
-pub(super) struct QuorumContact {
-    has_broker: bool,
-    /// The controller role's last contact with a leader, or else the start of the node. The role
-    /// itself does not remember when it was last active.
-    controller_at: Mutex<Instant>,
-}
-
-impl QuorumContact {
-    pub(super) fn new(config: &ServerConfig) -> QuorumContact {
-        QuorumContact {
-            has_broker: config.roles.broker,
-            controller_at: Mutex::new(Instant::now()),
-        }
-    }
-
-    /// Returns the staleness of the broker, or on a node without one that of the controller, unless
-    /// an election may explain it.
-    pub(super) fn staleness(
-        &self,
-        broker: Option<&BrokerHandle>,
-        controller: Option<&ControllerHandle>,
-    ) -> Option<Staleness> {
-        if let Some(broker) = broker {
-            let is_stale =
-                |staleness: &Staleness| staleness.age >= ELECTION_GRACE || !broker.is_ready();
-            return broker.staleness().filter(is_stale);
-        }
-        let contact = controller.and_then(ControllerHandle::last_contact);
-        let mut at = self.controller_at.lock();
-        *at = contact.map_or(*at, |contact| contact.max(*at));
-        let has_quorum = contact.is_some() && at.elapsed() < ELECTION_GRACE;
-        (self.has_broker || !has_quorum).then(|| Staleness {
-            has_quorum,
-            age: at.elapsed(),
-        })
-    }
-}
-
 /// Logs when the node loses the quorum, every minute without it, and when it is back.
-pub(super) async fn log_changes(state: Arc<super::NodeState>) {
+pub(super) async fn log_changes(state: Arc<NodeState>) {
     let (mut grace, mut warned) = (START_GRACE, None::<(Instant, Duration)>);
     loop {
         sleep(POLL_INTERVAL).await;

@@ -26,7 +26,7 @@ use ottla_remote::Remote;
 use ottla_tasks::Supervisor;
 use ottla_types::{Level, PartitionId};
 
-use super::{backlog, staleness::QuorumContact};
+use super::{backlog, contact::QuorumContact};
 use crate::{
     metrics::{
         ClientMetrics, ClusterMetricsError, MirrorMetrics, NamedMetrics, NodeMetrics, Recent,

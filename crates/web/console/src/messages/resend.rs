@@ -33,9 +33,7 @@ const PREVIEW_TIME: Duration = Duration::from_secs(5);
 /// The time limit for reading the previewed offsets again and sending their matches.
 const SEND_TIME: Duration = Duration::from_secs(300);
 
-/// The fields of [`ResendForm`], which a URL may have besides those of the search.
-pub(super) const FIELDS: [&str; 5] = ["cursor", "destination", "keep_headers", "confirmed", "rest"];
-
+/// Each field must be listed in `search::RESEND_FIELDS`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ResendForm {

@@ -9,8 +9,10 @@ use axum::{
 use ottla_client::IsolationLevel;
 use serde::{Deserialize, Serialize};
 
-use super::resend;
 use crate::{context::Context, error::PageError, format::parse_time, state::Console};
+
+/// The fields of the re-send form, which a URL may have besides those of the search.
+const RESEND_FIELDS: [&str; 5] = ["cursor", "destination", "keep_headers", "confirmed", "rest"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -127,7 +129,7 @@ impl FromRequestParts<Console> for TopicRequest {
             .await
             .map_err(PageError::bad_request)?;
         let page_fields: &[&str] = if cx.path.ends_with("/resend") {
-            &resend::FIELDS
+            &RESEND_FIELDS
         } else {
             &["cursor"]
         };

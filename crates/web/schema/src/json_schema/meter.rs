@@ -17,8 +17,10 @@ use jsonschema_value::{
 };
 use serde_json::{Number, Value};
 
-use super::pattern::MATCH_STEPS_MAX;
 use crate::error::{PayloadResult, mismatch};
+
+/// The most bytes times states of a match that cannot be interrupted.
+pub(super) const MATCH_STEPS_MAX: usize = 1 << 26;
 
 /// The work between two checks, in bytes scanned: a few milliseconds.
 const WORK_PER_CHECK: usize = 4 << 20;

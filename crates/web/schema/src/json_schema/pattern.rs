@@ -12,7 +12,7 @@ use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 
-use super::meter::{Meter, Metered, MeteredText};
+use super::meter::{MATCH_STEPS_MAX, Meter, Metered, MeteredText};
 use crate::error::{SchemaError, invalid};
 use crate::limits::at_most;
 
@@ -21,8 +21,6 @@ pub(super) const REGEX_BYTES_MAX: usize = 2 << 20;
 const REGEX_BYTES_TOTAL: usize = 8 << 20;
 /// The lazy DFA of a pattern may grow to this size, plus that of its NFA.
 pub(super) const CACHE_BYTES: usize = 32 << 10;
-/// The most bytes times states of a match that cannot be interrupted.
-pub(super) const MATCH_STEPS_MAX: usize = 1 << 26;
 /// Case folding is slow, so each class that needs it counts this much towards the total.
 const FOLDED_CLASS_BYTES: usize = 64 << 10;
 

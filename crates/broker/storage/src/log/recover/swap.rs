@@ -7,7 +7,7 @@ use ottla_types::Offset;
 use crate::dir_state::check_partition_read;
 use crate::error::LogError;
 use crate::files::Access;
-use crate::log::open::OpenLog;
+use crate::log::open_inputs::OpenLog;
 use crate::names;
 use crate::scan::{HeaderScan, SCAN_CHUNK};
 

@@ -1,6 +1,6 @@
 //! One partition of a Produce request, and how far its batch has come.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 
@@ -10,8 +10,6 @@ use ottla_types::PartitionId;
 use ottla_wire::ErrorCode;
 
 use crate::translate::error_code;
-
-use super::schemas::SchemaCheck;
 
 pub(super) struct Entry {
     /// The index of the partition's topic in the request.
@@ -50,6 +48,29 @@ impl Entry {
         match std::mem::replace(&mut self.state, State::Queued(id)) {
             State::Valid(batch, _) => Some(batch),
             _ => None,
+        }
+    }
+}
+
+/// The progress of a batch that has not passed schema validation.
+pub(super) struct SchemaCheck {
+    pub(super) settings: Arc<TopicSettings>,
+    /// `None` until all records have been checked.
+    pub(super) rejection: Option<Rejection>,
+    /// The number of records that have been checked, and the errors among them.
+    pub(super) checked: usize,
+    pub(super) errors: Vec<RecordError>,
+    pub(super) spent: Duration,
+}
+
+impl SchemaCheck {
+    pub(super) fn new(settings: Arc<TopicSettings>) -> SchemaCheck {
+        SchemaCheck {
+            settings,
+            rejection: None,
+            checked: 0,
+            errors: Vec::new(),
+            spent: Duration::ZERO,
         }
     }
 }

@@ -18,14 +18,14 @@ use tokio::{task::JoinError, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use ottla_access::{Operation, Resource};
-use ottla_broker::{ProduceEntry, TopicSettings};
+use ottla_broker::ProduceEntry;
 use ottla_budget::{Budget, background};
 use ottla_records::{BATCH_OVERHEAD, BatchError, Codec, RecordIter, decompress};
 use ottla_wire::ErrorCode;
 
 use super::{
     Produce,
-    entry::{RecordError, Rejection, State},
+    entry::{RecordError, Rejection, SchemaCheck, State},
     validate::run_with_permit,
 };
 use crate::{
@@ -47,17 +47,6 @@ const SLICE_MAX: Duration = Duration::from_millis(320);
 /// Between records, the clock is read after this many bytes or 16 records.
 const BYTES_PER_CHECK: usize = 16 << 10;
 const RECORD_BYTES_MIN: usize = BYTES_PER_CHECK / 16;
-
-/// The progress of a batch that has not passed schema validation.
-pub(super) struct SchemaCheck {
-    settings: Arc<TopicSettings>,
-    /// `None` until all records have been checked.
-    rejection: Option<Rejection>,
-    /// The number of records that have been checked, and the errors among them.
-    checked: usize,
-    errors: Vec<RecordError>,
-    spent: Duration,
-}
 
 /// One request's stay on a thread.
 struct Turn<'a> {
@@ -168,16 +157,6 @@ impl Produce {
 }
 
 impl SchemaCheck {
-    pub(super) fn new(settings: Arc<TopicSettings>) -> SchemaCheck {
-        SchemaCheck {
-            settings,
-            rejection: None,
-            checked: 0,
-            errors: Vec::new(),
-            spent: Duration::ZERO,
-        }
-    }
-
     /// Checks records until the batch or the turn ends. Returns whether the batch has passed.
     fn check(&mut self, topic: &str, entry: &ProduceEntry, turn: &Turn<'_>) -> bool {
         let (started, is_stopped) = (Instant::now(), Cell::new(false));

@@ -16,8 +16,7 @@ use ottla_wire::ErrorCode;
 
 use super::{
     Produce,
-    entry::{Rejection, State},
-    schemas::SchemaCheck,
+    entry::{Rejection, SchemaCheck, State},
 };
 use crate::{connection::MemoryPermit, context::RequestContext};
 

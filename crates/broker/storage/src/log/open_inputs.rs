@@ -1,0 +1,67 @@
+//! What a log is opened from: its checkpointed offsets, its settings and the files in its directory.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_types::{Offset, PartitionId, WallClockMs};
+
+use super::unsaved::UnsavedProducers;
+use crate::cleaner_marks::CleanerCheckpoint;
+use crate::config::LogConfig;
+use crate::dir_state::DirState;
+use crate::journal::Journal;
+
+/// The checkpointed offsets of one log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Marks {
+    pub(crate) recovery_point: Option<Offset>,
+    pub(crate) log_start_offset: Option<Offset>,
+    pub(crate) high_watermark: Option<Offset>,
+    /// Whether everything below the checkpointed high watermark had been fsynced (flush mode
+    /// `ack`). Recovery needs this before the topic's configuration is known.
+    pub(crate) high_watermark_is_durable: bool,
+    /// The lowest offset the log was truncated to since the last checkpoint. Checkpointed offsets
+    /// above it are stale.
+    pub(crate) durable_floor: Option<Offset>,
+    /// The `cleaner-marks` file; `None` if it is damaged.
+    pub(crate) cleaner: Option<CleanerCheckpoint>,
+}
+
+/// Everything needed to open a log whose directory exists.
+#[derive(Clone, Debug)]
+pub(crate) struct OpenLog {
+    pub(crate) state: Arc<DirState>,
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) topic: String,
+    pub(crate) id: PartitionId,
+    pub(crate) dir: PathBuf,
+    pub(crate) config: LogConfig,
+    pub(crate) marks: Marks,
+    /// Whether the log was shut down cleanly, so that recovery can be skipped.
+    pub(crate) clean: bool,
+    pub(crate) created: bool,
+    /// Whether the directory existed with only its topic id. The first flush then syncs it.
+    pub(crate) was_unwritten: bool,
+    /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
+    /// reboot.
+    pub(crate) same_boot: bool,
+    /// Whether to verify every batch, not only those from the recovery point on.
+    pub(crate) check_all: bool,
+    pub(crate) now: WallClockMs,
+}
+
+/// The files in a log's directory, by the base offset in their names.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) logs: BTreeSet<Offset>,
+    pub(super) indexed: BTreeSet<Offset>,
+    pub(super) snapshots: BTreeSet<Offset>,
+    pub(super) txn_indexes: BTreeSet<Offset>,
+    pub(super) log_start: Option<Offset>,
+    pub(super) unsaved: UnsavedProducers,
+    /// Whether a `.damaged` file exists, which marks corruption still to be reported to the
+    /// controller.
+    pub(super) damaged: bool,
+    pub(super) lost_files: Vec<String>,
+}
