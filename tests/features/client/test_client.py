@@ -1,7 +1,7 @@
 """Tests Ottla's client library against a real cluster, without and with faults.
 
-The `steady` example of crates/client/client produces and consumes while nodes are killed, paused and stopped. No record may
-be lost, duplicated or reordered, and the client must retry so that no delivery fails.
+The `steady` example of crates/client/client produces and consumes while nodes are killed, paused and stopped. No
+record may be lost, duplicated or reordered, and the client must retry so that no delivery fails.
 """
 
 import subprocess
