@@ -198,6 +198,12 @@ impl Partition {
         self.replica.leader_epoch().is_some()
     }
 
+    /// Returns whether retention and compaction may change the log. The topic's settings are unknown
+    /// before the first metadata (P-22), and a log that does not fit yet has records that must not count.
+    fn may_apply_policies(&self) -> bool {
+        self.has_metadata() && !self.is_preparing()
+    }
+
     fn is_preparing(&self) -> bool {
         matches!(self.replica.role(), Role::Preparing(_))
     }

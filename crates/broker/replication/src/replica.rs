@@ -34,6 +34,8 @@ pub enum Role {
 pub struct Preparation {
     assignment: Assignment,
     fit: Fit,
+    /// When the replica began to wait.
+    since: MonotonicMs,
 }
 
 /// Delay before a change of the log is requested again.
@@ -137,7 +139,7 @@ impl Replica {
             return;
         }
         if let Some(fit) = self.next_fit(assignment, epochs) {
-            return self.prepare(assignment, fit, effects);
+            return self.prepare(now, assignment, fit, effects);
         }
         let is_newer = Some(assignment.leader_epoch) > self.leader_epoch;
         if self.leads_next_epoch(assignment) {
@@ -161,7 +163,9 @@ impl Replica {
         let Role::Preparing(preparation) = &self.role else {
             return;
         };
-        let Preparation { assignment, fit } = Preparation::clone(preparation);
+        let Preparation {
+            assignment, fit, ..
+        } = Preparation::clone(preparation);
         if self.next_fit(&assignment, epochs) == Some(fit) {
             effects.push(Effect::LogUnfit);
         } else {
@@ -182,7 +186,13 @@ impl Replica {
     }
 
     /// Gives up the present role, so that the log can change.
-    fn prepare(&mut self, assignment: &Assignment, fit: Fit, effects: &mut Vec<Effect>) {
+    fn prepare(
+        &mut self,
+        now: MonotonicMs,
+        assignment: &Assignment,
+        fit: Fit,
+        effects: &mut Vec<Effect>,
+    ) {
         // A leadership cannot begin twice in one epoch: followers would keep their subscriptions,
         // and a pending ISR proposal would be forgotten.
         if self.leads_in(assignment.leader_epoch) {
@@ -190,8 +200,16 @@ impl Replica {
         }
         self.end_leadership(effects);
         self.leader_epoch = Some(assignment.leader_epoch);
+        let since = match &self.role {
+            Role::Preparing(earlier) => earlier.since,
+            Role::Unassigned | Role::Leader(_) | Role::Follower(_) | Role::Failed => now,
+        };
         let assignment = assignment.clone();
-        self.role = Role::Preparing(Box::new(Preparation { assignment, fit }));
+        self.role = Role::Preparing(Box::new(Preparation {
+            assignment,
+            fit,
+            since,
+        }));
         effects.push(Effect::FitLog(fit));
     }
 
@@ -447,7 +465,16 @@ impl Replica {
     pub fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         match &mut self.role {
             Role::Unassigned | Role::Failed => {}
-            Role::Preparing(preparation) => effects.push(Effect::FitLog(preparation.fit)),
+            Role::Preparing(preparation) => {
+                // No follower can catch up meanwhile, so only a failure lets another replica lead.
+                let is_overdue = preparation.assignment.leader == Some(self.local)
+                    && now.ms_since(preparation.since) > self.settings.replica_lag_time_ms_max;
+                effects.push(if is_overdue {
+                    Effect::LogUnfit
+                } else {
+                    Effect::FitLog(preparation.fit)
+                });
+            }
             Role::Leader(leader) => leader.on_tick(now, effects),
             Role::Follower(follower) => {
                 follower.on_tick(now, effects);
@@ -512,5 +539,36 @@ mod tests {
             ..LogMarks::default()
         };
         replica.on_truncated(marks, &mut Vec::new());
+    }
+
+    #[test]
+    fn p60_a_leader_waits_for_its_disk_only_as_long_as_a_follower_may_lag() {
+        let settings = Settings {
+            flush_mode: FlushMode::Ack,
+            min_insync_replicas: 1,
+            replica_lag_time_ms_max: 1_000,
+        };
+        let (local, offset) = (BrokerId(1), Offset::saturating(5));
+        let mut replica = Replica::new(local, settings, LogMarks::default(), Offset::ZERO, 0);
+        let assignment = Assignment {
+            replicas: vec![local],
+            isr: vec![local],
+            leader: Some(local),
+            leader_epoch: LeaderEpoch::ZERO,
+            partition_epoch: Default::default(),
+            recovering: false,
+            registered: Default::default(),
+            bounds: crate::LogBounds {
+                bucket_end: offset,
+                ..Default::default()
+            },
+        };
+        let mut effects = Vec::new();
+        replica.on_assignment(MonotonicMs(0), &assignment, &[], &mut effects);
+        replica.on_assignment(MonotonicMs(900), &assignment, &[], &mut effects);
+        replica.on_tick(MonotonicMs(1_000), &mut effects);
+        replica.on_tick(MonotonicMs(1_001), &mut effects);
+        let fit = || Effect::FitLog(Fit::RestartAt { offset });
+        assert_eq!(effects, [fit(), fit(), fit(), Effect::LogUnfit]);
     }
 }

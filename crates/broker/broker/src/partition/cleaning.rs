@@ -40,9 +40,10 @@ impl Partition {
     /// Plans a compaction pass. Returns `None` if the log is not compacted or cannot be cleaned
     /// now.
     pub(crate) fn plan_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPlan> {
-        // Without a leader epoch the topic's own configuration has not arrived yet.
-        self.replica.leader_epoch()?;
-        self.settings.log.compaction?;
+        self.settings
+            .log
+            .compaction
+            .filter(|_| self.may_apply_policies())?;
         let durable_start = self.persisted_log_start();
         let log = self.log.get_mut()?;
         // Compaction drops records below the log start offset, so that offset must be persisted

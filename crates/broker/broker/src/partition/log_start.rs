@@ -157,11 +157,9 @@ impl Partition {
         }
     }
 
-    /// Rolls the active segment and applies retention as of `time`. Does nothing
-    /// before the first metadata arrives, because the topic's retention settings are unknown until
-    /// then (P-22).
+    /// Rolls the active segment and applies retention as of `time`.
     pub(crate) fn maintain(&mut self, env: &Env, now: Now, time: ClusterTime) {
-        if self.replica.leader_epoch().is_none() {
+        if !self.may_apply_policies() {
             return;
         }
         let high_watermark = self.replica.high_watermark();
