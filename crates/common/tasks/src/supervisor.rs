@@ -120,9 +120,10 @@ impl Supervisor {
         let mut backoff = Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
         loop {
             let (started, running) = (Instant::now(), self.count_running(name));
-            let mut work = start();
+            let (mut work, start) = (None, &mut start);
             let has_panicked = poll_fn(move |context| {
-                let polled = catch_panic(|| work.poll_unpin(context));
+                let polled =
+                    catch_panic(|| work.get_or_insert_with(&mut *start).poll_unpin(context));
                 polled.map_or(Poll::Ready(true), |poll| poll.map(|()| false))
             });
             if !has_panicked.await {

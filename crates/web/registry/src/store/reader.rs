@@ -43,6 +43,8 @@ impl Reader {
         self: Arc<Self>,
         waiting: &mut mpsc::Receiver<oneshot::Sender<Result<()>>>,
     ) {
+        // After a panic the state may have half of a change, so the first refresh loads it again.
+        self.publish(Arc::default());
         let mut waiters = Vec::new();
         while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {
             let result = self.refresh().await;
