@@ -149,6 +149,8 @@ pub(crate) struct RunningPass {
     pub(crate) started: MonotonicMs,
     /// The pass's I/O, against its share of the cleaner's rate limit.
     pub(crate) meter: RateMeter,
+    /// That share at the last throttled step, in bytes per second.
+    pub(crate) rate: Option<u64>,
 }
 
 /// A request to complete a move to another disk.

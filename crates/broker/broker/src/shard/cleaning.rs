@@ -68,6 +68,7 @@ impl Shard {
                     pass,
                     started: now.at,
                     meter,
+                    rate: None,
                 }));
             }
             None => self.env.cleaner.release(id, false),
@@ -124,6 +125,14 @@ impl Shard {
             metrics.cleaner_read_bytes.add(read);
             metrics.cleaner_written_bytes.add(written);
             if let Some(rate) = rate {
+                // Earlier steps were paid for at the old rate, and must not count at the new one.
+                if running
+                    .rate
+                    .replace(rate)
+                    .is_some_and(|before| before != rate)
+                {
+                    running.meter = RateMeter::starting_at(now);
+                }
                 running
                     .meter
                     .record(charged_at, rate as f64, (read + written) as f64);
