@@ -14,7 +14,7 @@ use ottla_server::{LogLevel, LogLevelError, Loggers, ROOT_LOGGER};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Logger names exposed to operators: Ottla's crates and the main libraries.
-const LOGGERS: [&str; 33] = [
+const LOGGERS: [&str; 34] = [
     "audit",
     "h2",
     "hyper",
@@ -44,6 +44,7 @@ const LOGGERS: [&str; 33] = [
     "ottla_security",
     "ottla_server",
     "ottla_storage",
+    "ottla_tasks",
     "ottla_types",
     "ottla_wire",
     "tokio",
