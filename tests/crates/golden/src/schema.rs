@@ -296,10 +296,22 @@ impl Reader<'_> {
     fn since(&mut self, body: &TokenTree) {
         let arms = inside(body).into_iter().last().map(|arms| inside(&arms));
         let arms: Vec<TokenTree> = arms.into_iter().flatten().collect();
-        for arm in arms.split(|token| is(token, ",")).map(text) {
-            let Some((patterns, level)) = arm.split_once("=>") else {
+        // An arm ends with a comma or with the block that follows its arrow.
+        let mut follows_arrow = false;
+        let ends_arm = |token: &TokenTree| {
+            let is_block =
+                std::mem::replace(&mut follows_arrow, is(token, ">")) && is_braced(token);
+            is_block || is(token, ",")
+        };
+        for arm in arms.split_inclusive(ends_arm).collect::<Vec<_>>() {
+            let is_arrow = |pair: &[TokenTree]| is(&pair[0], "=") && is(&pair[1], ">");
+            let Some(arrow) = arm.windows(2).position(is_arrow) else {
                 continue;
             };
+            let guard = arm.iter().position(|token| is(token, "if"));
+            let patterns = text(&arm[..guard.unwrap_or(arrow).min(arrow)]);
+            let level = text(&arm[arrow + 2..]);
+            let level = level.trim_matches(['{', '}', ',']);
             for pattern in patterns.split('|') {
                 let variant = pattern.split(['(', '{']).next().unwrap_or_default();
                 self.facts
@@ -405,6 +417,7 @@ fn an_addition_passes_only_if_it_is_gated() {
         (optional, "", 0),
         ("", "Command::New => Level::V1", 1),
         ("", "Command::New => Level::V2", 0),
+        ("", "Command::New if all.any(|one| one) => { Level::V1 }", 1),
     ] {
         let new = &facts(members, arms) - &released;
         assert_eq!(new.len(), 1, "{new:?}");
