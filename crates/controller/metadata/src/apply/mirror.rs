@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * A mirrored partition's leader epoch is above that of every batch which it may copy.
-//! * A change that makes replicas cut their logs skips a leader epoch, in which the leader steps down.
+//! * A change that makes replicas cut their logs skips a leader epoch, so that the leadership begins anew.
 //! * A mirror changes no topic that it has not created.
 
 use std::{collections::BTreeSet, slice};

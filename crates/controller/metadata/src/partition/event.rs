@@ -129,7 +129,7 @@ impl PartitionRecord {
             Event::Replica(_, ReplicaEvent::ProposedIsr { .. }, _) => Fencing::Proposals,
             Event::Replica(_, ReplicaEvent::Damaged | ReplicaEvent::FoundLeaderStale, _)
             | Event::Inherit(InheritEvent::Undeleted(..)) => to(self.leader_epoch.next()),
-            // The leader steps down in the skipped epoch, so that it may cut its log (ADR 50).
+            // After a skipped epoch a leader begins anew, and drops its pending requests (ADR 50).
             Event::Inherit(InheritEvent::Promoted(_)) => to(self.leader_epoch.next().next()),
             Event::LeaderEpochRaised(epoch) => to(*epoch),
             Event::QuorumRecovered(_) => {
