@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use ottla_types::{MonotonicMs, PartitionIndex};
 
 use crate::{
-    GenerationId, GroupError, GroupListing, GroupState, GroupType, Membership, MembershipKey, Now,
-    classic::ClassicGroup, outbox::Outbox,
+    GenerationId, GroupError, GroupListing, GroupState, GroupType, ListedState, Membership,
+    MembershipKey, Now, classic::ClassicGroup, outbox::Outbox,
 };
 
 use self::pending_offsets::PendingCommits;
@@ -120,13 +120,16 @@ impl Group {
     pub(crate) fn listing(&self) -> GroupListing {
         let group_type = self.group_type();
         let (protocol_type, state) = match &self.kind {
-            Kind::Classic(group) => (group.protocol_type(), group.state().as_str()),
-            Kind::Managed(group) => (Some(group_type.as_str()), group.membership.state()),
+            Kind::Classic(group) => (group.protocol_type(), ListedState::Classic(group.state())),
+            Kind::Managed(group) => (
+                Some(group_type.as_str()),
+                ListedState::Managed(group.membership.state()),
+            ),
         };
         GroupListing {
             group_id: self.id.clone(),
             protocol_type: protocol_type.unwrap_or_default().to_owned(),
-            state: state.to_owned(),
+            state,
             group_type,
             members: self.member_count(),
         }

@@ -1,4 +1,4 @@
-//! The types of groups, and the states of a classic group.
+//! The types of groups, and their states.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,50 @@ impl GroupState {
             GroupState::CompletingRebalance => "CompletingRebalance",
             GroupState::Stable => "Stable",
             GroupState::Dead => "Dead",
+        }
+    }
+}
+
+/// The state of a consumer, share or streams group, with Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MembershipState {
+    Empty,
+    /// A streams group's topology cannot be laid out on the existing topics.
+    NotReady,
+    /// The target assignment is older than the group's epoch.
+    Assigning,
+    /// A member has yet to reach its target assignment.
+    Reconciling,
+    Stable,
+}
+
+impl MembershipState {
+    /// Returns the state's name as used by ListGroups and the describe APIs.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            MembershipState::Empty => "Empty",
+            MembershipState::NotReady => "NotReady",
+            MembershipState::Assigning => "Assigning",
+            MembershipState::Reconciling => "Reconciling",
+            MembershipState::Stable => "Stable",
+        }
+    }
+}
+
+/// The state of a group of any type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListedState {
+    Classic(GroupState),
+    /// The state of a group whose assignment the broker computes.
+    Managed(MembershipState),
+}
+
+impl ListedState {
+    /// Returns the name that ListGroups reports.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            ListedState::Classic(state) => state.as_str(),
+            ListedState::Managed(state) => state.as_str(),
         }
     }
 }

@@ -31,8 +31,8 @@ use serde::{Deserialize, Serialize};
 use ottla_types::{MonotonicMs, WallClockMs};
 
 use crate::{
-    GroupError, GroupRules, GroupType, MembershipKey, Now, Rebalance, RebalanceCause,
-    memory::Allowance,
+    GroupError, GroupRules, GroupType, MembershipKey, MembershipState, Now, Rebalance,
+    RebalanceCause, memory::Allowance,
 };
 
 pub use self::{
@@ -129,25 +129,24 @@ impl Membership {
         &self.members
     }
 
-    /// Returns the state's name as used by ListGroups and the describe APIs.
-    pub fn state(&self) -> &'static str {
+    pub fn state(&self) -> MembershipState {
         let header = &self.header;
         if self.members.is_empty() {
-            "Empty"
+            MembershipState::Empty
         } else if header.group_type == GroupType::Share {
-            "Stable"
+            MembershipState::Stable
         } else if self.streams.layout.problem.is_some() {
-            "NotReady"
+            MembershipState::NotReady
         } else if header.epoch > header.target_epoch {
-            "Assigning"
+            MembershipState::Assigning
         } else if self
             .members
             .values()
             .all(|member| member.is_reconciled(header.target_epoch))
         {
-            "Stable"
+            MembershipState::Stable
         } else {
-            "Reconciling"
+            MembershipState::Reconciling
         }
     }
 

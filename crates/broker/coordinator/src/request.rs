@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use ottla_types::{LeaderEpoch, PartitionIndex};
 
-use crate::{CommittedOffset, GenerationId, GroupError, GroupState, GroupType};
+use crate::{CommittedOffset, GenerationId, GroupError, GroupState, GroupType, ListedState};
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,8 +212,7 @@ pub struct GroupListing {
     pub group_id: String,
     /// The protocol type; empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// The name of the group's state; the names depend on the type.
-    pub state: String,
+    pub state: ListedState,
     pub group_type: GroupType,
     pub members: usize,
 }

@@ -56,7 +56,7 @@ pub(crate) async fn read_committed(
             topics.extend(committed.map(|rows| Arc::clone(&rows[0].topic)));
             let group = GroupLag {
                 kind: listing.group_type.as_str().to_owned(),
-                state: listing.state,
+                state: listing.state.as_str().to_owned(),
                 members: listing.members,
                 topics: topics.into_iter().collect(),
                 partitions,

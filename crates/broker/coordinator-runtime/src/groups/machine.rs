@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use ottla_budget::Tenant;
 use ottla_coordinator::{
-    Coordinator, CoordinatorError, Effect, GroupError, GroupState, GroupType, Now, OffsetsRecord,
-    PersistToken, Reply, StateBudget,
+    Coordinator, CoordinatorError, Effect, GroupError, GroupState, GroupType, MembershipState, Now,
+    OffsetsRecord, PersistToken, Reply, StateBudget,
 };
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, MonotonicMs, ProducerId};
@@ -29,7 +29,7 @@ pub struct GroupMetrics {
     pub dead: usize,
     pub empty: usize,
     pub offsets: usize,
-    pub by_state: BTreeMap<(GroupType, &'static str), usize>,
+    pub by_state: BTreeMap<(GroupType, MembershipState), usize>,
 }
 
 impl StateMachine for Coordinator {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::{
     Assigned, GenerationId, GroupError, GroupType, LEAVE_EPOCH, LeaveRequest, LeavingMember,
-    MemberHeartbeat, MemberSettings, Membership, Pattern, Reply, ReplyToken, Subscription,
-    TopicHeartbeat, Units,
+    MemberHeartbeat, MemberSettings, Membership, MembershipState, Pattern, Reply, ReplyToken,
+    Subscription, TopicHeartbeat, Units,
 };
 
 use super::world::{
@@ -90,7 +90,7 @@ fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
     assert_eq!((world.beat("a", &a), world.beat("b", &b)), (a, b));
     assert_eq!(
         (world.log.len(), world.consumers().state()),
-        (records, "Stable")
+        (records, MembershipState::Stable)
     );
 }
 

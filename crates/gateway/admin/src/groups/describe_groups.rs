@@ -1,7 +1,7 @@
 //! DescribeGroups: returns the state and members of classic groups.
 
 use ottla_access::Resource;
-use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError};
+use ottla_coordinator_runtime::groups::{DescribeGroup, GroupDescription, GroupError, GroupState};
 use ottla_gateway::{
     RequestContext,
     translate::{error_code, first_by},
@@ -49,7 +49,9 @@ fn row(
     let row = DescribedGroup::default().with_group_id(group_id);
     match described {
         // Before version 6, an unknown group is reported in state Dead without an error.
-        Err(GroupError::GroupIdNotFound) if version < 6 => row.with_group_state("Dead".into()),
+        Err(GroupError::GroupIdNotFound) if version < 6 => {
+            row.with_group_state(GroupState::Dead.as_str().into())
+        }
         Err(error) => {
             let row = row
                 .with_group_state(state_for_error(&error).into())
@@ -85,7 +87,7 @@ fn row(
 
 fn state_for_error(error: &GroupError) -> &'static str {
     if *error == GroupError::GroupIdNotFound {
-        "Dead"
+        GroupState::Dead.as_str()
     } else {
         ""
     }

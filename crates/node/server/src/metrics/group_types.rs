@@ -2,21 +2,24 @@
 
 use std::fmt;
 
-use ottla_coordinator_runtime::groups::{GroupMetrics, GroupType};
+use ottla_coordinator_runtime::groups::{
+    GroupMetrics, GroupType,
+    MembershipState::{self, Assigning, Empty, NotReady, Reconciling, Stable},
+};
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::gauge_family;
 
 const PREFIX: &str = "kafka_server_group_coordinator_metrics";
-const STATES: [(GroupType, &[&str]); 3] = [
+const STATES: [(GroupType, &[MembershipState]); 3] = [
     (
         GroupType::Consumer,
-        &["Empty", "Assigning", "Reconciling", "Stable"],
+        &[Empty, Assigning, Reconciling, Stable],
     ),
-    (GroupType::Share, &["Empty", "Stable"]),
+    (GroupType::Share, &[Empty, Stable]),
     (
         GroupType::Streams,
-        &["Empty", "NotReady", "Assigning", "Reconciling", "Stable"],
+        &[Empty, NotReady, Assigning, Reconciling, Stable],
     ),
 ];
 
@@ -24,7 +27,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, groups: &GroupMetrics) -> 
     let mut totals = vec![([("protocol", GroupType::Classic.as_str())], groups.groups)];
     for (group_type, states) in STATES {
         let protocol = group_type.as_str();
-        let count = |state: &&'static str| {
+        let count = |state: &MembershipState| {
             groups
                 .by_state
                 .get(&(group_type, *state))
@@ -38,7 +41,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, groups: &GroupMetrics) -> 
             &format!("The {protocol} groups coordinated by this broker, by state."),
             states
                 .iter()
-                .map(|state| ([("state", *state)], count(state))),
+                .map(|state| ([("state", state.as_str())], count(state))),
         )?;
     }
     let help = "Groups coordinated by this broker, by protocol.";
