@@ -49,8 +49,7 @@ pub struct ControllerMetrics {
     pub leader: Option<BrokerId>,
     /// The candidate or leader that this controller has accepted in this term.
     pub vote: Option<BrokerId>,
-    /// Kafka's name for the raft role, such as `follower`.
-    pub role: &'static str,
+    pub role: Role,
     pub traffic: RaftTraffic,
     pub committed_index: u64,
     pub log_end_index: u64,
@@ -200,13 +199,7 @@ impl ControllerHandle {
             active: self.is_active() && state.role == Role::Leader,
             term: state.term,
             vote: state.vote.map(|vote| vote.node_id),
-            role: match state.role {
-                Role::Learner => "observer",
-                Role::Follower => "follower",
-                Role::Candidate => "candidate",
-                Role::Leader => "leader",
-                Role::Stopped => "resigned",
-            },
+            role: state.role,
             traffic: self.quorum.traffic(),
             committed_index: state.committed.map_or(0, |id| id.index),
             leader: state.leader.map(|leader| leader.node_id),

@@ -13,8 +13,9 @@ use ottla_types::BrokerId;
 use super::failure::ControllerFailure;
 use super::types::{Address, LogId, ReplicaKey, TypeConfig};
 
+/// A controller's role in the raft quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
     /// The node replicates without voting, or is not a member.
     #[default]
     Learner,
@@ -23,6 +24,19 @@ pub(crate) enum Role {
     Leader,
     /// Raft has shut down or failed.
     Stopped,
+}
+
+impl Role {
+    /// Returns Kafka's name for the role.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Role::Learner => "observer",
+            Role::Follower => "follower",
+            Role::Candidate => "candidate",
+            Role::Leader => "leader",
+            Role::Stopped => "resigned",
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -79,7 +79,7 @@ fn raft(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics) -> fmt::Resu
         encoder,
         "kafka_server_raftmetrics_current_state",
         "Always 1, labelled with this controller's Raft role.",
-        [([("current_state", stats.role)], 1_u64)],
+        [([("current_state", stats.role.name())], 1_u64)],
     )?;
     let traffic = &stats.traffic;
     metrics! { encoder;
