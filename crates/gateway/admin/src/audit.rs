@@ -52,18 +52,26 @@ impl AuditedChange {
         self
     }
 
-    fn record_event(&self, result: &str) {
+    fn result_name(&self) -> &'static str {
+        match self.result {
+            None => "UNKNOWN",
+            Some(ErrorCode::None) => "OK",
+            Some(code) => code.name(),
+        }
+    }
+
+    fn record_event(&self) {
         let (peer, change) = (&self.cx.peer, &self.change);
         let details_at = [": ", ", "]
             .iter()
             .filter_map(|mark| change.find(mark))
             .min();
         let (summary, details) = change.split_at(details_at.unwrap_or(change.len()));
-        let (severity, message) = match result {
-            "OK" => (Severity::Info, summary.to_owned()),
+        let (severity, message) = match self.result {
+            Some(ErrorCode::None) => (Severity::Info, summary.to_owned()),
             _ => (
                 Severity::Warning,
-                format!("may have failed ({result}): {summary}"),
+                format!("may have failed ({}): {summary}", self.result_name()),
             ),
         };
         let event = Event {
@@ -92,15 +100,10 @@ impl Drop for AuditedChange {
         {
             return;
         }
-        let result = match self.result {
-            None => "UNKNOWN",
-            Some(ErrorCode::None) => "OK",
-            Some(code) => code.name(),
-        };
         // Any client can provoke NOT_COORDINATOR, for as many group names as it likes.
         let is_noise = |code| had_no_effect(code) || code == ErrorCode::NotCoordinator;
         if !self.result.is_some_and(is_noise) {
-            self.record_event(result);
+            self.record_event();
         }
         for (part, change) in audit_parts(&self.change) {
             tracing::info!(
@@ -112,7 +115,7 @@ impl Drop for AuditedChange {
                 api = header.api.name(),
                 change,
                 part,
-                result,
+                result = self.result_name(),
                 forwarded_by = peer.forwarder(),
                 "administrative change"
             );

@@ -38,7 +38,7 @@ pub(crate) async fn describe(
     let mut counts = BTreeMap::new();
     for event in matching {
         let count = counts
-            .entry((event.kind.name(), event.severity.name(), &event.principal))
+            .entry((event.kind, event.severity, &event.principal))
             .or_insert(0);
         if *count < request.limit
             && let Some(row) = row(cx, &request, event, &mut response.unnamed_topics)
