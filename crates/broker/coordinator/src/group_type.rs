@@ -17,6 +17,17 @@ pub enum GroupType {
 }
 
 impl GroupType {
+    /// The inverse of [`GroupType::as_str`]. Returns `None` for any other name.
+    pub fn from_name(name: &str) -> Option<GroupType> {
+        let all = [
+            GroupType::Classic,
+            GroupType::Consumer,
+            GroupType::Share,
+            GroupType::Streams,
+        ];
+        all.into_iter().find(|known| known.as_str() == name)
+    }
+
     /// Returns the name that ListGroups reports.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -42,6 +53,18 @@ pub enum GroupState {
 }
 
 impl GroupState {
+    /// The inverse of [`GroupState::as_str`]. Returns `None` for any other name.
+    pub fn from_name(name: &str) -> Option<GroupState> {
+        let all = [
+            GroupState::Empty,
+            GroupState::PreparingRebalance,
+            GroupState::CompletingRebalance,
+            GroupState::Stable,
+            GroupState::Dead,
+        ];
+        all.into_iter().find(|known| known.as_str() == name)
+    }
+
     /// Returns the state's name as used in DescribeGroups and ListGroups responses.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -54,6 +54,12 @@ pub enum Severity {
 }
 
 impl Severity {
+    /// The inverse of [`Severity::name`]. Returns `None` for any other name.
+    pub fn from_name(name: &str) -> Option<Severity> {
+        let all = [Severity::Info, Severity::Warning, Severity::Critical];
+        all.into_iter().find(|known| known.name() == name)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Severity::Info => "info",

@@ -75,6 +75,13 @@ impl TxnState {
         TxnState::ALL.into_iter().find(|state| *state as i8 == code)
     }
 
+    /// The inverse of [`TxnState::as_str`]. Returns `None` for any other name.
+    pub fn from_name(name: &str) -> Option<TxnState> {
+        TxnState::ALL
+            .into_iter()
+            .find(|known| known.as_str() == name)
+    }
+
     /// Returns the name that Kafka's APIs use for the state.
     pub fn as_str(self) -> &'static str {
         match self {

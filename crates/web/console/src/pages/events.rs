@@ -4,6 +4,7 @@ use askama::Template;
 use axum::{extract::Query, response::Response};
 
 use ottla_client::{ClusterEvent, EVENT_KINDS, EventFilter, limit_events, summarize_events};
+use ottla_events::Severity;
 
 use super::{
     params::{Pager, Params},
@@ -71,9 +72,9 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
 }
 
 fn tone(event: &ClusterEvent) -> &'static str {
-    match &*event.severity {
-        "critical" => "bad",
-        "warning" => "warn",
-        _ => "",
+    match Severity::from_name(&event.severity) {
+        Some(Severity::Critical) => "bad",
+        Some(Severity::Warning) => "warn",
+        Some(Severity::Info) | None => "",
     }
 }

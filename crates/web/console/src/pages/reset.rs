@@ -9,6 +9,7 @@ use askama::Template;
 use axum::{Form, extract::Query, response::Response};
 
 use ottla_client::{CommittedOffset, GroupDescription, PlannedReset, ResetTarget, TopicPartition};
+use ottla_coordinator::GroupType;
 
 use super::{
     groups,
@@ -205,7 +206,7 @@ pub(super) async fn apply(cx: Context, Form(params): Form<Params>) -> Result<Res
 }
 
 fn is_share_group(group: &GroupDescription) -> bool {
-    group.kind == "share"
+    GroupType::from_name(&group.kind) == Some(GroupType::Share)
 }
 
 fn parse_offset(text: &str) -> Option<(TopicPartition, i64)> {

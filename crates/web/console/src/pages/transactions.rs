@@ -6,6 +6,7 @@ use futures::future::join_all;
 
 use ottla_access::{Operation, Resource};
 use ottla_client::{TransactionDescription, TransactionListing};
+use ottla_coordinator::transaction::TxnState;
 
 use super::{
     params::Params,
@@ -66,7 +67,7 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     listed.retain(|(id, _)| matches(id));
     listed.sort_by(|a, b| (!is_open(&a.1), &a.0).cmp(&(!is_open(&b.1), &b.0)));
     let rows = listed.into_iter().map(|(id, listing)| Row {
-        may_abort: listing.state == "Ongoing"
+        may_abort: TxnState::from_name(&listing.state) == Some(TxnState::Ongoing)
             && sources::may(cx, Operation::Write, Resource::transactional_id(&id)),
         id,
         listing,
@@ -93,7 +94,7 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
 }
 
 fn is_open(listing: &TransactionListing) -> bool {
-    listing.state == "Ongoing" || listing.state.starts_with("Prepare")
+    TxnState::from_name(&listing.state).is_some_and(TxnState::is_open)
 }
 
 /// Fences the producer, so that the coordinator aborts its transaction in all partitions.

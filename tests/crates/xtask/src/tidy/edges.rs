@@ -180,8 +180,18 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-console",
         &[
-            "tasks", "budget", "access", "schema", "client", "registry", "metadata", "records",
-            "security", "stats",
+            "tasks",
+            "budget",
+            "access",
+            "schema",
+            "client",
+            "registry",
+            "metadata",
+            "events",
+            "coordinator",
+            "records",
+            "security",
+            "stats",
         ],
     ),
     // Checks operation histories independently of the implementation.

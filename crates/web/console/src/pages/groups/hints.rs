@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ottla_access::{Operation, Resource};
 use ottla_client::{Admin, BlockingTransaction, ConfigResource, TopicPartition};
+use ottla_coordinator::GroupType;
 use ottla_stats::GroupLag;
 
 use crate::{context::Context, pages::sources};
@@ -53,7 +54,9 @@ async fn dead_letters(
     id: &str,
     group: &GroupLag,
 ) -> Option<(String, bool, bool)> {
-    if group.kind != "share" || !cx.allows(Operation::DescribeConfigs, Resource::group(id)) {
+    if GroupType::from_name(&group.kind) != Some(GroupType::Share)
+        || !cx.allows(Operation::DescribeConfigs, Resource::group(id))
+    {
         return None;
     }
     let resource = ConfigResource::Group(id.to_owned());
