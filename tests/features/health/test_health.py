@@ -49,8 +49,11 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
     active = until("an active controller", 30, cluster.active_controller)
     survivor = active if leader_survives else active % 3 + 1
     victims, address = [node for node in cluster.nodes if node != survivor], cluster.nodes[survivor].http
+    # Together, or the second could still help to fence the first.
     for node in victims:
-        getattr(cluster, fault)(node)
+        cluster.pause(node)
+    if fault == "kill":
+        cluster.kill(*victims)
 
     assert "state is unknown" in ottla(cluster, "topic list --under-replicated", 1, survivor).stderr
     _wait_for_log(cluster, survivor, LOST)
