@@ -217,13 +217,17 @@ impl<H, P, C> Slots<H, P, C> {
         }
     }
 
-    /// Returns what happens to the partition's directory, if it waits for its removal.
+    /// Returns what happens to the partition's directory, if it can be removed now.
     pub fn removal(&self, id: PartitionId, placement: Placement) -> Option<Removal> {
         Some(match (self.removing(id)?.remains, placement) {
             (Remains::OutlivedDeletion, _) | (_, Placement::Unknown) => Removal::KeepAsStray,
             // An undeleted log is parked too, because bringing it back records the undelete (S-20).
             (_, Placement::Retained) | (Remains::Retained, Placement::Assigned(_)) => {
                 Removal::Retain
+            }
+            // No opening would follow, and the directory would be forgotten.
+            (Remains::Ordinary, Placement::Assigned(expected)) if expected.is_offline => {
+                return None;
             }
             (Remains::Ordinary, Placement::Assigned(_)) => Removal::Cancel,
             (_, Placement::Deleted) => Removal::Delete,
