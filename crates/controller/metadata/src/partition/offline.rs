@@ -45,13 +45,15 @@ pub(super) fn on_report(
 ) -> Option<()> {
     let broker_id = broker.broker_id;
     let is_offline = record.is_offline_on(broker_id);
-    let fault = match condition {
+    let may_end_mark = match condition {
+        ReplicaCondition::Found(_) | ReplicaCondition::Lost => true,
+        ReplicaCondition::Failed(_) | ReplicaCondition::Full | ReplicaCondition::Writable => false,
+    };
+    if is_offline && !may_end_mark {
         // An earlier mark stays, because no log has been current since.
-        ReplicaCondition::Failed(_) | ReplicaCondition::Full | ReplicaCondition::Writable
-            if is_offline =>
-        {
-            return None;
-        }
+        return None;
+    }
+    let fault = match condition {
         ReplicaCondition::Failed(directory) => {
             leave(record, broker_id, Departure::DiskFailed(mode), cx);
             // A move may have left the log in any of the directories.
