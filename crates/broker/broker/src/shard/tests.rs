@@ -1,4 +1,4 @@
-//! Tests of replication after a failed append or read.
+//! Tests of replication after a failed append or read, and of logs that must first be fitted.
 
 use std::sync::Arc;
 
@@ -137,4 +137,66 @@ fn a_failed_read_for_a_follower_ends_only_its_subscription() {
     rig.files.set_faults(Faults::default());
     assert!(subscribe(&mut rig, 2) > 0);
     assert_eq!(rig.shard.env.metrics.corrupt_batches.get(), 0);
+}
+
+/// Applies `records` while the disk stalls, checks that the replica waits with its log unchanged, and
+/// returns the offset of the first batch that it takes afterwards.
+fn next_offset_after_a_stall(rig: &mut Rig, records: &[ottla_metadata::Record]) -> Vec<i64> {
+    let status = |rig: &Rig| rig.parts.handle().replica_status(id(1, 0)).unwrap();
+    let end = status(rig).log_end_offset;
+    rig.parts.disks[0].space.set_stalled(true);
+    rig.apply(records);
+    rig.tick(3);
+    assert_eq!(
+        (status(rig).role, status(rig).log_end_offset),
+        (crate::ReplicaRole::Offline, end)
+    );
+    rig.parts.disks[0].space.set_stalled(false);
+    rig.tick(1);
+    let request = rig.produce([batch(id(1, 0), (8, 0))]);
+    rig.settle();
+    offsets(request)
+}
+
+/// Returns a leader with three records in epoch 0, and its partition's state two epochs later.
+fn leader_with_three_records() -> (Rig, StoredPartition) {
+    let mut rig = Rig::new(|_| {});
+    rig.apply(&topic(1, "t", 1, &on(1)));
+    drop(rig.produce((0..3).map(|sequence| batch(id(1, 0), (7, sequence)))));
+    rig.settle();
+    let later = StoredPartition {
+        leader_epoch: LeaderEpoch::saturating(2),
+        ..(&on(1)).into()
+    };
+    (rig, later)
+}
+
+#[test]
+fn p62_a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
+    let (mut rig, later) = leader_with_three_records();
+    let log = ottla_metadata::RemoteLog {
+        start: Offset::saturating(1),
+        end: Offset::saturating(7),
+        ..Default::default()
+    };
+    let mut records = topic(1, "t", 1, &later.try_into().unwrap());
+    records.push(ottla_metadata::Record::RemoteLog { id: id(1, 0), log });
+    assert_eq!(next_offset_after_a_stall(&mut rig, &records), [7]);
+}
+
+#[test]
+fn p65_a_promoted_leader_cuts_its_log_before_it_serves() {
+    let (mut rig, mut later) = leader_with_three_records();
+    let (start, end) = (Offset::ZERO, Offset::saturating(1));
+    later.promotion = Some(Box::new(ottla_metadata::Promotion {
+        bounds: ottla_metadata::Bounds {
+            start,
+            stable: end,
+            end,
+        },
+        last_epoch: LeaderEpoch::ZERO,
+        committed: Vec::new(),
+    }));
+    let records = topic(1, "t", 1, &later.try_into().unwrap());
+    assert_eq!(next_offset_after_a_stall(&mut rig, &records), [1]);
 }
