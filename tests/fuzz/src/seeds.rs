@@ -177,6 +177,7 @@ fn configs() -> Vec<Seed> {
 fn rpc_messages() -> Vec<Seed> {
     let topic_id = Bytes::copy_from_slice(Uuid::from_u128(7).as_bytes());
     let follower = replication::FollowerMessage {
+        padding: Default::default(),
         hello: Some(replication::Hello {
             cluster_id: "c".into(),
             follower_id: 2,

@@ -40,7 +40,7 @@ use crate::{
     scrubber,
     settings::Settings,
     shard::Shard,
-    stall,
+    vitals,
     worker_pool::WorkerPool,
 };
 
@@ -110,7 +110,15 @@ impl Parts {
         });
         let disks: Arc<Disks> = Arc::new(disks.collect());
         let unfinished_moves = log_dirs::prepare(&disks);
-        let link = new_link(&config, &settings, &platform.clock, &router, &disks);
+        let gauges = Arc::default();
+        let link = new_link(
+            &config,
+            &settings,
+            &platform.clock,
+            &router,
+            &disks,
+            &gauges,
+        );
         let fetchers = Fetchers::new(
             config.broker_id,
             link.clone(),
@@ -151,6 +159,7 @@ impl Parts {
             start_error: Default::default(),
             producer_ids: tokio::sync::Mutex::default(),
             scrubbing: Scrubbing::default(),
+            gauges,
             config,
             settings,
             router,
@@ -232,11 +241,14 @@ impl Parts {
                 Task::vital_until_done("trash", maintenance::empty_trash(shared(), disk())),
                 Task::vital("purge", maintenance::purge(disk())),
                 Task::vital_until_done("disk_failure_watch", failure_watch),
+                Task::vital_until_done("disk_probe", vitals::watch_disk(shared(), disk())),
                 Task::vital_until_done("journal_maintenance", journal),
             ]);
         }
         let disks = || Arc::clone(&self.disks);
-        tasks.push(Task::vital("stall_watch", stall::run(shared(), disks())));
+        tasks.push(Task::vital("shard_probe", vitals::watch_shards(shared())));
+        let pings = vitals::watch_links(shared(), Arc::clone(&self.peers.fetchers));
+        tasks.push(Task::vital("peer_pings", pings));
         for disk in self.disks.iter() {
             let retained = retained::run(shared(), Arc::clone(disk));
             tasks.push(Task::vital_until_done("deleted_topics", retained));

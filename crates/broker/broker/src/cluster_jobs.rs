@@ -66,6 +66,7 @@ mod tests {
                 supported_levels: ottla_types::Levels::STABLE,
                 offline_directories: Vec::new(),
                 no_space: false,
+                demotions: Vec::new(),
                 flags: Default::default(),
                 former_directory_ids: Vec::new(),
                 default_flush_mode: Default::default(),

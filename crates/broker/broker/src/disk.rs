@@ -12,11 +12,15 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use ottla_metadata::detector::{Gauge, Reading};
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
-use ottla_types::StrayKind;
+use ottla_types::{MonotonicMs, StrayKind};
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
 pub(crate) use {flushes::Flushes, log_starts::LogStarts, trash::Trash};
+
+/// The time from one probe of a disk or of the shards to the next.
+pub(crate) const PROBE_INTERVAL_MS: u64 = 400;
 
 /// All disks of a broker, by [`Disk::number`].
 pub(crate) type Disks = Vec<Arc<Disk>>;
@@ -36,7 +40,10 @@ pub(crate) struct Disk {
     /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) space: Space,
+    /// The flushes that acknowledgements wait for.
     pub(crate) flushes: Arc<Flushes>,
+    /// The durations of [`LogDir::probe`].
+    pub(crate) gauge: Mutex<Gauge>,
     pub(crate) trash: Arc<Trash>,
     pub(crate) log_starts: Arc<LogStarts>,
     /// Set after a log has published a view, and cleared before the views are checkpointed.
@@ -74,6 +81,7 @@ impl Disk {
             io_pool,
             space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
+            gauge: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
             trash: Arc::default(),
             has_new_views: AtomicBool::new(false),
             journal_work: Notify::new(),
@@ -84,14 +92,24 @@ impl Disk {
         }
     }
 
+    /// Returns the disk's latency. A flush counts only while it hangs: its duration depends on its size.
+    pub(crate) fn reading(&self, now: MonotonicMs) -> Reading {
+        let mut reading = self.gauge.lock().read(now);
+        reading.waiting_ms = reading.waiting_ms.max(self.flushes.longest_ms(now));
+        reading
+    }
+
     /// Returns whether the disk is too full or too slow for leaders (P-23, P-24).
     pub(crate) fn is_impaired(&self) -> bool {
-        self.space.is_low.load(Ordering::Relaxed) || self.space.stalled()
+        self.space.is_low.load(Ordering::Relaxed) || self.space.is_demoted()
     }
 
     /// Returns whether more data should come to this disk, unless it is cordoned.
     pub(crate) fn accepts_logs(&self) -> bool {
-        !self.log_dir.failed() && !self.space.stalled() && !self.space.is_blocked(Writer::Producer)
+        !self.log_dir.failed()
+            && !self.space.stalled()
+            && !self.space.is_demoted()
+            && !self.space.is_blocked(Writer::Producer)
     }
 
     /// Returns whether a move can add `bytes` and stay clear of the free space at which deleted topics
@@ -134,6 +152,7 @@ pub(crate) struct Space {
     /// All bytes appended so far, so that fast writers cannot use up the reserve between two checks.
     appended_bytes: AtomicU64,
     stalled: AtomicBool,
+    is_demoted: AtomicBool,
     became_full: Notify,
     /// The result of the last check of the file system.
     pub(crate) measured: Mutex<Option<DiskSpace>>,
@@ -153,14 +172,22 @@ impl Space {
         self.became_full.notified().await;
     }
 
-    /// Returns whether flushes have stopped completing, in which case the ISR should not wait for
-    /// this broker.
+    /// Returns whether a call to the disk hangs right now, so that a shard must not make another.
     pub(crate) fn stalled(&self) -> bool {
         self.stalled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    /// Returns whether this disk alone is demoted, so that its replicas give up their roles (P-60).
+    pub(crate) fn is_demoted(&self) -> bool {
+        self.is_demoted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_demoted(&self, is_demoted: bool) {
+        self.is_demoted.store(is_demoted, Ordering::Relaxed);
     }
 
     pub(crate) fn is_blocked(&self, writer: Writer) -> bool {

@@ -38,7 +38,10 @@ use crate::{
 
 pub use crate::{
     clock::DrivenClock,
-    replica_fetcher::driven::{Call, Uplink},
+    replica_fetcher::{
+        driven::{Call, Uplink},
+        ping::Ping,
+    },
     worker_pool::Job,
 };
 pub use snapshot::ReplicaSnapshot;
@@ -132,6 +135,12 @@ impl DrivenBroker {
         self.tasks.retain_mut(|task| task.now_or_never().is_none());
     }
 
+    /// Takes the pings that the broker has sent to others since the last call.
+    #[must_use]
+    pub fn take_pings(&self) -> Vec<Ping> {
+        self.parts.peers.fetchers.take_pings()
+    }
+
     pub fn shard_count(&self) -> usize {
         self.shards.len()
     }
@@ -153,7 +162,7 @@ impl DrivenBroker {
         self.syncs.lock().extend(syncs);
     }
 
-    /// Takes the next queued disk job. The stall watch sees a flush as in flight until it has run.
+    /// Takes the next queued disk job. The heartbeats show a flush as in flight until it has run.
     #[must_use]
     pub fn take_job(&self) -> Option<Job> {
         let sync = self.syncs.lock().pop().map(|sync| {

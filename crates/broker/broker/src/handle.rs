@@ -70,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) start_error: OnceLock<String>,
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) scrubbing: Scrubbing,
+    pub(crate) gauges: Arc<crate::gauges::Gauges>,
 }
 
 impl Shared {
@@ -172,6 +173,11 @@ impl BrokerHandle {
             && self
                 .shared
                 .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
+    }
+
+    /// Returns what this broker measures of its disks, its shards and its links to the other brokers.
+    pub fn vitals(&self) -> ottla_metadata::detector::Vitals {
+        self.shared.link.vitals()
     }
 
     /// Returns the supervisor of this node's background tasks.

@@ -17,7 +17,8 @@ use crate::{
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Syncs one log's own files on the flush pool, and posts the result to its shard.
+/// Syncs one log's own files on the flush pool, and posts the result to its shard. In flush mode
+/// `page` nobody waits for that, and a whole segment may take long on a healthy disk.
 pub(crate) fn submit_flush(
     disk: &Disk,
     clock: &Clock,
@@ -28,7 +29,10 @@ pub(crate) fn submit_flush(
     let (flushes, clock, shard) = (Arc::clone(&disk.flushes), clock.clone(), Arc::clone(shard));
     disk.flush_pool.submit(move || {
         let begun = clock.micros();
-        let done = Box::new(flushes.during(clock.now(), || job.run()));
+        let done = Box::new(match job.is_awaited() {
+            true => flushes.during(clock.now(), || job.run()),
+            false => job.run(),
+        });
         let micros = clock.micros().saturating_sub(begun);
         shard.post(Input::Flushed { id, done, micros });
     });

@@ -23,6 +23,8 @@ use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
 pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 
+/// The lane on which a broker pings another. It carries no partition.
+pub(crate) const PING_LANE: u32 = 2;
 /// Maximum bytes of records and producer state in one message, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Minimum delay after a message before sending one that only updates high watermarks and log start

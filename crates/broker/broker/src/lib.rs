@@ -31,6 +31,7 @@ mod disk_faults;
 pub mod driven;
 mod env;
 mod fetch;
+mod gauges;
 mod handle;
 mod journal;
 mod lane;
@@ -54,7 +55,6 @@ mod scrub_status;
 mod scrubber;
 mod settings;
 mod shard;
-mod stall;
 mod statistics;
 mod strays;
 #[cfg(test)]
@@ -62,6 +62,7 @@ mod testing;
 mod throttle;
 mod used_counters;
 mod view;
+mod vitals;
 mod worker_pool;
 
 pub use api::{

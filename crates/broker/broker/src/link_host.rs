@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 
 use ottla_link::{EpochNotRecorded, Host, Link, LinkConfig};
-use ottla_metadata::{Changed, Image};
+use ottla_metadata::{Changed, Image, detector::Vitals};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, Level, MonotonicMs, PartitionId, WallClockMs};
 
@@ -14,6 +14,7 @@ use crate::{
     clock::Clock,
     config::BrokerConfig,
     disk::Disks,
+    gauges::Gauges,
     mailbox::{Input, Router},
     settings::Settings,
 };
@@ -25,6 +26,7 @@ pub(crate) fn new_link(
     clock: &Clock,
     router: &Arc<Router>,
     disks: &Arc<Disks>,
+    gauges: &Arc<Gauges>,
 ) -> Link {
     let link_config = LinkConfig {
         broker_id: config.broker_id,
@@ -40,6 +42,7 @@ pub(crate) fn new_link(
         clock: clock.clone(),
         router: Arc::clone(router),
         disks: Arc::downgrade(disks),
+        gauges: Arc::clone(gauges),
     };
     Link::new(link_config, host)
 }
@@ -51,6 +54,7 @@ struct LinkHost {
     clock: Clock,
     router: Arc<Router>,
     disks: Weak<Disks>,
+    gauges: Arc<Gauges>,
 }
 
 impl LinkHost {
@@ -95,6 +99,11 @@ impl Host for LinkHost {
 
     fn clocks(&self) -> (MonotonicMs, WallClockMs) {
         (self.clock.now(), self.clock.wall())
+    }
+
+    fn vitals(&self) -> Vitals {
+        let disks = self.disks.upgrade().unwrap_or_default();
+        self.gauges.read(&disks, self.clock.now())
     }
 
     fn persist_epoch(

@@ -300,7 +300,7 @@ impl Partition {
     /// Updates this follower's offer to serve consumers, or this leader's list of offers.
     fn refresh_offers(&mut self, env: &Env) {
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
-        let is_healthy = !self.damage.is_known() && !self.follower.was_stalled();
+        let is_healthy = !self.damage.is_known() && !self.follower.was_demoted();
         if self.offers.update_own(cx, is_healthy) {
             self.follower.request_ack();
             self.changes.view = true;

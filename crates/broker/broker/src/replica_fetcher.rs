@@ -11,6 +11,7 @@
 
 mod decode;
 pub(crate) mod driven;
+pub(crate) mod ping;
 
 use std::{
     collections::HashMap,
@@ -22,6 +23,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -29,8 +31,8 @@ use tracing::{debug, info};
 
 use ottla_rpc::{
     convert,
-    replication::{Ack, Hello, LeaderMessage, Subscribe},
-    stream::{HTTP2_FRAME_BYTES_MAX, replicate},
+    replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
+    stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
 use ottla_tasks::{Backoff, Task, TaskGroup};
 use ottla_types::{BrokerId, PartitionId};
@@ -57,6 +59,8 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// never to limit them.
 pub(crate) const HTTP2_WINDOW_BYTES: u32 = 64 << 20;
 
+type StreamError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The connection state for one leader.
 struct Link {
     leader: BrokerId,
@@ -80,6 +84,8 @@ pub(crate) struct Fetchers {
     tasks: TaskGroup,
     shutdown: CancellationToken,
     links: Mutex<HashMap<BrokerId, Arc<Link>>>,
+    /// The pings that the simulator has yet to take.
+    driven_pings: Mutex<Vec<ping::Ping>>,
     /// A self-reference for spawning stream tasks.
     this: Weak<Fetchers>,
 }
@@ -100,6 +106,7 @@ impl Fetchers {
             shutdown: tasks.token().clone(),
             tasks,
             links: Mutex::new(HashMap::new()),
+            driven_pings: Mutex::default(),
             this: Weak::clone(this),
         })
     }
@@ -114,6 +121,10 @@ impl Fetchers {
     /// Counts one replica fewer as following `leader`. The streams close when none is left.
     pub(crate) fn release(&self, leader: BrokerId) {
         self.link(leader).wanted.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    pub(crate) fn take_pings(&self) -> Vec<ping::Ping> {
+        std::mem::take(&mut self.driven_pings.lock())
     }
 
     pub(crate) fn is_up(&self, leader: BrokerId) -> bool {
@@ -243,17 +254,18 @@ impl Fetchers {
         }
     }
 
-    async fn serve(
+    /// Connects to a broker and opens a stream. `outbound` must begin with a hello.
+    async fn open(
         &self,
-        link: &Arc<Link>,
-        lane: u32,
+        leader: BrokerId,
         target: &Target,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        outbound: BoxStream<'static, FollowerMessage>,
+    ) -> Result<Messages<LeaderMessage>, StreamError> {
         let connector = {
             let image = self.controller_link.metadata().load();
             let leader = image
                 .brokers
-                .get(&link.leader)
+                .get(&leader)
                 .ok_or("the leader is not registered")?;
             self.controller_link.connectors().for_broker(leader)
         };
@@ -268,14 +280,18 @@ impl Fetchers {
                     .max_frame_size(HTTP2_FRAME_BYTES_MAX)
             })
             .await?;
+        let replicate = replicate(channel, outbound, MESSAGE_BYTES_MAX);
+        Ok(tokio::time::timeout(CONNECT_TIMEOUT, replicate).await??)
+    }
+
+    async fn serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> Result<(), StreamError> {
         let out = Arc::new(SendQueue::new(lane));
         let hello = self.hello(link.leader, lane, target);
         out.with(|outbound| outbound.hello = Some(hello));
         let outbound = futures::stream::unfold(Arc::clone(&out), |out| async move {
             Some((out.next().await?, out))
         });
-        let replicate = replicate(channel, outbound, MESSAGE_BYTES_MAX);
-        let mut inbound = tokio::time::timeout(CONNECT_TIMEOUT, replicate).await??;
+        let mut inbound = self.open(link.leader, target, Box::pin(outbound)).await?;
         info!(leader = %link.leader, lane, address = %target.address, "replica stream up");
         let session = self.begin(link, lane, &out);
         // Use an interval, because a sleep would restart with every message and never fire on a

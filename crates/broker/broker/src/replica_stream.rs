@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use futures::Stream;
+use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::Status;
@@ -33,7 +33,7 @@ use ottla_rpc::{
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
-    lane::Lane,
+    lane::{Lane, PING_LANE},
     mailbox::{AckInput, Input, Router, SubscribeInput},
 };
 
@@ -254,6 +254,15 @@ impl Replicate for ReplicationService {
             .ok_or_else(|| Status::invalid_argument("the first message must be a hello"))?;
         let streams = Arc::clone(&self.streams);
         hello::await_registration(&hello, &streams.image).await;
+        if hello.lane == PING_LANE {
+            hello::check(&hello, streams.broker_id, &streams.image.load())?;
+            let responses = futures::stream::unfold(inbound, |mut pings| async move {
+                pings.message().await.ok()??;
+                Some((LeaderMessage::default(), pings))
+            });
+            let stopped = streams.shutdown.clone().cancelled_owned();
+            return Ok(Box::pin(responses.take_until(stopped)));
+        }
         let lane = streams.open(&hello).inspect_err(|status| {
             debug!(
                 follower = hello.follower_id,

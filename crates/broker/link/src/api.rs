@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
 
-use ottla_metadata::{BrokerRecord, Changed, ControllerAddress, Image};
+use ottla_metadata::{BrokerRecord, Changed, ControllerAddress, Image, detector::Vitals};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
@@ -65,6 +65,9 @@ pub trait Host: Send + Sync + 'static {
 
     /// Reads the node's monotonic clock and its wall clock.
     fn clocks(&self) -> (MonotonicMs, WallClockMs);
+
+    /// Reads the gauges of the broker's disks, shards and links.
+    fn vitals(&self) -> Vitals;
 
     /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
     /// is shutting down.

@@ -26,7 +26,8 @@ use tokio::{
 use uuid::Uuid;
 
 use ottla_metadata::{
-    Changed, Command, Image, Outcome, Record, Registration, clock::NodeClock, sessions::Beat,
+    Changed, Command, Image, Outcome, Record, Registration, clock::NodeClock, detector::Vitals,
+    sessions::Beat,
 };
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId};
 
@@ -265,6 +266,12 @@ impl Link {
             offline_directories: status.offline_directories,
             no_space: status.no_space,
         }
+    }
+
+    /// Returns the measurements that go with each heartbeat.
+    #[must_use]
+    pub fn vitals(&self) -> Vitals {
+        self.inner.host.vitals()
     }
 
     fn heartbeat_interval(&self) -> Duration {

@@ -329,6 +329,7 @@ mod tests {
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),
             no_space: false,
+            demotions: Vec::new(),
             flags: Default::default(),
             former_directory_ids: Vec::new(),
             default_flush_mode: FlushMode::Ack,

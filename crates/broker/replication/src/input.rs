@@ -24,6 +24,8 @@ pub struct Registered {
     pub epoch: BrokerEpoch,
     /// Whether the broker may join an ISR: it is neither fenced nor shutting down.
     pub eligible: bool,
+    /// Whether the broker is demoted, and so belongs in an ISR only where it is needed (P-24).
+    pub is_demoted: bool,
 }
 
 /// A partition's committed metadata, with the broker registrations of its replicas.

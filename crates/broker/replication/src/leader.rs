@@ -37,7 +37,7 @@ struct Follower {
     stored: Option<Stored>,
     connected: bool,
     no_space: bool,
-    /// Whether the follower's disk has stopped completing flushes.
+    /// Whether the follower's disk is demoted.
     stalled: bool,
     /// Whether a replication throttle has held back its records since its latest report.
     throttled: bool,
@@ -431,7 +431,7 @@ impl Leader {
     fn may_join(&self, broker: BrokerId, follower: &Follower) -> bool {
         follower.connected
             && !follower.no_space
-            && !follower.stalled
+            && (!self.is_slow(broker) || self.isr.committed().len() < self.members_needed())
             && self
                 .reported(broker)
                 .is_some_and(|stored| self.has_applied_deletions(stored))
@@ -439,6 +439,20 @@ impl Leader {
                 .registered
                 .get(&broker)
                 .is_some_and(|registered| registered.eligible)
+    }
+
+    /// Returns whether a follower, or its disk, is demoted.
+    fn is_slow(&self, broker: BrokerId) -> bool {
+        let is_demoted = |registered: &Registered| registered.is_demoted;
+        let is_stalled = |follower: &Follower| follower.stalled;
+        broker != self.local
+            && (self.registered.get(&broker).is_some_and(is_demoted)
+                || self.followers.get(&broker).is_some_and(is_stalled))
+    }
+
+    /// Returns the size below which slowness never takes the ISR (P-24).
+    fn members_needed(&self) -> usize {
+        self.settings.min_insync_replicas.max(2)
     }
 
     /// Returns the age of the oldest record that the follower has not acknowledged, or zero if it

@@ -31,6 +31,7 @@ mod owner;
 mod page_logs;
 mod parked;
 mod partitions;
+mod probe;
 mod registration;
 mod removals;
 mod reservations;
@@ -97,6 +98,7 @@ pub struct LogDir {
     parking: parked::Parking,
     /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
     misplaced: OnceLock<BTreeMap<Key, String>>,
+    probe: probe::Probe,
     lock: Box<dyn Lock>,
 }
 
@@ -123,6 +125,7 @@ impl LogDir {
         node_id: BrokerId,
         files: Arc<dyn Files>,
     ) -> Result<(LogDir, OpenedDir), LogDirError> {
+        let probe = probe::Probe::new(Arc::clone(&files));
         let state = Arc::new(DirState::one_of(count, files, path.to_owned()));
         state.check_read("create", path, state.files.create_dir(path))?;
         for parent in path.ancestors().skip(1) {
@@ -172,9 +175,18 @@ impl LogDir {
             reservations: NameReservations::default(),
             parking: parked::Parking::default(),
             misplaced: OnceLock::new(),
+            probe,
             lock,
         };
         Ok((dir, opened))
+    }
+
+    /// Writes and syncs one page of a file without a name. The caller measures how long that takes.
+    ///
+    /// # Errors
+    /// The disk is full, or has failed, which takes the directory offline (P-25).
+    pub fn probe(&self) -> Result<(), crate::DiskError> {
+        self.probe.run(&self.state)
     }
 
     pub fn path(&self) -> &Path {

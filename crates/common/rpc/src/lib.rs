@@ -11,6 +11,7 @@ mod gate;
 mod login;
 mod sessions;
 pub mod stream;
+mod vitals;
 
 pub use connect::Connector;
 pub use connection::{Connection, PeerAccess};

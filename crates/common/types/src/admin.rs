@@ -88,12 +88,45 @@ named_enum!(
 );
 
 named_enum!(
+    /// Why a broker, or one of its disks, is demoted.
+    DemotionCause {
+        /// Its syncs take much longer than those of the other brokers.
+        SlowDisk = "slow disk",
+        /// A write or a sync does not end.
+        HungDisk = "hung disk",
+        /// A shard handles no messages.
+        Blocked = "blocked",
+        /// Round trips to or from it take much longer than those between the other brokers.
+        SlowResponses = "slow responses",
+        /// Calls to or from it get no response.
+        Unreachable = "unreachable",
+    }
+);
+
+impl DemotionCause {
+    /// Returns whether something makes no progress at all.
+    pub const fn is_hang(self) -> bool {
+        match self {
+            DemotionCause::HungDisk | DemotionCause::Blocked | DemotionCause::Unreachable => true,
+            DemotionCause::SlowDisk | DemotionCause::SlowResponses => false,
+        }
+    }
+
+    /// Returns whether this is a hang and `other` is not.
+    pub const fn outweighs(self, other: DemotionCause) -> bool {
+        self.is_hang() && !other.is_hang()
+    }
+}
+
+named_enum!(
     /// What the balancer reports of a broker. One that is simply up has no condition.
     BrokerCondition {
         /// It is fenced or shutting down, or has an offline log directory.
         Down = "down",
         /// It has no disk space.
         Full = "full",
+        /// It has lost its roles for lack of progress: see [`DemotionCause`].
+        Demoted = "demoted",
         /// It has [`BrokerFlag::Maintenance`].
         Maintenance = "maintenance",
         /// It has [`BrokerFlag::Decommissioning`].

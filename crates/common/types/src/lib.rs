@@ -22,7 +22,9 @@ mod time;
 mod topic_name;
 mod transaction;
 
-pub use admin::{BrokerCondition, BrokerFlag, MirrorAction, MirrorStage, MoveState, PromotionMode};
+pub use admin::{
+    BrokerCondition, BrokerFlag, DemotionCause, MirrorAction, MirrorStage, MoveState, PromotionMode,
+};
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use event::{EventClass, EventKind, Severity};
 pub use flush::FlushMode;

@@ -323,7 +323,7 @@ fn wire(
     let sessions = Arc::new(SessionHub::new(
         quorum.clone(),
         cluster.clone(),
-        peers.clone(),
+        elections.clone(),
         limits,
     ));
     let balancer = Arc::new(BalancerHub::new(

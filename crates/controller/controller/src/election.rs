@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
 use ottla_metadata::sessions::Dial;
+use ottla_types::BrokerId;
 
 use crate::{
     config::QuorumTiming,
@@ -205,27 +206,42 @@ impl Elections {
         tokio::time::sleep(pause).await;
     }
 
-    /// Transfers the raft leadership to the live voter with the longest log, if this controller
-    /// leads.
+    /// Transfers the raft leadership to any live voter, if this controller leads.
     pub(crate) async fn resign(&self) {
-        let mut changes = self.quorum.changes();
-        let state = changes.borrow_and_update().clone();
-        let me = self.quorum.me();
+        if let Some(successor) = self.successor(&|_| true) {
+            self.hand_over(successor).await;
+        }
+    }
+
+    /// Returns the live voter with the longest log among those on a fit node, if this controller
+    /// leads.
+    pub(crate) fn successor(&self, is_fit: &dyn Fn(BrokerId) -> bool) -> Option<ReplicaKey> {
+        let state = self.quorum.state();
         // Among equal logs, the latest response is the best sign of a live voter.
         let candidates = state.all_voters().into_iter().filter_map(|voter| {
             let responded = self.peers.last_response(voter)?;
             let is_live = responded.elapsed() < self.timing.lease;
-            is_live.then_some((state.matched.get(&voter), responded, voter))
+            (is_live && is_fit(voter.node_id)).then_some((
+                state.matched.get(&voter),
+                responded,
+                voter,
+            ))
         });
-        let (Role::Leader, Some((_, _, voter))) = (state.role, candidates.max()) else {
-            return;
+        let (_, _, successor) = candidates.max()?;
+        (state.role == Role::Leader).then_some(successor)
+    }
+
+    /// Transfers the raft leadership, and returns whether another voter has taken it in time.
+    pub(crate) async fn hand_over(&self, successor: ReplicaKey) -> bool {
+        let (mut changes, me) = (self.quorum.changes(), self.quorum.me());
+        let transfer = async {
+            self.quorum.transfer_leadership(successor).await;
+            let is_led = |state: &Arc<QuorumState>| state.leader.is_some_and(|leader| leader != me);
+            changes.wait_for(is_led).await.is_ok()
         };
-        self.quorum.transfer_leadership(voter).await;
-        let successor = changes.wait_for(|state| state.leader.is_some_and(|leader| leader != me));
-        let waited = tokio::time::timeout(self.timing.lease, successor)
-            .await
-            .is_ok();
-        tracing::info!(successor = waited, "resigned as raft leader");
+        let is_taken = tokio::time::timeout(self.timing.lease, transfer).await == Ok(true);
+        tracing::info!(successor = is_taken, "resigned as raft leader");
+        is_taken
     }
 }
 

@@ -19,14 +19,18 @@ use tokio_util::task::TaskTracker;
 
 use ottla_metadata::{
     Command,
-    sessions::{Action, Beat, Dial, Due, FenceReason, Limits, Probe, Sessions},
+    detector::Vitals,
+    sessions::{Action, Beat, ControllerNode, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
 use ottla_rpc::controller::FenceCause;
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use crate::{clock::Clocks, cluster::Cluster, leadership::Active, peers::Peers, raft::Quorum};
+use crate::{
+    clock::Clocks, cluster::Cluster, election::Elections, leadership::Active, peers::Peers,
+    raft::Quorum,
+};
 
 /// Pause between connection attempts to one broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,6 +53,7 @@ pub(crate) struct SessionHub {
     quorum: Arc<Quorum>,
     cluster: Arc<Cluster>,
     peers: Arc<Peers>,
+    elections: Arc<Elections>,
     limits: Limits,
     pub(crate) clocks: Clocks,
     sessions: Mutex<Option<Sessions>>,
@@ -58,6 +63,8 @@ pub(crate) struct SessionHub {
     /// A counter that increases whenever a heartbeat response may have changed.
     changed: watch::Sender<u64>,
     fencings: AtomicU64,
+    /// See [`ControllerNode::resigned_at`].
+    resigned_at: Mutex<Option<std::time::Instant>>,
     /// The brokers that this activation has fenced and not unfenced since.
     fenced: Mutex<BTreeMap<BrokerId, FenceReason>>,
 }
@@ -77,14 +84,16 @@ impl SessionHub {
     pub(crate) fn new(
         quorum: Arc<Quorum>,
         cluster: Arc<Cluster>,
-        peers: Arc<Peers>,
+        elections: Arc<Elections>,
         limits: Limits,
     ) -> SessionHub {
         SessionHub {
             clocks: Clocks::new(quorum.me().node_id, limits.session),
             quorum,
             cluster,
-            peers,
+            peers: elections.peers.clone(),
+            elections,
+            resigned_at: Mutex::default(),
             limits,
             sessions: Mutex::new(None),
             wake: Notify::new(),
@@ -97,7 +106,12 @@ impl SessionHub {
 
     /// Starts tracking broker sessions. Call it before announcing that this controller is active.
     pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskGroup) {
-        *self.sessions.lock() = Some(Sessions::new(self.limits, active.since.into_std()));
+        let mut sessions = Sessions::new(self.limits, active.since.into_std());
+        sessions.set_node(ControllerNode {
+            node_id: self.quorum.me().node_id,
+            resigned_at: *self.resigned_at.lock(),
+        });
+        *self.sessions.lock() = Some(sessions);
         self.fenced.lock().clear();
         self.sync();
         let driving = self.clone().drive(active.clone(), tasks.tracker().clone());
@@ -109,14 +123,21 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
+        let mut resign_after = deadline;
         loop {
             index.mark_unchanged();
             self.sync();
             let now = now();
-            let due = self.with(|sessions| {
-                sessions.paused(now.saturating_duration_since(deadline));
-                sessions.due(now)
-            });
+            self.with(|sessions| sessions.paused(now.saturating_duration_since(deadline)));
+            let reason = self.with(|sessions| sessions.resignation(now)).flatten();
+            if let Some(reason) = reason.filter(|_| now >= resign_after) {
+                if self.resign(&reason).await {
+                    active.ended.cancelled().await;
+                    break;
+                }
+                resign_after = now + self.limits.session;
+            }
+            let due = self.with(|sessions| sessions.due(now));
             for due in due.unwrap_or_default() {
                 let hub = self.clone();
                 let ended = active.ended.clone();
@@ -136,6 +157,24 @@ impl SessionHub {
         *self.sessions.lock() = None;
     }
 
+    /// Tries to hand the role to another voter, and returns whether one has taken it.
+    async fn resign(&self, reason: &str) -> bool {
+        let is_fit = |node_id| {
+            self.cluster.read(|image, _| {
+                (image.broker(node_id)).is_none_or(|broker| broker.demotion().is_none())
+            })
+        };
+        let Some(successor) = self.elections.successor(&is_fit) else {
+            return false;
+        };
+        tracing::warn!(reason, %successor, "handing over the role of the active controller");
+        let has_resigned = self.elections.hand_over(successor).await;
+        if has_resigned {
+            *self.resigned_at.lock() = Some(now());
+        }
+        has_resigned
+    }
+
     fn sync(&self) {
         let index = self.cluster.index();
         self.cluster.read(|image, _| {
@@ -153,6 +192,12 @@ impl SessionHub {
             }
             Command::ReportSpace { no_space, .. } => {
                 tracing::warn!(%broker, no_space, "a broker's disk space has changed");
+            }
+            Command::SetDemotions { demotions, .. } if demotions.is_empty() => {
+                tracing::info!(%broker, "a demoted broker is healthy again");
+            }
+            Command::SetDemotions { demotions, .. } => {
+                tracing::warn!(%broker, ?demotions, "demoting a broker or a disk");
             }
             Command::UnfenceBroker { .. } => drop(self.fenced.lock().remove(&broker)),
             _ => {}
@@ -350,6 +395,10 @@ impl SessionHub {
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
         self.during(period, |sessions| sessions.beat(id, epoch, beat, now()));
         self.notify();
+    }
+
+    pub(crate) fn report(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {
+        self.during(period, |sessions| sessions.report(id, epoch, vitals));
     }
 
     pub(crate) fn broker_status(

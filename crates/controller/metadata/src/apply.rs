@@ -15,6 +15,7 @@ mod comparisons;
 mod configs;
 mod counters;
 mod damage;
+mod demotions;
 mod disks;
 mod election_requests;
 pub(crate) mod group_configs;
@@ -84,6 +85,7 @@ impl ClusterState {
             Command::UnfenceBroker { .. }
                 | Command::AlterPartition { .. }
                 | Command::ReportSpace { .. }
+                | Command::SetDemotions { .. }
         ) && !matches!(outcome, Outcome::Refused(_))
         {
             // A broker may have become available, or an earlier reassignment may have completed.
@@ -174,6 +176,11 @@ impl<'a> Draft<'a> {
                 broker_epoch,
                 no_space,
             } => self.report_space(*broker_id, *broker_epoch, *no_space, live),
+            Command::SetDemotions {
+                broker_id,
+                broker_epoch,
+                demotions,
+            } => self.set_demotions(*broker_id, *broker_epoch, demotions, live),
             Command::CompareLogs {
                 broker_id,
                 broker_epoch,

@@ -9,6 +9,8 @@ use ottla_types::{
     BrokerCondition, BrokerEpoch, BrokerFlag, BrokerId, FlushMode, Levels, PartitionId,
 };
 
+use crate::Demotion;
+
 /// The number of former directories that a broker's record keeps.
 const FORMER_DIRECTORIES_MAX: usize = 64;
 
@@ -74,6 +76,9 @@ pub struct BrokerRecord {
     pub directory_epoch: DirectoryEpoch,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub flags: BTreeSet<BrokerFlag>,
+    /// At most one for the broker and one for each log directory. A new registration has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub demotions: Vec<Demotion>,
 }
 
 /// The broker epoch stored in a log directory, which identifies an older copy of that directory
@@ -97,6 +102,17 @@ impl BrokerRecord {
         !self.fenced && !self.in_controlled_shutdown && self.offline_directories.is_empty()
     }
 
+    /// Returns the demotion of the whole broker. That of a single disk leaves the broker its roles.
+    #[inline]
+    pub fn demotion(&self) -> Option<&Demotion> {
+        (self.demotions.iter()).find(|demotion| demotion.directory.is_none())
+    }
+
+    /// Returns whether the broker is demoted because it makes no progress at all.
+    pub fn is_stuck(&self) -> bool {
+        (self.demotion()).is_some_and(|demotion| demotion.cause.is_hang())
+    }
+
     pub fn has(&self, flag: BrokerFlag) -> bool {
         self.flags.contains(&flag)
     }
@@ -106,7 +122,12 @@ impl BrokerRecord {
         let down = (!self.in_service()).then_some(BrokerCondition::Down);
         let full = self.no_space.then_some(BrokerCondition::Full);
         let flags = self.flags.iter().copied().map(BrokerCondition::from);
-        down.into_iter().chain(full).chain(flags).collect()
+        let demoted = self.demotion().map(|_| BrokerCondition::Demoted);
+        [down, full, demoted]
+            .into_iter()
+            .flatten()
+            .chain(flags)
+            .collect()
     }
 
     pub fn flag_names(&self) -> impl Iterator<Item = &'static str> {

@@ -101,6 +101,14 @@ pub enum Command {
         /// Whether the broker's disk is full or stalled.
         no_space: bool,
     },
+    /// Replaces the demotions of a broker and its disks, and moves its leaderships to fitter replicas
+    /// (P-24).
+    SetDemotions {
+        broker_id: BrokerId,
+        /// The broker's epoch. The command is rejected if it is stale.
+        broker_epoch: BrokerEpoch,
+        demotions: Vec<crate::Demotion>,
+    },
     /// Reports a broker's log ends for leaderless partitions with an empty ISR and ELR, so that the
     /// longest log can be elected.
     ReportLogs {

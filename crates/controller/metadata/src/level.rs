@@ -68,6 +68,7 @@ impl Command {
             Command::Quorum(command) => command.since(),
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
+            Command::SetDemotions { .. } => Level::V2,
             Command::ReportLogs { logs, .. }
                 if logs.iter().any(|log| log.log_start_offset.is_some()) =>
             {
@@ -148,6 +149,7 @@ impl Record {
             Record::Quorum(quorum) if !quorum.unregistered.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
+            Record::Broker(broker) if !broker.demotions.is_empty() => Level::V2,
             Record::Partition { state, .. } if state.has_level_2_fields() => Level::V2,
             Record::RetainedPartition { state, .. } if state.has_disk_faults() => Level::V2,
             Record::Cluster { .. }

@@ -22,6 +22,8 @@ pub mod codec;
 mod command;
 mod config_resource;
 mod declarations;
+mod demotion;
+pub mod detector;
 mod disk_fault;
 mod elections;
 mod error;
@@ -58,6 +60,7 @@ pub use command::{
     SourceTopic, StraySource, TopicRef,
 };
 pub use config_resource::ConfigResource;
+pub use demotion::Demotion;
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};

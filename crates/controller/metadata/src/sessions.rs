@@ -9,7 +9,9 @@
 //!   [`FenceReason`].
 //! * Only messages from the registered incarnation have an effect (C-8).
 //! * At most one proposal per broker is in flight.
+//! * A controller that has lost most brokers resigns before it fences them (P-66).
 
+mod resignation;
 mod session;
 
 use std::{
@@ -21,12 +23,19 @@ use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
 use self::session::Session;
-use crate::{Command, Image};
+use crate::{
+    Command, Image,
+    detector::{Census, Detector, DetectorSettings, Report, Vitals},
+};
+
+pub use resignation::ControllerNode;
 
 /// How long a newly active controller delays leader elections so that brokers can connect.
 const SETTLE_LIMIT: Duration = Duration::from_millis(500);
 /// The backoff before an incomplete shutdown or a failed proposal is proposed again.
 const RETRY: Duration = Duration::from_millis(300);
+/// The minimum time between two rounds of the detector, each of which reads every report.
+const ROUND: Duration = Duration::from_millis(50);
 
 /// A broker state change that the controller must propose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +51,8 @@ pub enum Action {
         /// Whether the broker's disk is full or stalled.
         no_space: bool,
     },
+    /// Record the detector's latest verdict on the broker and its disks.
+    SetDemotions,
 }
 
 /// Why the active controller fences a broker. All but `SessionExpired` are evidence of a failure,
@@ -124,6 +135,11 @@ impl Limits {
             refused: grace * 2 / 5,
         }
     }
+
+    /// Returns the time without a heartbeat after which a broker is no longer elected.
+    fn quiet(&self) -> Duration {
+        self.session * 5 / 8
+    }
 }
 
 /// The heartbeat sessions of all brokers, for one period in which a controller is active.
@@ -132,6 +148,12 @@ pub struct Sessions {
     limits: Limits,
     started: Instant,
     brokers: BTreeMap<BrokerId, Session>,
+    /// `None` if the controller never resigns.
+    node: Option<ControllerNode>,
+    detector: Detector,
+    /// `None` while the cluster's level has no demotions.
+    detector_settings: Option<DetectorSettings>,
+    next_round: Instant,
 }
 
 impl Sessions {
@@ -141,7 +163,16 @@ impl Sessions {
             limits,
             started: now,
             brokers: BTreeMap::new(),
+            node: None,
+            detector: Detector::default(),
+            detector_settings: None,
+            next_round: now,
         }
+    }
+
+    /// Names the controller's own node, for [`Sessions::resignation`].
+    pub fn set_node(&mut self, node: ControllerNode) {
+        self.node = Some(node);
     }
 
     /// Returns whether these sessions belong to the controller activation at `started`.
@@ -151,6 +182,7 @@ impl Sessions {
 
     /// Updates the sessions from the committed broker registrations.
     pub fn sync(&mut self, image: &Image, index: u64, now: Instant) {
+        self.detector_settings = image.detector_settings(self.limits.session);
         self.brokers.retain(|id, _| image.brokers.contains_key(id));
         for record in image.brokers.values() {
             match self.brokers.get_mut(&record.broker_id) {
@@ -181,6 +213,7 @@ impl Sessions {
         if let Some(session) = self.current(id, epoch) {
             session.wants_election |= wanted && session.streams == 0 && !session.fenced;
             session.streams += 1;
+            session.is_listening = false;
             session.broke = None;
             session.refused = None;
             session.vanished = None;
@@ -206,6 +239,13 @@ impl Sessions {
         }
     }
 
+    /// Records what a broker has measured, which it sends with each heartbeat.
+    pub fn report(&mut self, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {
+        if let Some(session) = self.current(id, epoch) {
+            session.vitals = Some(vitals);
+        }
+    }
+
     /// Records that this controller did not run for `time`, so heartbeats may be waiting unread.
     pub fn paused(&mut self, time: Duration) {
         for session in self.brokers.values_mut() {
@@ -217,6 +257,7 @@ impl Sessions {
         if let Some(session) = self.current(id, epoch)
             && session.streams == 0
         {
+            session.is_listening = probe.answer == Dial::Accepted;
             session.refused = match probe.answer {
                 Dial::Refused => session.refused.or(Some(now)),
                 Dial::Accepted | Dial::Unknown => None,
@@ -269,7 +310,7 @@ impl Sessions {
         let live = self
             .brokers
             .iter()
-            .filter(|(_, session)| session.streams > 0 && !session.is_quiet(&self.limits, now));
+            .filter(|(_, session)| session.is_live(&self.limits, now));
         live.map(|(id, _)| *id).collect()
     }
 
@@ -278,9 +319,7 @@ impl Sessions {
     /// from being replaced.
     pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
-            session.streams > 0
-                && !session.is_quiet(&self.limits, now)
-                && session.last_heartbeat <= since
+            session.is_live(&self.limits, now) && session.last_heartbeat <= since
         })
     }
 
@@ -305,9 +344,57 @@ impl Sessions {
             })
     }
 
+    /// Returns why this controller should hand its role to another voter, as a lowercase clause. Try
+    /// that before [`Sessions::due`]: a proposal may hang on this node's disk, or fence healthy brokers.
+    pub fn resignation(&mut self, now: Instant) -> Option<String> {
+        self.run_detector(now);
+        let node = self
+            .node
+            .filter(|node| node.may_resign(&self.limits, now))?;
+        if let Some(lost) = node.lost_majority(&self.brokers, &self.limits, now) {
+            let lost = Vec::from_iter(lost.iter().map(ToString::to_string)).join(", ");
+            return Some(format!("it has lost most of the other brokers: {lost}"));
+        }
+        let own = self.brokers.get(&node.node_id).filter(|own| !own.fenced)?;
+        let demotion = own.demotions.iter().find(|known| known.directory.is_none());
+        let evidence = demotion.map(|demotion| demotion.evidence.as_str());
+        (evidence.or(self.detector.suspicion(node.node_id))).map(str::to_owned)
+    }
+
+    fn run_detector(&mut self, now: Instant) {
+        let Some(settings) = self.detector_settings.filter(|_| now >= self.next_round) else {
+            return;
+        };
+        self.next_round = now + ROUND;
+        let serving = || {
+            self.brokers
+                .iter()
+                .filter(|(_, session)| session.in_service)
+        };
+        let live = serving().filter(|(_, session)| session.is_live(&self.limits, now));
+        let reports = Vec::from_iter(live.filter_map(|(id, session)| {
+            Some(Report {
+                broker_id: *id,
+                vitals: session.vitals.as_ref()?,
+                demotions: &session.demotions,
+            })
+        }));
+        let census = Census {
+            reports: &reports,
+            registered: self.brokers.len(),
+            in_service: serving().count(),
+            controller: self.node.map(|node| node.node_id),
+        };
+        let mut verdicts = self.detector.judge(settings, &census, now);
+        for (id, session) in &mut self.brokers {
+            session.verdict = verdicts.remove(id);
+        }
+    }
+
     /// Returns the broker state changes to propose now. Each is in flight until
     /// [`Sessions::proposed`].
     pub fn due(&mut self, now: Instant) -> Vec<Due> {
+        self.run_detector(now);
         let settled = self.settled(now);
         let mut due = Vec::new();
         for (id, session) in &mut self.brokers {
@@ -318,6 +405,9 @@ impl Sessions {
                 continue;
             };
             session.proposing = true;
+            if let Action::Fence(reason) = action {
+                session.fenced_for = Some(reason);
+            }
             due.push(Due {
                 broker_id: *id,
                 broker_epoch: session.epoch,
@@ -356,6 +446,12 @@ impl Sessions {
                 broker_id,
                 broker_epoch,
                 no_space,
+            },
+            Action::SetDemotions => Command::SetDemotions {
+                broker_id,
+                broker_epoch,
+                demotions: (self.brokers.get(&broker_id))
+                    .map_or_else(Vec::new, |session| session.wanted_demotions().to_vec()),
             },
         }
     }

@@ -6,6 +6,7 @@ mod brokers;
 mod clock;
 mod comparisons;
 mod configs;
+mod demotions;
 mod directories;
 mod disks;
 mod histories;

@@ -224,8 +224,12 @@ impl Controller {
         let record = self.record();
         let registered = record.replicas().iter().filter_map(|id| {
             let broker = self.state.image().broker(*id)?;
-            let (epoch, eligible) = (broker.epoch, broker.in_service());
-            Some((*id, Registered { epoch, eligible }))
+            let registered = Registered {
+                epoch: broker.epoch,
+                eligible: broker.in_service(),
+                is_demoted: broker.demotion().is_some(),
+            };
+            Some((*id, registered))
         });
         Assignment {
             replicas: record.replicas().to_vec(),

@@ -51,3 +51,23 @@ impl Flushes {
         oldest.map_or(0, |started| now.ms_since(MonotonicMs(started)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_flushes_in_flight_are_tracked() {
+        let (flushes, at) = (Flushes::new(2), MonotonicMs);
+        assert_eq!(flushes.longest_ms(at(9_000)), 0);
+        flushes.during(at(1_000), || {
+            assert_eq!(flushes.longest_ms(at(1_500)), 500);
+            flushes.during(at(1_400), || {
+                assert_eq!(flushes.longest_ms(at(1_500)), 500);
+                // With all tracking slots in use, a flush still runs.
+                assert_eq!(flushes.during(at(1_450), || 7), 7);
+            });
+        });
+        assert_eq!(flushes.longest_ms(at(9_000)), 0);
+    }
+}

@@ -49,6 +49,7 @@ impl BrokerHandle {
                 let mut listeners = broker.endpoints.iter().map(|endpoint| &endpoint.listener);
                 broker.rack.as_ref() == Some(&rack.name)
                     && broker.in_service()
+                    && broker.demotion().is_none()
                     && listeners.any(|listener| *listener == rack.listener)
             })
         };

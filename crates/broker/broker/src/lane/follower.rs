@@ -79,6 +79,7 @@ impl SendQueue {
             && outbound.acks.is_empty()
             && outbound.credit == 0;
         (!idle).then(|| FollowerMessage {
+            padding: bytes::Bytes::new(),
             hello: outbound.hello.take(),
             subscribe: std::mem::take(&mut outbound.subscribes),
             acks: std::mem::take(&mut outbound.acks).into_values().collect(),

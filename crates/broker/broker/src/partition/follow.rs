@@ -27,8 +27,8 @@ pub(super) struct FollowerState {
     ack_due: bool,
     /// Whether replication is paused because an append found the disk full.
     no_space: bool,
-    /// Whether the disk was stalled at the last tick. A change is reported to the leader.
-    stalled: bool,
+    /// Whether the disk was demoted at the last tick. A change is reported to the leader.
+    is_demoted: bool,
 }
 
 impl FollowerState {
@@ -88,7 +88,7 @@ impl FollowerState {
             log_start_offset: Some(persisted_start.get()),
             unsubscribe: false,
             no_space: self.no_space,
-            stalled: cx.log.disk().space.stalled(),
+            stalled: cx.log.disk().space.is_demoted(),
             needs_producers: cx.log.get().is_some_and(Log::needs_producers),
         };
         cx.env.peers.fetchers.subscribe(leader, message);
@@ -157,7 +157,7 @@ impl FollowerState {
                 marks.flushed_offset.get()
             },
             no_space: self.no_space,
-            stalled: cx.log.disk().space.stalled(),
+            stalled: cx.log.disk().space.is_demoted(),
             confirm: self.confirm_seen,
             serves_from: serves_from.map(Offset::get),
             log_start_offset: Some(persisted_start.get()),
@@ -224,9 +224,9 @@ impl FollowerState {
         self.no_space = false;
     }
 
-    /// Returns whether the disk was stalled at the last tick.
-    pub(super) fn was_stalled(&self) -> bool {
-        self.stalled
+    /// Returns whether the disk was demoted at the last tick.
+    pub(super) fn was_demoted(&self) -> bool {
+        self.is_demoted
     }
 
     /// Resumes replication if the disk has space again, and has changes of the disk reported.
@@ -236,8 +236,8 @@ impl FollowerState {
             self.no_space = false;
             self.ack_due = true;
         }
-        if self.stalled != space.stalled() {
-            self.stalled = space.stalled();
+        if self.is_demoted != space.is_demoted() {
+            self.is_demoted = space.is_demoted();
             self.ack_due = true;
         }
     }

@@ -96,6 +96,7 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
             Registered {
                 epoch: broker.epoch,
                 eligible,
+                is_demoted: broker.demotion().is_some(),
             },
         ))
     });
@@ -125,10 +126,12 @@ fn elections(record: &PartitionRecord, broker_id: BrokerId) -> Elections {
 }
 
 /// Returns whether the metadata lets `broker` serve consumers as a follower: it is in sync and not
-/// offline, and neither the replica nor the broker is leaving.
+/// offline, the broker is not demoted, and neither the replica nor the broker is leaving.
 fn may_serve(image: &Image, record: &PartitionRecord, broker: BrokerId) -> bool {
     record.isr().contains(&broker)
         && !record.is_offline_on(broker)
         && !record.removing_replicas().contains(&broker)
-        && image.broker(broker).is_some_and(|own| own.in_service())
+        && image
+            .broker(broker)
+            .is_some_and(|own| own.in_service() && own.demotion().is_none())
 }

@@ -22,7 +22,7 @@ impl Offers {
         &self.0
     }
 
-    /// Updates this follower's offer. `is_healthy` is set if it has no known damage and no stalled
+    /// Updates this follower's offer. `is_healthy` is set if it has no known damage and no demoted
     /// disk. Returns whether the offer has changed.
     #[must_use]
     pub(super) fn update_own(&mut self, cx: Context<'_>, is_healthy: bool) -> bool {

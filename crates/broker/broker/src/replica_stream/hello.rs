@@ -35,7 +35,7 @@ pub(super) fn check(
             "the follower's broker epoch does not match the metadata",
         ));
     }
-    if hello.lane > 1 {
+    if hello.lane > crate::lane::PING_LANE {
         return Err(reject("no such lane"));
     }
     Ok((follower, incarnation))
@@ -89,6 +89,7 @@ pub(super) mod tests {
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),
             no_space: false,
+            demotions: Vec::new(),
             flags: Default::default(),
             former_directory_ids: Vec::new(),
             default_flush_mode: Default::default(),
@@ -119,7 +120,7 @@ pub(super) mod tests {
             |hello| hello.follower_broker_epoch = 6,
             |hello| hello.follower_broker_epoch = i64::MAX,
             |hello| hello.leader_id = 2,
-            |hello| hello.lane = 2,
+            |hello| hello.lane = 3,
         ];
         for change in wrong {
             let mut hello = hello();

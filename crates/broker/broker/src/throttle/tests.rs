@@ -86,6 +86,7 @@ fn broker(id: i32) -> Record {
         in_controlled_shutdown: false,
         offline_directories: Vec::new(),
         no_space: false,
+        demotions: Vec::new(),
         default_flush_mode: FlushMode::Ack,
         directory_epoch: Default::default(),
         flags: BTreeSet::new(),

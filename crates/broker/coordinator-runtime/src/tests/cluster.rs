@@ -128,6 +128,7 @@ impl Cluster {
                 in_controlled_shutdown: false,
                 offline_directories: Vec::new(),
                 no_space: false,
+                demotions: Vec::new(),
                 flags: Default::default(),
                 former_directory_ids: Vec::new(),
                 default_flush_mode: ottla_types::FlushMode::Ack,

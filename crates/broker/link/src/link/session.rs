@@ -261,6 +261,7 @@ fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
         want_shutdown: status.want_shutdown,
         offline_directories: offline.map(convert::uuid_bytes).collect(),
         no_space: status.no_space,
+        vitals: Some(link.vitals().into()),
         clock: Some(link.clock_reading().into()),
     }
 }

@@ -213,6 +213,10 @@ mod tests {
             Default::default()
         }
 
+        fn vitals(&self) -> ottla_metadata::detector::Vitals {
+            Default::default()
+        }
+
         fn persist_epoch(
             &self,
             _: BrokerEpoch,

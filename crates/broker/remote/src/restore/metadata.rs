@@ -193,6 +193,7 @@ fn broker(broker_id: BrokerId, former: &BrokerRecord) -> Record {
         in_controlled_shutdown: false,
         offline_directories: Vec::new(),
         no_space: false,
+        demotions: Vec::new(),
         directory_epoch: DirectoryEpoch::default(),
         flags: BTreeSet::new(),
         ..former.clone()

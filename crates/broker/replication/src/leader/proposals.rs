@@ -18,7 +18,6 @@ impl Leader {
             .copied()
             .filter(|member| !self.must_leave(now, *member))
             .collect();
-        self.remove_stalled(&mut proposed);
         for (broker, follower) in self.followers.iter() {
             // To join the ISR, a follower must have reached the high watermark and the start of
             // this epoch. It must also be well within the lag limit. Otherwise a follower
@@ -34,6 +33,7 @@ impl Leader {
                 proposed.insert(*broker);
             }
         }
+        self.remove_slow(&mut proposed);
         let recovered = self.recovering && self.high_watermark >= self.epoch_start_offset;
         if proposed == *committed && !recovered {
             return;
@@ -42,17 +42,14 @@ impl Leader {
         effects.push(self.proposal(isr));
     }
 
-    /// Removes followers with a stalled disk, but never below `min.insync.replicas`: that would not
-    /// unblock producers, and the disk may recover at any time (P-24).
-    fn remove_stalled(&self, members: &mut BTreeSet<BrokerId>) {
-        let stalled = self
-            .followers
-            .iter()
-            .filter(|(_, follower)| follower.stalled);
-        for (broker, _) in stalled {
-            if members.len() > self.settings.min_insync_replicas {
-                members.remove(broker);
-            }
+    /// Removes demoted followers, the furthest behind first, as long as enough members remain (P-24).
+    fn remove_slow(&self, members: &mut BTreeSet<BrokerId>) {
+        while members.len() > self.members_needed() {
+            let slow = members.iter().filter(|member| self.is_slow(**member));
+            let Some(slowest) = slow.copied().min_by_key(|member| self.stored(*member)) else {
+                return;
+            };
+            members.remove(&slowest);
         }
     }
 

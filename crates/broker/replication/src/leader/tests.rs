@@ -1,5 +1,6 @@
 //! Unit tests for individual leader rules. The model checker and the simulator test them together.
 
+mod demotions;
 mod idle;
 mod joining;
 
@@ -25,6 +26,7 @@ fn assignment(partition_epoch: i32, isr: &[BrokerId]) -> Assignment {
     let registered = Registered {
         epoch: BrokerEpoch::saturating(7),
         eligible: true,
+        is_demoted: false,
     };
     Assignment {
         replicas: vec![ME, B2, B3],

@@ -42,6 +42,7 @@ pub struct FlushJob {
     /// The state to write along with `snapshots`, if there are any.
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
+    is_awaited: bool,
 }
 
 /// The result of a [`FlushJob`], to be passed to [`Log::on_flushed`].
@@ -75,6 +76,11 @@ impl FlushDone {
 }
 
 impl FlushJob {
+    /// Returns whether acknowledgements wait for this flush, as in flush mode `ack`.
+    pub fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
     /// Returns the log generation in which this job was created.
     pub fn generation(&self) -> u64 {
         self.generation
@@ -242,6 +248,7 @@ impl Log {
             derived: Arc::clone(&self.derived),
             snapshot_state,
             snapshots,
+            is_awaited: self.config.counts_flushed_only(),
         })
     }
 

@@ -73,6 +73,7 @@ impl Broker {
 
     fn beat(&self, metadata_index: u64, ready: bool, want_shutdown: bool) -> Heartbeat {
         Heartbeat {
+            vitals: None,
             broker_id: self.id.get(),
             broker_epoch: self.epoch.get(),
             incarnation: convert::uuid_bytes(self.incarnation),

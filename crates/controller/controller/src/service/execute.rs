@@ -123,7 +123,7 @@ fn unavailable(reason: &str) -> execute_reply::Result {
 /// balancer's decisions and static controller configs.
 fn only_for_controllers(command: &Command) -> bool {
     match command {
-        Command::Bootstrap { .. } | Command::Activate { .. } => true,
+        Command::Bootstrap { .. } | Command::Activate { .. } | Command::SetDemotions { .. } => true,
         Command::Balance(BalanceCommand::Move(_) | BalanceCommand::Remove(_)) => true,
         Command::Remote(RemoteCommand::Restore(..)) => true,
         Command::AlterConfigs { alterations, .. } => alterations

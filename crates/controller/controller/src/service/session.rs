@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use ottla_metadata::sessions::Beat;
+use ottla_metadata::{detector::Vitals, sessions::Beat};
 use ottla_rpc::{
     controller::{Heartbeat, HeartbeatAccepted, HeartbeatReply, heartbeat_reply},
     convert,
@@ -128,6 +128,9 @@ impl ControllerService {
                         return;
                     }
                 };
+                if let Some(Ok(vitals)) = heartbeat.vitals.map(Vitals::try_from) {
+                    self.sessions.report(active, own.id, own.epoch, vitals);
+                }
                 self.sessions.beat(active, own.id, own.epoch, beat);
                 if let Some(reading) = heartbeat.clock {
                     self.sessions.clocks.vote(own.id, reading.into());

@@ -73,6 +73,7 @@ impl Draft<'_> {
         let flags = former.as_ref().map(|former| former.flags.clone());
         self.emit(Record::Broker(BrokerRecord {
             flags: flags.unwrap_or_default(),
+            demotions: Vec::new(),
             broker_id,
             epoch: broker_epoch,
             incarnation: registration.incarnation,
@@ -219,9 +220,14 @@ impl Draft<'_> {
         let mut live = live.clone();
         live.insert(broker_id);
         let broker = &self.image.brokers[&broker_id];
+        let electable = electable(self.image, &live);
+        let is_stuck = |leader| electable.stuck.contains(&leader);
         let changed = self.changed_partitions(
-            &electable(self.image, &live),
-            |record| record.wants_leader() && record.replicas().contains(&broker_id),
+            &electable,
+            |record| {
+                (record.wants_leader() || record.leader().is_some_and(is_stuck))
+                    && record.replicas().contains(&broker_id)
+            },
             |_, _, record, cx| {
                 record.after(Event::Replica(
                     broker_id,

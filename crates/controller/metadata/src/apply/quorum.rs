@@ -53,6 +53,7 @@ impl Draft<'_> {
                 epoch,
                 incarnation: id,
                 fenced: true,
+                demotions: Vec::new(),
                 ..broker.as_ref().clone()
             }));
         }

@@ -45,9 +45,13 @@ impl TopicRules {
 pub(crate) struct Electable {
     /// Brokers that are in service and have a live heartbeat stream.
     pub(crate) brokers: BTreeSet<BrokerId>,
-    /// Brokers with a full disk, which are elected only as a last resort (P-23).
+    /// Demoted brokers that make no progress at all, which are elected last (P-24).
+    pub(crate) stuck: BTreeSet<BrokerId>,
+    /// Brokers with a full disk, which still serve reads (P-23).
     pub(crate) full: BTreeSet<BrokerId>,
-    /// Brokers in maintenance, which are elected only before those with a full disk.
+    /// All demoted brokers. The slow ones are elected before those with a full disk.
+    pub(crate) demoted: BTreeSet<BrokerId>,
+    /// Brokers in maintenance, which are elected before all of the above.
     pub(crate) in_maintenance: BTreeSet<BrokerId>,
     /// Brokers in service without a heartbeat stream. They will soon reconnect or be fenced.
     pub(crate) disconnected: BTreeSet<BrokerId>,
@@ -60,6 +64,12 @@ impl Electable {
             electable.brokers.insert(broker.broker_id);
             if broker.no_space {
                 electable.full.insert(broker.broker_id);
+            }
+            if broker.demotion().is_some() {
+                electable.demoted.insert(broker.broker_id);
+            }
+            if broker.is_stuck() {
+                electable.stuck.insert(broker.broker_id);
             }
             if broker.has(BrokerFlag::Maintenance) {
                 electable.in_maintenance.insert(broker.broker_id);
@@ -80,13 +90,11 @@ impl Electable {
         electable
     }
 
-    /// Returns how unfit a broker is to lead: zero for most, and highest with a full disk.
-    pub(crate) fn handicap(&self, broker: BrokerId) -> u8 {
-        if self.full.contains(&broker) {
-            2
-        } else {
-            self.in_maintenance.contains(&broker).into()
-        }
+    /// Returns how unfit a broker is to lead: zero for most, and highest if it is stuck.
+    pub(crate) fn handicap(&self, broker: BrokerId) -> usize {
+        let grades = [&self.in_maintenance, &self.demoted, &self.full, &self.stuck];
+        let worst = grades.iter().rposition(|grade| grade.contains(&broker));
+        worst.map_or(0, |worst| worst + 1)
     }
 
     /// Returns the first of the fittest electable brokers in `members`.

@@ -47,7 +47,7 @@ pub(super) fn on_request(record: &mut PartitionRecord, election: Election, cx: C
 
 impl PartitionRecord {
     /// Returns the preferred replica if it can take over: it is in sync and in service, and the
-    /// leadership would not move to a full disk or a broker in maintenance.
+    /// leadership would not move to a less fit broker.
     pub(crate) fn preferred_successor(&self, electable: &Electable) -> Option<BrokerId> {
         let electable = electable.for_partition(self);
         self.replicas().first().copied().filter(|id| {
@@ -141,7 +141,8 @@ fn give_up_disk(record: &mut PartitionRecord, cx: Context<'_>) {
     }
 }
 
-/// Moves the leadership from a full disk (P-23) or a broker in maintenance to a fitter ISR member.
+/// Moves the leadership from a full disk (P-23), or from a broker that is demoted (P-24) or in
+/// maintenance, to a fitter ISR member.
 pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &Electable) {
     let electable = electable.for_partition(record);
     if let Some(leader) = record.leader()
@@ -149,6 +150,23 @@ pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &El
         && electable.handicap(successor) < electable.handicap(leader)
     {
         lead(record, successor);
+    }
+}
+
+/// Elects an ELR member in place of a leader that makes no progress and has no successor in the ISR,
+/// as if that leader had been fenced. The ELR has every committed record (KIP-966).
+pub(super) fn replace_stuck_leader(record: &mut PartitionRecord, cx: Context<'_>) {
+    if !(record.leader()).is_some_and(|leader| cx.electable.stuck.contains(&leader)) {
+        return;
+    }
+    move_leader_to_fitter(record, cx.electable);
+    let electable = cx.electable.for_partition(record);
+    let is_stuck = |id| electable.stuck.contains(&id);
+    if record.leader().is_some_and(is_stuck)
+        && let Some(successor) = electable.first_of(&record.elr().to_vec())
+        && !is_stuck(successor)
+    {
+        lead_alone(record, successor, cx.rules.min_isr_of(record));
     }
 }
 

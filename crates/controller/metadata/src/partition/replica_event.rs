@@ -3,7 +3,9 @@
 use ottla_types::{BrokerId, FlushMode};
 
 use super::context::Context;
-use super::elect::{elect, elect_with, hand_over, lead_alone, move_leader_to_fitter};
+use super::elect::{
+    elect, elect_with, hand_over, lead_alone, move_leader_to_fitter, replace_stuck_leader,
+};
 use super::leadership::ReportedLog;
 use super::membership::{Departure, leave, replace_isr};
 use super::reassignment::complete;
@@ -28,7 +30,8 @@ pub(crate) enum ReplicaEvent<'a> {
         condition: ReplicaCondition,
         mode: FlushMode,
     },
-    /// Its broker has become more or less fit to lead, by disk space or maintenance (P-23).
+    /// Its broker has become more or less fit to lead, by disk space, demotion or maintenance
+    /// (P-23, P-24).
     FitnessChanged,
     /// Its running broker found the log damaged (P-28).
     Damaged,
@@ -64,6 +67,7 @@ pub(super) fn on_event(
         ReplicaEvent::Unfenced(broker) => {
             absent::reinstate(record, broker);
             elect(record, cx);
+            replace_stuck_leader(record, cx);
             complete(record, cx);
         }
         ReplicaEvent::StorageFailed(mode) => {
@@ -80,7 +84,10 @@ pub(super) fn on_event(
             complete(record, cx);
             move_leader_to_fitter(record, cx.electable);
         }
-        ReplicaEvent::FitnessChanged => move_leader_to_fitter(record, cx.electable),
+        ReplicaEvent::FitnessChanged => {
+            move_leader_to_fitter(record, cx.electable);
+            replace_stuck_leader(record, cx);
+        }
         ReplicaEvent::Damaged => on_damage(record, broker_id, cx)?,
         ReplicaEvent::FoundLeaderStale => on_stale_leader(record, broker_id, cx)?,
         ReplicaEvent::LogEnd(log) => {

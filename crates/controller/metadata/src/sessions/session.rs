@@ -5,11 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_types::BrokerEpoch;
+use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
 use super::{Action, Beat, FenceReason, Limits, SETTLE_LIMIT};
-use crate::BrokerRecord;
+use crate::{BrokerRecord, Demotion, detector::Vitals};
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -18,6 +18,8 @@ pub(super) struct Session {
     pub(super) address: String,
     pub(super) fenced: bool,
     pub(super) stopping: bool,
+    /// See [`BrokerRecord::in_service`].
+    pub(super) in_service: bool,
     /// The metadata index at which the broker registered or was last fenced.
     pub(super) fenced_at: u64,
     pub(super) last_heartbeat: Instant,
@@ -28,7 +30,17 @@ pub(super) struct Session {
     pub(super) refused: Option<Instant>,
     /// The time since which the broker and the controller on its node have both been unreachable.
     pub(super) vanished: Option<Instant>,
+    /// Whether the broker has no stream, although its address accepted the latest probe.
+    pub(super) is_listening: bool,
+    /// Why this controller last fenced the broker, if it has.
+    pub(super) fenced_for: Option<FenceReason>,
     pub(super) beat: Option<Beat>,
+    /// `None` for a broker of release 0.2.0.
+    pub(super) vitals: Option<Vitals>,
+    /// As committed.
+    pub(super) demotions: Vec<Demotion>,
+    /// The demotions that it should have, if the detector's latest round has judged it.
+    pub(super) verdict: Option<Vec<Demotion>>,
     /// The log directories that the metadata lists as healthy.
     pub(super) healthy: BTreeSet<Uuid>,
     pub(super) no_space: bool,
@@ -49,6 +61,7 @@ impl Session {
             address: record.replication_address.clone(),
             fenced: record.fenced,
             stopping: record.in_controlled_shutdown,
+            in_service: record.in_service(),
             fenced_at: u64::try_from(record.epoch.get()).unwrap_or(0),
             last_heartbeat: now,
             excused: Duration::ZERO,
@@ -56,7 +69,12 @@ impl Session {
             broke: None,
             refused: None,
             vanished: None,
+            is_listening: false,
+            fenced_for: None,
             beat: None,
+            vitals: None,
+            demotions: Vec::new(),
+            verdict: None,
             healthy: BTreeSet::new(),
             no_space: record.no_space,
             wants_election: false,
@@ -72,7 +90,14 @@ impl Session {
     pub(super) fn follow(&mut self, record: &BrokerRecord) {
         self.fenced = record.fenced;
         self.stopping = record.in_controlled_shutdown;
+        self.in_service = record.in_service();
         self.no_space = record.no_space;
+        if self.demotions != record.demotions {
+            (self.demotions, self.verdict) = (record.demotions.clone(), None);
+        }
+        if record.fenced {
+            self.vitals = None;
+        }
         let healthy = record.directory_ids.iter();
         self.healthy = healthy
             .filter(|directory| !record.offline_directories.contains(directory))
@@ -114,7 +139,7 @@ impl Session {
                 return settled.then_some(Action::Fence(gone));
             }
         }
-        if self.streams == 0 || self.is_quiet(limits, now) {
+        if !self.is_live(limits, now) {
             return None;
         }
         // Commit disk changes before unfencing. They trigger elections, so they also wait for the
@@ -128,6 +153,9 @@ impl Session {
                 // connect.
                 let again = !self.stopping || self.leads_nothing_at.is_none();
                 return (again && settled).then_some(Action::BeginShutdown);
+            }
+            if self.wanted_demotions() != self.demotions && settled {
+                return Some(Action::SetDemotions);
             }
             return self.wants_election.then_some(Action::Unfence);
         }
@@ -144,9 +172,37 @@ impl Session {
         (no_space != self.no_space).then_some(Action::ReportSpace { no_space })
     }
 
-    /// Returns whether the broker has missed several heartbeats, which excludes it from elections.
-    pub(super) fn is_quiet(&self, limits: &Limits, now: Instant) -> bool {
-        now >= self.last_heartbeat + limits.session * 5 / 8
+    pub(super) fn wanted_demotions(&self) -> &[Demotion] {
+        self.verdict.as_ref().unwrap_or(&self.demotions)
+    }
+
+    /// Returns whether the broker has a stream, and has not missed several heartbeats.
+    pub(super) fn is_live(&self, limits: &Limits, now: Instant) -> bool {
+        self.streams > 0 && now < self.last_heartbeat + limits.quiet()
+    }
+
+    /// Returns whether the broker should be sending heartbeats. A fencing for silence does not end
+    /// that, because the fault may be this controller's.
+    pub(super) fn is_expected(&self) -> bool {
+        let was_silent = self.fenced_for == Some(FenceReason::SessionExpired);
+        !self.stopping && (!self.fenced || was_silent)
+    }
+
+    /// Returns whether the heartbeats have stopped without evidence that the process has.
+    pub(super) fn is_missed(&self, limits: &Limits, now: Instant) -> bool {
+        let is_silent = now >= self.last_heartbeat + limits.quiet() + self.excused;
+        let is_shut_out =
+            self.is_listening && (self.broke).is_some_and(|at| now >= at + limits.grace / 2);
+        self.refused.is_none() && (is_silent || is_shut_out)
+    }
+
+    /// Returns whether the broker has reported a probe of `peer` that is unanswered after `limit`.
+    pub(super) fn has_waited_for(&self, peer: BrokerId, limit: Duration) -> bool {
+        let link = self
+            .vitals
+            .as_ref()
+            .and_then(|vitals| vitals.links.get(&peer));
+        link.is_some_and(|link| Duration::from_millis(link.waiting_ms) >= limit)
     }
 
     pub(super) fn gone(

@@ -1,5 +1,6 @@
 //! Tests of when brokers are fenced, unfenced and allowed to shut down.
 
+mod resignations;
 mod timeouts;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         in_controlled_shutdown: false,
         offline_directories: Vec::new(),
         no_space: false,
+        demotions: Vec::new(),
         flags: Default::default(),
         former_directory_ids: Vec::new(),
         default_flush_mode: ottla_types::FlushMode::Ack,
@@ -107,6 +109,7 @@ fn fences(due: &[Due]) -> Vec<(BrokerId, FenceReason)> {
         Action::Unfence
         | Action::BeginShutdown
         | Action::FailDirectories
+        | Action::SetDemotions
         | Action::ReportSpace { .. } => None,
     });
     gone.collect()

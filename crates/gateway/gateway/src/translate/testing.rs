@@ -30,6 +30,7 @@ pub fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
             in_controlled_shutdown: false,
             offline_directories: Vec::new(),
             no_space: false,
+            demotions: Vec::new(),
             flags: Default::default(),
             former_directory_ids: Vec::new(),
             default_flush_mode: ottla_types::FlushMode::Ack,

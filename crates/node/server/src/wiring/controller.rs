@@ -11,13 +11,15 @@ const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
 /// Static configs of a dedicated controller that apply to all brokers if they are safer (P-47).
 const SAFETY_KEYS: [&str; 2] = ["delete.topic.enable", "min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
-const FILE_KEYS: [&str; 8] = [
+const FILE_KEYS: [&str; 10] = [
     "ottla.balancer.bytes.per.second",
     "ottla.balancer.delay.ms",
     "ottla.balancer.disk.percent.max",
     "ottla.balancer.enable",
     "ottla.balancer.moves.max",
     "ottla.balancer.repair.delay.ms",
+    "ottla.demotion.disk.latency.ms",
+    "ottla.demotion.link.latency.ms",
     "ottla.partitions.max",
     "unclean.leader.election.enable",
 ];

@@ -20,6 +20,7 @@ pub(super) fn replicate() -> Result<Iteration> {
     let registered = Registered {
         epoch: BrokerEpoch::ZERO,
         eligible: true,
+        is_demoted: false,
     };
     let assignment = Assignment {
         replicas: brokers.to_vec(),

@@ -1,0 +1,48 @@
+//! The gauges of a broker's shards and links, which the tasks of `vitals.rs` feed (ADR 58).
+//!
+//! # Invariant
+//! Reading them waits for no disk, shard or runtime, so a heartbeat can report that those hang.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use ottla_metadata::detector::{DiskReading, Gauge, Vitals};
+use ottla_types::{BrokerId, MonotonicMs};
+
+use crate::disk::{Disks, PROBE_INTERVAL_MS};
+
+pub(crate) struct Gauges {
+    pub(crate) shards: Mutex<Gauge>,
+    /// One for each broker that is being pinged.
+    pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,
+}
+
+impl Default for Gauges {
+    fn default() -> Gauges {
+        Gauges {
+            shards: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
+            links: Mutex::default(),
+        }
+    }
+}
+
+impl Gauges {
+    pub(crate) fn read(&self, disks: &Disks, now: MonotonicMs) -> Vitals {
+        let working = disks.iter().filter(|disk| !disk.log_dir.failed());
+        let disks = working.map(|disk| DiskReading {
+            directory_id: disk.opened.directory_id,
+            path: disk.log_dir.path().display().to_string(),
+            reading: disk.reading(now),
+        });
+        let mut vitals = Vitals {
+            disks: disks.collect(),
+            shards: self.shards.lock().read(now),
+            links: BTreeMap::new(),
+        };
+        for (peer, gauge) in self.links.lock().iter() {
+            vitals.links.insert(*peer, gauge.read(now));
+        }
+        vitals
+    }
+}

@@ -1,0 +1,91 @@
+//! Pings another broker on a replica stream of its own, so that the ping passes the same listener,
+//! login and handshake as replication (ADR 58).
+
+use bytes::Bytes;
+use futures::channel::{mpsc, oneshot};
+use tracing::debug;
+
+use ottla_rpc::{
+    replication::{FollowerMessage, LeaderMessage},
+    stream::Messages,
+};
+use ottla_types::BrokerId;
+
+use super::Fetchers;
+use crate::lane::PING_LANE;
+
+/// More than an Ethernet frame holds, so that a path which drops full packets fails.
+const PADDING: &[u8] = &[0; 2_048];
+/// One in this many pings is padded.
+const PADDED_EVERY: u64 = 5;
+
+/// A ping that the simulator must carry to `peer` and back. Dropping `reply` fails it.
+pub struct Ping {
+    pub peer: BrokerId,
+    pub reply: oneshot::Sender<()>,
+}
+
+/// The pings to one broker.
+pub(crate) struct Pinger {
+    peer: BrokerId,
+    sent: u64,
+    /// Taken during a ping, so that the next one reconnects if that is abandoned.
+    stream: Option<Stream>,
+}
+
+struct Stream {
+    requests: mpsc::Sender<FollowerMessage>,
+    responses: Messages<LeaderMessage>,
+}
+
+impl Pinger {
+    pub(crate) fn new(peer: BrokerId) -> Pinger {
+        let (sent, stream) = (0, None);
+        Pinger { peer, sent, stream }
+    }
+
+    /// Returns whether the broker has responded. It may never return.
+    pub(crate) async fn ping(&mut self, fetchers: &Fetchers) -> bool {
+        let peer = self.peer;
+        if fetchers.runtime.is_none() {
+            let (reply, response) = oneshot::channel();
+            fetchers.driven_pings.lock().push(Ping { peer, reply });
+            return response.await.is_ok();
+        }
+        let result = self.exchange(fetchers).await;
+        (result.inspect_err(|error| debug!(%peer, %error, "ping failed"))).is_ok()
+    }
+
+    async fn exchange(&mut self, fetchers: &Fetchers) -> Result<(), super::StreamError> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => Stream::open(fetchers, self.peer).await?,
+        };
+        // The count stays during failures, so that a padded ping is retried with its padding.
+        let is_padded = self.sent.is_multiple_of(PADDED_EVERY);
+        stream.requests.try_send(FollowerMessage {
+            padding: Bytes::from_static(if is_padded { PADDING } else { &[] }),
+            ..FollowerMessage::default()
+        })?;
+        let response = stream.responses.message().await?;
+        response.ok_or("the stream has ended")?;
+        (self.stream, self.sent) = (Some(stream), self.sent + 1);
+        Ok(())
+    }
+}
+
+impl Stream {
+    async fn open(fetchers: &Fetchers, peer: BrokerId) -> Result<Stream, super::StreamError> {
+        let target = fetchers.target(peer).ok_or("not registered")?;
+        let (mut requests, outbound) = mpsc::channel(1);
+        requests.try_send(FollowerMessage {
+            hello: Some(fetchers.hello(peer, PING_LANE, &target)),
+            ..FollowerMessage::default()
+        })?;
+        let responses = fetchers.open(peer, &target, Box::pin(outbound)).await?;
+        Ok(Stream {
+            requests,
+            responses,
+        })
+    }
+}

@@ -1,0 +1,104 @@
+//! Probes one disk, notices when it hangs, and applies the controller's verdict on it (P-24, P-60).
+//!
+//! # Invariants
+//! * Nothing here waits for the disk.
+//! * Giving up on a stalled disk takes no partition offline.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::{info, warn};
+
+use ottla_metadata::Demotion;
+use ottla_types::Level;
+
+use crate::{
+    disk::{Disk, PROBE_INTERVAL_MS},
+    disk_faults::on_disk_changed,
+    handle::Shared,
+    mailbox::Input,
+};
+
+/// The disk is checked this often between two probes.
+const CHECKS_PER_PROBE: u64 = 2;
+
+/// Runs until the log directory fails.
+pub(crate) async fn watch_disk(shared: Arc<Shared>, disk: Arc<Disk>) {
+    let interval = Duration::from_millis(PROBE_INTERVAL_MS / CHECKS_PER_PROBE);
+    let mut checks = 0_u64;
+    while !disk.log_dir.failed() {
+        if checks.is_multiple_of(CHECKS_PER_PROBE) {
+            start_probe(&shared, &disk);
+        }
+        check(&shared, &disk);
+        shared.clock.sleep(interval).await;
+        checks += 1;
+    }
+    disk.failed.notify_one();
+}
+
+fn start_probe(shared: &Shared, disk: &Arc<Disk>) {
+    let (clock, probed) = (shared.clock.clone(), Arc::downgrade(disk));
+    {
+        let mut gauge = disk.gauge.lock();
+        if gauge.is_waiting() {
+            return;
+        }
+        gauge.begin(clock.now());
+    }
+    disk.flush_pool.submit(move || {
+        if let Some(disk) = probed.upgrade() {
+            // An error either fails the directory, or comes from a full disk, which did respond.
+            let _ = disk.log_dir.probe();
+            disk.gauge.lock().end(clock.now());
+        }
+    });
+}
+
+fn check(shared: &Shared, disk: &Disk) {
+    let waiting_ms = disk.reading(shared.clock.now()).waiting_ms;
+    let is_stalled = waiting_ms >= shared.config.server.cluster.broker_session_timeout_ms;
+    if is_stalled && is_due_for_repair(shared, disk, waiting_ms) {
+        (disk.log_dir).give_up("stalled for ottla.balancer.repair.delay.ms");
+    }
+    let is_demoted = is_demoted(shared, disk, is_stalled);
+    let was_stalled = disk.space.stalled();
+    if (is_stalled, is_demoted) == (was_stalled, disk.space.is_demoted()) {
+        return;
+    }
+    let path = disk.log_dir.path().display();
+    match (was_stalled, is_stalled) {
+        (false, true) => warn!(%path, waiting_ms, "disk has stalled"),
+        (true, false) => info!(%path, "disk has recovered from a stall"),
+        (false, false) | (true, true) => {}
+    }
+    disk.space.set_stalled(is_stalled);
+    disk.space.set_demoted(is_demoted);
+    on_disk_changed(shared);
+    shared.router.post_all(|| Input::SpaceChanged);
+}
+
+/// Level 1 has no demotions, so there a disk gives up its roles while it is stalled.
+fn is_demoted(shared: &Shared, disk: &Disk, is_stalled: bool) -> bool {
+    let image = shared.image.load();
+    if image.level() < Level::V2 {
+        return is_stalled;
+    }
+    let names_disk = |demotion: &Demotion| demotion.directory == Some(disk.opened.directory_id);
+    (image.broker(shared.config.broker_id)).is_some_and(|own| own.demotions.iter().any(names_disk))
+}
+
+/// Returns whether a stalled disk should count as failed, so that its replicas are rebuilt on others.
+fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
+    let (image, broker_id) = (shared.image.load(), shared.config.broker_id);
+    let settings = image.balancer_settings();
+    let has_other_leader = |id| {
+        let record = image.partition(id);
+        record.is_none_or(|record| record.leader().is_some_and(|leader| leader != broker_id))
+    };
+    settings.is_enabled
+        && Duration::from_millis(stalled_ms) >= settings.repair_delay
+        && !disk.log_dir.failed()
+        && shared.any_disk(|other| other.number != disk.number && other.accepts_logs())
+        && (shared.registry.all().values())
+            .all(|handle| handle.disk() != disk.number || has_other_leader(handle.id))
+}

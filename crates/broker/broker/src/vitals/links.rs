@@ -1,0 +1,104 @@
+//! Pings every other broker in service, on the path that replication takes.
+//!
+//! # Invariant
+//! A link's gauge covers one stretch in which both brokers are in service. What a broker missed while
+//! it was down does not count against it afterwards.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+
+use ottla_metadata::{BrokerRecord, Image, detector::Gauge};
+use ottla_types::{BrokerEpoch, BrokerId, Level};
+
+use crate::{
+    handle::Shared,
+    replica_fetcher::{Fetchers, ping::Pinger},
+};
+
+/// The pause after each ping.
+const INTERVAL_MIN_MS: u64 = 200;
+/// In a large cluster the pause grows by this for each broker, up to a slot.
+const INTERVAL_PER_BROKER_MS: u64 = 20;
+/// The slowest ping in this time counts, so that a peer which stops in every second is slow.
+const SLOT_MS: u64 = 1_000;
+
+/// One registration of another broker.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Peer {
+    broker_id: BrokerId,
+    epoch: BrokerEpoch,
+}
+
+pub(crate) async fn watch_links(shared: Arc<Shared>, fetchers: Arc<Fetchers>) {
+    let (mut watched, mut watches) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let new_peer = |image: &Image, watched: &BTreeSet<BrokerId>| {
+            peers(&shared, image).find(|peer| !watched.contains(&peer.broker_id))
+        };
+        while let Some(peer) = new_peer(&shared.image.load(), &watched) {
+            watched.insert(peer.broker_id);
+            watches.push(watch(&shared, &fetchers, peer));
+        }
+        let ended = tokio::select! {
+            biased;
+            Some(ended) = watches.next() => ended,
+            () = shared.image.until(|image| new_peer(image, &watched).is_some()) => continue,
+        };
+        watched.remove(&ended);
+    }
+}
+
+fn peers<'a>(shared: &'a Shared, image: &'a Image) -> impl Iterator<Item = Peer> + 'a {
+    let peer = |record: &Arc<BrokerRecord>| Peer {
+        broker_id: record.broker_id,
+        epoch: record.epoch,
+    };
+    (image.brokers.values().map(peer)).filter(move |peer| is_watched(shared, image, *peer))
+}
+
+fn is_watched(shared: &Shared, image: &Image, peer: Peer) -> bool {
+    let serves = |broker_id, epoch: Option<BrokerEpoch>| {
+        (image.broker(broker_id))
+            .is_some_and(|record| record.in_service() && Some(record.epoch) == epoch)
+    };
+    peer.broker_id != shared.config.broker_id
+        && serves(shared.config.broker_id, shared.link.broker_epoch())
+        && serves(peer.broker_id, Some(peer.epoch))
+        && image.level() >= Level::V2
+}
+
+/// Pings a broker until it or this one leaves service, and returns its id.
+async fn watch(shared: &Shared, fetchers: &Fetchers, peer: Peer) -> BrokerId {
+    let links = &shared.gauges.links;
+    links.lock().insert(peer.broker_id, Gauge::new(SLOT_MS));
+    tokio::select! {
+        biased;
+        () = shared.image.until(|image| !is_watched(shared, image, peer)) => {}
+        () = ping_forever(shared, fetchers, peer.broker_id) => {}
+    }
+    links.lock().remove(&peer.broker_id);
+    peer.broker_id
+}
+
+async fn ping_forever(shared: &Shared, fetchers: &Fetchers, peer: BrokerId) {
+    let clock = &shared.clock;
+    let limit = Duration::from_millis(shared.config.server.cluster.broker_session_timeout_ms);
+    let record = |change: fn(&mut Gauge, _)| {
+        if let Some(gauge) = shared.gauges.links.lock().get_mut(&peer) {
+            change(gauge, clock.now());
+        }
+    };
+    let mut pinger = Pinger::new(peer);
+    loop {
+        record(Gauge::begin);
+        let ping = clock.timeout_at(clock.instant() + limit, pinger.ping(fetchers));
+        // An old connection can outlive the means to open a new one, such as a certificate.
+        if matches!(ping.await, Ok(true)) && (!fetchers.follows(peer) || fetchers.is_up(peer)) {
+            record(Gauge::end);
+        }
+        let brokers = shared.image.load().brokers.len() as u64;
+        let pause_ms = (brokers * INTERVAL_PER_BROKER_MS).clamp(INTERVAL_MIN_MS, SLOT_MS);
+        clock.sleep(Duration::from_millis(pause_ms)).await;
+    }
+}

@@ -1,0 +1,47 @@
+//! A write and a sync that show how fast a log directory is, even while it is idle (ADR 58).
+
+use std::{path::Path, sync::Arc};
+
+use parking_lot::Mutex;
+
+use crate::{
+    dir_state::DirState,
+    error::DiskError,
+    files::{Access, File, Files, write_bytes_at},
+};
+
+/// The file has this name only for a moment, so it needs no format and no cleanup.
+const NAME: &str = ".ottla-probe";
+
+#[derive(Debug)]
+pub(super) struct Probe {
+    /// Without the cache of descriptors, which reopens files by name.
+    files: Arc<dyn Files>,
+    file: Mutex<Option<Arc<dyn File>>>,
+}
+
+impl Probe {
+    pub(super) fn new(files: Arc<dyn Files>) -> Probe {
+        let file = Mutex::default();
+        Probe { files, file }
+    }
+
+    pub(super) fn run(&self, state: &DirState) -> Result<(), DiskError> {
+        state.ensure_online()?;
+        let path = state.path.join(NAME);
+        let file = self.open(state, &path)?;
+        state.check_write("write", &path, write_bytes_at(&*file, &[0], 0))?;
+        // Unlike a log's sync, this one loses nothing on a full disk.
+        state.check_write("sync", &path, file.sync())
+    }
+
+    fn open(&self, state: &DirState, path: &Path) -> Result<Arc<dyn File>, DiskError> {
+        let mut file = self.file.lock();
+        if let Some(file) = &*file {
+            return Ok(Arc::clone(file));
+        }
+        let created = state.check_read("create", path, self.files.open(path, Access::Replace))?;
+        state.check_write("remove", path, self.files.remove_file(path))?;
+        Ok(Arc::clone(file.insert(created)))
+    }
+}

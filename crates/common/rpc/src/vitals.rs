@@ -1,0 +1,74 @@
+//! Conversions between a broker's measurements and the messages of `proto/controller.proto`.
+
+use ottla_metadata::detector::{DiskReading, Reading, Recent, Vitals};
+use ottla_types::BrokerId;
+
+use crate::{
+    controller::{self as proto, reading, vitals},
+    convert::{self, Malformed},
+};
+
+impl From<Vitals> for proto::Vitals {
+    fn from(measured: Vitals) -> Self {
+        let disk = |disk: DiskReading| vitals::Disk {
+            directory_id: convert::uuid_bytes(disk.directory_id),
+            path: disk.path,
+            reading: Some(disk.reading.into()),
+        };
+        let link = |(peer, reading): (BrokerId, Reading)| vitals::Link {
+            broker_id: peer.get(),
+            reading: Some(reading.into()),
+        };
+        proto::Vitals {
+            disks: measured.disks.into_iter().map(disk).collect(),
+            shards: Some(measured.shards.into()),
+            links: measured.links.into_iter().map(link).collect(),
+        }
+    }
+}
+
+impl TryFrom<proto::Vitals> for Vitals {
+    type Error = Malformed;
+
+    fn try_from(message: proto::Vitals) -> Result<Self, Malformed> {
+        let mut measured = Vitals {
+            shards: convert::required(message.shards, "shards")?.into(),
+            ..Vitals::default()
+        };
+        for disk in message.disks {
+            measured.disks.push(DiskReading {
+                directory_id: convert::uuid(&disk.directory_id, "directory_id")?,
+                path: disk.path,
+                reading: convert::required(disk.reading, "reading")?.into(),
+            });
+        }
+        for link in message.links {
+            let peer = convert::required(BrokerId::new(link.broker_id), "broker_id")?;
+            let reading = convert::required(link.reading, "reading")?;
+            measured.links.insert(peer, reading.into());
+        }
+        Ok(measured)
+    }
+}
+
+impl From<Reading> for proto::Reading {
+    fn from(Reading { recent, waiting_ms }: Reading) -> Self {
+        let recent = recent.map(|recent| reading::Recent {
+            least_ms: recent.least_ms,
+            median_ms: recent.median_ms,
+            high_ms: recent.high_ms,
+        });
+        proto::Reading { recent, waiting_ms }
+    }
+}
+
+impl From<proto::Reading> for Reading {
+    fn from(proto::Reading { recent, waiting_ms }: proto::Reading) -> Self {
+        let recent = recent.map(|recent| Recent {
+            least_ms: recent.least_ms,
+            median_ms: recent.median_ms,
+            high_ms: recent.high_ms,
+        });
+        Reading { recent, waiting_ms }
+    }
+}

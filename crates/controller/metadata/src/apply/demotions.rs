@@ -1,0 +1,45 @@
+//! Stores the detector's verdicts, and moves leaderships accordingly (ADR 58).
+//!
+//! # Invariant
+//! A demotion takes no replica out of an ISR. The leaders do that, where enough members remain
+//! (P-24).
+
+use std::collections::BTreeSet;
+
+use ottla_types::{BrokerEpoch, BrokerId};
+
+use super::Draft;
+use crate::elections::electable;
+use crate::partition::{Event, ReplicaEvent};
+use crate::{BrokerRecord, Demotion, Outcome, Record};
+
+impl Draft<'_> {
+    pub(super) fn set_demotions(
+        &mut self,
+        broker_id: BrokerId,
+        broker_epoch: BrokerEpoch,
+        demotions: &[Demotion],
+        live: &BTreeSet<BrokerId>,
+    ) -> Outcome {
+        let broker = match self.current(broker_id, broker_epoch) {
+            Ok(broker) => broker,
+            Err(error) => return Outcome::Refused(error),
+        };
+        if broker.demotions == demotions {
+            return Outcome::Done;
+        }
+        self.emit(Record::Broker(BrokerRecord {
+            demotions: demotions.to_vec(),
+            ..broker.clone()
+        }));
+        let changed = self.changed_partitions(
+            &electable(self.image, live),
+            |record| record.is_complete_on(broker_id),
+            |_, _, record, cx| {
+                record.after(Event::Replica(broker_id, ReplicaEvent::FitnessChanged, cx))
+            },
+        );
+        self.emit_partitions(changed);
+        Outcome::Done
+    }
+}

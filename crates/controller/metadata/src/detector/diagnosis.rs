@@ -1,0 +1,249 @@
+//! Finds the brokers and disks that hold up the others, from one set of reports. It has no memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+use ottla_types::{BrokerId, DemotionCause};
+
+use super::{
+    comparison::{Finding, Standing, Thresholds},
+    gauge::{DiskReading, Reading, Vitals},
+};
+use crate::Demotion;
+
+/// A broker, or one of its several log directories.
+pub(super) type Subject = (BrokerId, Option<Uuid>);
+
+/// Why a subject should be demoted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Symptom {
+    pub(super) cause: DemotionCause,
+    pub(super) evidence: String,
+}
+
+/// A broker in service whose heartbeats arrive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Report<'a> {
+    pub(crate) broker_id: BrokerId,
+    pub(crate) vitals: &'a Vitals,
+    /// As committed.
+    pub(crate) demotions: &'a [Demotion],
+}
+
+/// What one diagnosis works from.
+pub(super) struct Diagnosis<'a> {
+    pub(super) reports: &'a [Report<'a>],
+    pub(super) disks: Thresholds,
+    pub(super) links: Thresholds,
+    /// The node of the active controller, which is spared if the blame is even.
+    pub(super) controller: Option<BrokerId>,
+}
+
+/// One direction of the path between two brokers.
+#[derive(Clone, Copy)]
+struct Link {
+    from: BrokerId,
+    to: BrokerId,
+    reading: Reading,
+}
+
+/// One broker's part in the bad links.
+#[derive(Default)]
+struct Blame {
+    /// The brokers at their other ends.
+    peers: BTreeSet<BrokerId>,
+    /// The number of those that call this one in vain.
+    callers: usize,
+}
+
+impl Link {
+    fn touches(&self, broker_id: BrokerId) -> bool {
+        self.from == broker_id || self.to == broker_id
+    }
+}
+
+impl Report<'_> {
+    fn standing(&self, directory: Option<Uuid>) -> Standing {
+        let mut demotions = self.demotions.iter();
+        match demotions.any(|demotion| demotion.directory == directory) {
+            true => Standing::Demoted,
+            false => Standing::Trusted,
+        }
+    }
+
+    /// Returns what is demoted for a disk: a single disk stands for its broker.
+    fn directory(&self, disk: &DiskReading) -> Option<Uuid> {
+        (self.vitals.disks.len() > 1).then_some(disk.directory_id)
+    }
+}
+
+impl Diagnosis<'_> {
+    /// Returns each subject's gravest symptom. A hung disk also blocks the shards, so it comes first.
+    pub(super) fn symptoms(&self) -> BTreeMap<Subject, Symptom> {
+        let mut found = Vec::new();
+        if self.reports.len() > 1 {
+            self.find_disks(&mut found);
+            self.find_links(&mut found);
+            self.find_blocked(&mut found);
+        }
+        let mut gravest = BTreeMap::<Subject, Symptom>::new();
+        for (subject, symptom) in found {
+            if (gravest.get(&subject)).is_none_or(|known| symptom.cause.outweighs(known.cause)) {
+                gravest.insert(subject, symptom);
+            }
+        }
+        gravest
+    }
+
+    fn others(&self, of: BrokerId) -> impl Iterator<Item = &Report<'_>> {
+        (self.reports.iter()).filter(move |report| report.broker_id != of)
+    }
+
+    fn find_disks(&self, found: &mut Vec<(Subject, Symptom)>) {
+        for report in self.reports {
+            for disk in &report.vitals.disks {
+                let directory = report.directory(disk);
+                let standing = report.standing(directory);
+                if !self.disks.is_exceeded(disk.reading, standing) {
+                    continue;
+                }
+                let others = self.disks_to_compare(report.broker_id);
+                let path = &disk.path;
+                let symptom = match self.disks.judge(disk.reading, standing, &others) {
+                    None => continue,
+                    Some(Finding::Hung { waiting_ms }) => Symptom {
+                        cause: DemotionCause::HungDisk,
+                        evidence: format!("a sync of {path} has not ended after {waiting_ms} ms"),
+                    },
+                    Some(Finding::Slow { own_ms, others_ms }) => Symptom {
+                        cause: DemotionCause::SlowDisk,
+                        evidence: format!(
+                            "a sync of {path} takes {own_ms} ms, and at most {others_ms} ms on the \
+                             other brokers"
+                        ),
+                    },
+                };
+                found.push(((report.broker_id, directory), symptom));
+            }
+        }
+    }
+
+    /// A demoted disk must not hide a second one that becomes slow, as long as at least half of the
+    /// brokers would keep their roles.
+    fn disks_to_compare(&self, broker_id: BrokerId) -> Vec<Reading> {
+        let mut readings = Vec::new();
+        let trusted = self
+            .others(broker_id)
+            .filter(|other| other.demotions.is_empty());
+        let has_majority = 2 * trusted.count() >= self.reports.len();
+        for other in self.others(broker_id) {
+            for disk in &other.vitals.disks {
+                let is_demoted = other.standing(other.directory(disk)) == Standing::Demoted;
+                if !is_demoted || !has_majority {
+                    readings.push(disk.reading);
+                }
+            }
+        }
+        readings
+    }
+
+    fn find_blocked(&self, found: &mut Vec<(Subject, Symptom)>) {
+        for report in self.reports {
+            let own = report.vitals.shards;
+            if own.waiting_ms < self.disks.hang_ms {
+                continue;
+            }
+            let others = self.others(report.broker_id);
+            let others = Vec::from_iter(others.map(|other| other.vitals.shards));
+            if let Some(Finding::Hung { waiting_ms }) =
+                self.disks.judge(own, report.standing(None), &others)
+            {
+                let symptom = Symptom {
+                    cause: DemotionCause::Blocked,
+                    evidence: format!("a shard has handled nothing for {waiting_ms} ms"),
+                };
+                found.push(((report.broker_id, None), symptom));
+            }
+        }
+    }
+
+    /// A bad link has two ends. Blames the broker with the most bad links, and repeats without it.
+    fn find_links(&self, found: &mut Vec<(Subject, Symptom)>) {
+        let is_reported = |id| self.reports.iter().any(|report| report.broker_id == id);
+        let mut links = Vec::new();
+        for report in self.reports {
+            let from = report.broker_id;
+            let own = (report.vitals.links.iter()).filter(|(to, _)| is_reported(**to));
+            links.extend(own.map(|(&to, &reading)| Link { from, to, reading }));
+        }
+        // Readings of one fault arrive at different times, so a link is bad before it convicts.
+        let Thresholds { floor_ms, hang_ms } = self.links;
+        let is_dead = |reading: Reading| reading.waiting_ms >= hang_ms / 2;
+        let is_slow = |reading: Reading| {
+            reading
+                .recent
+                .is_some_and(|recent| recent.median_ms >= floor_ms)
+        };
+        for is_bad in [&is_dead as &dyn Fn(Reading) -> bool, &is_slow] {
+            while let Some(suspect) = self.most_to_blame(&links, is_bad)
+                && let Some(symptom) = self.judge_links(suspect, &links)
+            {
+                found.push(((suspect.broker_id, None), symptom));
+                links.retain(|link| !link.touches(suspect.broker_id));
+            }
+        }
+    }
+
+    /// Of two brokers with one bad link between them, this picks the one that cannot be called: it can
+    /// still follow the other.
+    fn most_to_blame(
+        &self,
+        links: &[Link],
+        is_bad: &dyn Fn(Reading) -> bool,
+    ) -> Option<&Report<'_>> {
+        let mut blames = BTreeMap::<BrokerId, Blame>::new();
+        for link in links.iter().filter(|link| is_bad(link.reading)) {
+            blames.entry(link.from).or_default().peers.insert(link.to);
+            let callee = blames.entry(link.to).or_default();
+            callee.peers.insert(link.from);
+            callee.callers += 1;
+        }
+        let rank = |report: &Report<'_>| {
+            let (id, blame) = (report.broker_id, blames.get(&report.broker_id)?);
+            let is_demoted = report.standing(None) == Standing::Demoted;
+            let is_spared = self.controller == Some(id);
+            Some((blame.peers.len(), is_demoted, blame.callers, !is_spared, id))
+        };
+        (self.reports.iter().max_by_key(|report| rank(report))).filter(|_| !blames.is_empty())
+    }
+
+    fn judge_links(&self, suspect: &Report<'_>, links: &[Link]) -> Option<Symptom> {
+        let (id, standing) = (suspect.broker_id, suspect.standing(None));
+        let others = links.iter().filter(|link| !link.touches(id));
+        let others = Vec::from_iter(others.map(|link| link.reading));
+        let judge = |link: &Link| {
+            let Link { from, to, reading } = *link;
+            Some(match self.links.judge(reading, standing, &others)? {
+                Finding::Hung { waiting_ms } => Symptom {
+                    cause: DemotionCause::Unreachable,
+                    evidence: format!(
+                        "broker {from} has had no response from broker {to} for {waiting_ms} ms"
+                    ),
+                },
+                Finding::Slow { own_ms, others_ms } => Symptom {
+                    cause: DemotionCause::SlowResponses,
+                    evidence: format!(
+                        "broker {from} waits {own_ms} ms for broker {to}, and the other brokers at \
+                         most {others_ms} ms for each other"
+                    ),
+                },
+            })
+        };
+        let symptoms = links
+            .iter()
+            .filter(|link| link.touches(id))
+            .filter_map(judge);
+        symptoms.max_by_key(|symptom| symptom.cause.is_hang())
+    }
+}

@@ -1,0 +1,183 @@
+//! The latency of one repeated probe, as a broker measures and reports it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use uuid::Uuid;
+
+use ottla_types::{BrokerId, MonotonicMs};
+
+/// Something is slow only if this many slots in a row are.
+const RUN_SLOTS: usize = 7;
+/// The number of slots by which it serves as a comparison for others.
+const HISTORY_SLOTS: usize = 2 * RUN_SLOTS;
+/// A long probe fills several slots, but one alone never makes a run.
+const PROBE_SLOTS_MAX: u64 = 4;
+
+/// What a broker reports in each heartbeat about its own progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Vitals {
+    /// The time to write and sync a page, for each log directory that has not failed.
+    pub disks: Vec<DiskReading>,
+    /// The time until all shards have handled a message.
+    pub shards: Reading,
+    /// The round trip on the replication path to each other broker in service.
+    pub links: BTreeMap<BrokerId, Reading>,
+}
+
+/// The latency of one log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskReading {
+    pub directory_id: Uuid,
+    pub path: String,
+    pub reading: Reading,
+}
+
+/// The state of a [`Gauge`] at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reading {
+    /// `None` until the first probe has completed.
+    pub recent: Option<Recent>,
+    /// For how long the present probe has gone unanswered; zero between two probes.
+    pub waiting_ms: u64,
+}
+
+/// Statistics of the last completed probes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Recent {
+    /// The lowest of the last seven slots; zero while there are fewer.
+    pub least_ms: u64,
+    /// The median of the last seven slots.
+    pub median_ms: u64,
+    /// The second highest of the last fourteen slots; the highest while there are few.
+    pub high_ms: u64,
+}
+
+impl Reading {
+    /// Returns the time that a probe takes at present: the median, or the wait if that is longer.
+    pub fn typical_ms(self) -> u64 {
+        self.waiting_ms
+            .max(self.recent.map_or(0, |recent| recent.median_ms))
+    }
+}
+
+/// Records the durations of a probe that is repeated, one at a time.
+///
+/// Time is divided into slots, and each keeps its slowest probe. With several probes in a slot, a
+/// process that stops for a part of every slot looks as slow as its stops are long.
+#[derive(Clone, Debug)]
+pub struct Gauge {
+    slot_ms: u64,
+    /// The newest first. A slot in which no probe ended is left out.
+    slots: VecDeque<u64>,
+    /// The number of the newest slot, counted from the clock's origin.
+    newest: Option<u64>,
+    began: Option<MonotonicMs>,
+}
+
+impl Gauge {
+    /// Creates a gauge without measurements. `slot_ms` is at least the interval between probes.
+    pub fn new(slot_ms: u64) -> Gauge {
+        Gauge {
+            slot_ms: slot_ms.max(1),
+            slots: VecDeque::new(),
+            newest: None,
+            began: None,
+        }
+    }
+
+    /// Records that a probe begins. A retry keeps the time of the first attempt.
+    pub fn begin(&mut self, now: MonotonicMs) {
+        self.began.get_or_insert(now);
+    }
+
+    /// Records that the present probe has succeeded.
+    pub fn end(&mut self, now: MonotonicMs) {
+        let Some(began) = self.began.take() else {
+            return;
+        };
+        let (took_ms, number) = (now.ms_since(began), now.0 / self.slot_ms);
+        if self.newest.replace(number) == Some(number) {
+            self.slots[0] = self.slots[0].max(took_ms);
+            return;
+        }
+        for _ in 0..(took_ms / self.slot_ms).clamp(1, PROBE_SLOTS_MAX) {
+            self.slots.push_front(took_ms);
+        }
+        self.slots.truncate(HISTORY_SLOTS);
+    }
+
+    /// Returns whether a probe has begun and not ended.
+    pub fn is_waiting(&self) -> bool {
+        self.began.is_some()
+    }
+
+    pub fn read(&self, now: MonotonicMs) -> Reading {
+        Reading {
+            recent: self.recent(),
+            waiting_ms: self.began.map_or(0, |began| now.ms_since(began)),
+        }
+    }
+
+    fn recent(&self) -> Option<Recent> {
+        let mut all = Vec::from_iter(self.slots.iter().copied());
+        let mut run = all[..all.len().min(RUN_SLOTS)].to_vec();
+        all.sort_unstable();
+        run.sort_unstable();
+        let median_ms = *run.get(run.len() / 2)?;
+        let is_full = run.len() == RUN_SLOTS;
+        Some(Recent {
+            least_ms: if is_full { run[0] } else { 0 },
+            median_ms,
+            high_ms: all[all.len() - 1 - usize::from(is_full)],
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs probes of these durations, each beginning 200 ms after the one before has ended.
+    fn after(durations: impl IntoIterator<Item = u64>) -> Recent {
+        let (mut gauge, mut now) = (Gauge::new(1_000), MonotonicMs(5_000));
+        for took_ms in durations {
+            gauge.begin(now);
+            gauge.end(now.plus_ms(took_ms));
+            now = now.plus_ms(took_ms + 200);
+        }
+        gauge.read(now).recent.unwrap()
+    }
+
+    #[test]
+    fn a_stop_in_every_second_makes_a_run() {
+        let second = [200, 0, 0, 0];
+        assert_eq!(after(second.repeat(6)).least_ms, 0);
+        assert_eq!(after(second.repeat(7)).least_ms, 200);
+    }
+
+    #[test]
+    fn one_long_probe_makes_no_run_but_two_do() {
+        let well = [1; 50];
+        assert_eq!(after([&well[..], &[60_000]].concat()).least_ms, 1);
+        assert_eq!(after([&well[..], &[4_000, 4_000]].concat()).least_ms, 4_000);
+    }
+
+    #[test]
+    fn one_hiccup_is_no_comparison_but_two_are() {
+        let well = [1; 20];
+        assert_eq!(after([&well[..], &[90], &well].concat()).high_ms, 1);
+        assert_eq!(after([&well[..], &[90], &well, &[80]].concat()).high_ms, 80);
+    }
+
+    #[test]
+    fn a_retry_waits_since_the_first_attempt() {
+        let mut gauge = Gauge::new(1_000);
+        gauge.begin(MonotonicMs(1_000));
+        gauge.begin(MonotonicMs(2_000));
+        let (recent, waiting_ms) = (None, 2_000);
+        assert_eq!(
+            gauge.read(MonotonicMs(3_000)),
+            Reading { recent, waiting_ms }
+        );
+    }
+}
