@@ -267,8 +267,11 @@ fn p66_every_set_of_cuts_leaves_two_connected_brokers_their_roles() {
         let is_connected = |without: i32| cuts.iter().all(|(a, b)| *a == without || *b == without);
         let mut cluster = Cluster::new(3, 1);
         let demoted_after = cluster.run(3_000, &mut cut(&cuts));
+        // Without a connected pair, a second broker may follow the first.
+        let second = cluster.run(1_000, &mut cut(&cuts));
         assert_eq!(cluster.run(10_000, &mut cut(&cuts)), None, "{cuts:?}");
         if (1..=3).any(is_connected) {
+            assert_eq!(second, None, "{cuts:?}");
             assert!(demoted_after.is_some(), "{cuts:?}");
             let demoted = cluster.demoted();
             assert!(

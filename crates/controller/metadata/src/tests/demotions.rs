@@ -2,27 +2,27 @@
 
 use ottla_types::{BrokerId, DemotionCause};
 
-use super::world::{World, ids};
-use crate::{Command, Demotion, ElectionKind, Outcome};
+use super::world::{World, demotion, finalization, ids};
+use crate::{Command, ElectionKind, Outcome};
+
+fn at_level_2() -> World {
+    let mut world = World::with_brokers(3);
+    world.apply(finalization());
+    world
+}
 
 fn demote(world: &mut World, id: i32, cause: Option<DemotionCause>) {
-    let demotion = cause.map(|cause| Demotion {
-        directory: None,
-        cause,
-        evidence: String::new(),
-        healthy_period_ms: 5_000,
-    });
     let outcome = world.apply(Command::SetDemotions {
         broker_id: BrokerId(id),
         broker_epoch: world.epoch(id),
-        demotions: Vec::from_iter(demotion),
+        demotions: Vec::from_iter(cause.map(demotion)),
     });
     assert_eq!(outcome, Outcome::Done);
 }
 
 #[test]
 fn p24_a_demoted_broker_leads_only_where_no_other_can() {
-    let mut world = World::with_brokers(3);
+    let mut world = at_level_2();
     let (shared, alone) = (world.create_on(1, &[1, 2, 3]), world.create_on(2, &[1]));
     demote(&mut world, 1, Some(DemotionCause::SlowDisk));
     assert_eq!(world.record(shared).leader(), Some(BrokerId(2)));
@@ -39,7 +39,7 @@ fn p24_a_demoted_broker_leads_only_where_no_other_can() {
 
 #[test]
 fn p66_a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
-    let mut world = World::with_brokers(3);
+    let mut world = at_level_2();
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(3);
     world.fence(2);
@@ -58,7 +58,7 @@ fn p66_a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
 
 #[test]
 fn a_slow_leader_keeps_what_only_it_has() {
-    let mut world = World::with_brokers(3);
+    let mut world = at_level_2();
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_isr(id, &[1]).unwrap();
     demote(&mut world, 1, Some(DemotionCause::SlowDisk));
@@ -67,7 +67,7 @@ fn a_slow_leader_keeps_what_only_it_has() {
 
 #[test]
 fn a_restart_ends_a_demotion_and_a_fencing_does_not() {
-    let mut world = World::with_brokers(3);
+    let mut world = at_level_2();
     let is_demoted = |world: &World| {
         world.state.image().brokers[&BrokerId(1)]
             .demotion()

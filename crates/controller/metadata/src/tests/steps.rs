@@ -1,6 +1,6 @@
 //! The random cluster events of the property tests, and their translation into commands.
 
-use ottla_types::{BrokerId, FlushMode, Offset, PartitionId};
+use ottla_types::{BrokerId, DemotionCause, FlushMode, Offset, PartitionId};
 use proptest::prelude::*;
 
 use super::world::{World, ids, new_topic, topic_id};
@@ -8,6 +8,12 @@ use crate::{
     AlterConfigOp, AlterPartition, Command, ConfigAlteration, ConfigResource, CreatePartitions,
     CreateTopic, DeleteTopic, ElectLeaders, ElectionKind, Image, LogReport, Reassignment, TopicRef,
 };
+
+const CAUSES: [Option<DemotionCause>; 3] = [
+    None,
+    Some(DemotionCause::SlowDisk),
+    Some(DemotionCause::Unreachable),
+];
 
 const BROKERS: i32 = 4;
 const TOPICS: u128 = 4;
@@ -84,6 +90,11 @@ pub(super) enum Step {
         broker: i32,
         no_space: bool,
     },
+    Finalize,
+    Demote {
+        broker: i32,
+        cause: Option<DemotionCause>,
+    },
     ReportLogs {
         broker: i32,
         length: i64,
@@ -149,9 +160,12 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         2 => broker().prop_map(|broker| Step::FailDirectory { broker }),
         3 => (broker(), any::<bool>())
             .prop_map(|(broker, no_space)| Step::Space { broker, no_space }),
+        3 => (broker(), prop::sample::select(&CAUSES[..]))
+            .prop_map(|(broker, cause)| Step::Demote { broker, cause }),
         4 => (broker(), 0..3i64)
             .prop_map(|(broker, length)| Step::ReportLogs { broker, length }),
         4 => (broker(), any::<u8>()).prop_map(|(broker, pick)| Step::Damage { broker, pick }),
+        2 => Just(Step::Finalize),
         8 => Just(Step::Write),
     ]
 }
@@ -394,6 +408,12 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
             broker_id: BrokerId(broker),
             broker_epoch: epoch_of(broker)?,
             no_space,
+        },
+        Step::Finalize => super::world::finalization(),
+        Step::Demote { broker, cause } => Command::SetDemotions {
+            broker_id: BrokerId(broker),
+            broker_epoch: epoch_of(broker)?,
+            demotions: Vec::from_iter(cause.map(super::world::demotion)),
         },
         Step::ReportLogs { broker, length } => {
             let all = image.partitions().map(|(id, _)| LogReport {

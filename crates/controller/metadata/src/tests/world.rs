@@ -408,3 +408,22 @@ pub(super) fn new_topic(number: u128) -> CreateTopic {
         owner: String::new(),
     }
 }
+
+/// Returns a first demotion of a whole broker.
+pub(super) fn demotion(cause: ottla_types::DemotionCause) -> crate::Demotion {
+    crate::Demotion {
+        directory: None,
+        cause,
+        evidence: String::new(),
+        healthy_period_ms: 5_000,
+    }
+}
+
+/// Returns the command that raises the cluster to level 2.
+pub(super) fn finalization() -> Command {
+    use ottla_types::Level;
+    Command::UpdateFeatures {
+        levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
+        validate_only: false,
+    }
+}

@@ -35,6 +35,7 @@ fn p24_a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
     f.report(report(B3, 5, 5));
     assert_eq!(f.leader.high_watermark(), o(5));
     assert_eq!(proposed(&f.report(report(B2, 5, 5))), None);
+    f.run(|leader, now, effects| leader.on_disconnected(now, B3, effects));
     assert_eq!(proposed(&demote(&mut f, &[B2], &[ME])), Some(vec![ME, B2]));
 }
 
