@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
 
-use ottla_metadata::{BrokerRecord, Changed, ControllerAddress, Image, detector::Vitals};
+use ottla_metadata::{
+    BrokerRecord, Changed, ControllerAddress, Image,
+    detector::{Reading, Vitals},
+};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
@@ -131,6 +134,9 @@ pub struct QuorumReplica {
     pub last_answer_ms_ago: Option<u64>,
     /// The controller's listener; `None` for a broker.
     pub address: Option<ControllerAddress>,
+    /// The round trip from this controller to each other voter. `None` if that is unknown or outdated,
+    /// for an observer, and for release 0.2.0.
+    pub links: Option<BTreeMap<BrokerId, Reading>>,
 }
 
 /// The state of the controller quorum as its leader reports it, for DescribeQuorum.

@@ -1,5 +1,7 @@
 //! Conversions between a broker's measurements and the messages of `proto/controller.proto`.
 
+use std::collections::BTreeMap;
+
 use ottla_metadata::detector::{DiskReading, Reading, Recent, Vitals};
 use ottla_types::BrokerId;
 
@@ -14,10 +16,6 @@ impl From<Vitals> for proto::Vitals {
             directory_id: convert::uuid_bytes(disk.directory_id),
             path: disk.path,
             reading: Some(disk.reading.into()),
-        };
-        let link = |(peer, reading): (BrokerId, Reading)| vitals::Link {
-            broker_id: peer.get(),
-            reading: Some(reading.into()),
         };
         proto::Vitals {
             disks: measured.disks.into_iter().map(disk).collect(),
@@ -42,13 +40,40 @@ impl TryFrom<proto::Vitals> for Vitals {
                 reading: convert::required(disk.reading, "reading")?.into(),
             });
         }
-        for link in message.links {
-            let peer = convert::required(BrokerId::new(link.broker_id), "broker_id")?;
-            let reading = convert::required(link.reading, "reading")?;
-            measured.links.insert(peer, reading.into());
-        }
+        measured.links = readings(message.links)?;
         Ok(measured)
     }
+}
+
+impl From<BTreeMap<BrokerId, Reading>> for proto::VoterLinks {
+    fn from(measured: BTreeMap<BrokerId, Reading>) -> Self {
+        let links = measured.into_iter().map(link).collect();
+        proto::VoterLinks { links }
+    }
+}
+
+impl TryFrom<proto::VoterLinks> for BTreeMap<BrokerId, Reading> {
+    type Error = Malformed;
+
+    fn try_from(message: proto::VoterLinks) -> Result<Self, Malformed> {
+        readings(message.links)
+    }
+}
+
+fn link((peer, reading): (BrokerId, Reading)) -> vitals::Link {
+    vitals::Link {
+        broker_id: peer.get(),
+        reading: Some(reading.into()),
+    }
+}
+
+fn readings(links: Vec<vitals::Link>) -> Result<BTreeMap<BrokerId, Reading>, Malformed> {
+    let mut readings = BTreeMap::new();
+    for link in links {
+        let peer = convert::required(BrokerId::new(link.broker_id), "broker_id")?;
+        readings.insert(peer, convert::required(link.reading, "reading")?.into());
+    }
+    Ok(readings)
 }
 
 impl From<Reading> for proto::Reading {

@@ -11,7 +11,11 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 use ottla_metadata::Outcome;
-use ottla_rpc::{convert::uuid_bytes, raft::RaftMessage};
+use ottla_rpc::{
+    controller::{DescribeQuorumRequest, QuorumReplica, VoterLinks},
+    convert::uuid_bytes,
+    raft::RaftMessage,
+};
 use ottla_types::BrokerId;
 
 use harness::{LIMIT, TestQuorum, create_topic, until};
@@ -201,6 +205,35 @@ async fn a_leader_whose_disk_hangs_is_replaced_although_it_pings() {
         () = quorum.stall(HANG) => panic!("the leader was not replaced"),
         _ = quorum.barrier() => panic!("the write did not wait for the disk"),
         () = until(is_replaced) => {}
+    }
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn the_leader_reports_which_voters_reach_each_other() {
+    let mut net = TestQuorum::new(3);
+    net.start_all().await;
+    net.converge(&[1, 2, 3]).await;
+    let dead = net.followers(net.active().await)[0];
+    until(|| (net.handle(dead).links().values()).all(|link| link.recent.is_some())).await;
+    net.kill(dead).await;
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let mut client = net.client(net.active().await);
+        let reply = client.describe_quorum(DescribeQuorumRequest::default());
+        let voters = reply.await.unwrap().into_inner().voters;
+        let is_right = |voter: &QuorumReplica| match &voter.links {
+            None => voter.node_id == dead,
+            Some(VoterLinks { links }) => {
+                let cut = (links.iter()).filter(|link| link.reading.unwrap().waiting_ms >= 1_000);
+                links.len() == 2 && cut.map(|link| link.broker_id).eq([dead])
+            }
+        };
+        if voters.len() == 3 && voters.iter().all(is_right) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{voters:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     net.stop_all().await;
 }

@@ -36,6 +36,7 @@ use crate::{
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
+    vitals::ping_voters,
 };
 
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
@@ -295,6 +296,8 @@ fn wire(
     // The tasks that follow raft or its store end when those fail, which `ControllerHandle::failure`
     // reports.
     tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
+    let pinging = ping_voters(quorum.clone(), peers.clone());
+    tasks.spawn(Task::vital("voter_pings", pinging));
     let elections = Arc::new(Elections {
         quorum: quorum.clone(),
         peers: peers.clone(),
@@ -382,7 +385,7 @@ fn wire(
     let brokers = ControllerService {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
-        peers,
+        peers: peers.clone(),
         sessions: sessions.clone(),
         balancer: balancer.clone(),
         active: active.clone(),
@@ -398,6 +401,7 @@ fn wire(
 
     let handle = ControllerHandle {
         contact,
+        peers,
         quorum: quorum.clone(),
         cluster,
         sessions,

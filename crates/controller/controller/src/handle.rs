@@ -1,6 +1,7 @@
 //! The status and metrics of a running controller, for the rest of the process.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -10,7 +11,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use ottla_metadata::BrokerFlag;
+use ottla_metadata::{BrokerFlag, detector::Reading};
 use ottla_types::BrokerId;
 use uuid::Uuid;
 
@@ -19,6 +20,7 @@ use crate::{
     cluster::Cluster,
     contact::Contact,
     leadership::ActiveWatch,
+    peers::Peers,
     raft::{ControllerFailure, Quorum, RaftTraffic, Role},
     sessions::SessionHub,
 };
@@ -34,6 +36,7 @@ pub struct ControllerHandle {
     pub(crate) sessions: Arc<SessionHub>,
     pub(crate) balancer: Arc<BalancerHub>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) active: ActiveWatch,
     pub(crate) activations: Arc<AtomicU64>,
     pub(crate) rejections: Arc<AtomicU64>,
@@ -103,6 +106,12 @@ impl ControllerHandle {
 
     pub fn leader(&self) -> Option<BrokerId> {
         self.quorum.state().leader.map(|leader| leader.node_id)
+    }
+
+    /// Returns the round trip from this controller to each other voter. The reading of a voter that
+    /// is down or cut off has a growing `waiting_ms`.
+    pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
+        self.peers.links.lock().own_report(Instant::now()).links
     }
 
     pub fn directory_id(&self) -> Uuid {

@@ -24,6 +24,7 @@ mod formation;
 mod handle;
 mod leadership;
 mod level;
+mod links;
 mod listener;
 mod peers;
 mod preferred;
@@ -33,6 +34,7 @@ mod relation;
 mod replica_key;
 mod service;
 mod sessions;
+mod vitals;
 
 #[cfg(test)]
 mod cluster_tests;

@@ -23,7 +23,9 @@ use ottla_rpc::{
 };
 use ottla_types::{BrokerId, Levels};
 
-use crate::{config::Voter, level::OwnLevel, relation::Relation, replica_key::ReplicaKey};
+use crate::{
+    config::Voter, level::OwnLevel, links::Links, relation::Relation, replica_key::ReplicaKey,
+};
 
 /// The response header with which a controller acknowledges the ping of its leader.
 pub(crate) const LEASE_HEADER: &str = "ottla-lease";
@@ -86,6 +88,7 @@ pub(crate) struct Peers {
     pub(crate) level: Arc<OwnLevel>,
     /// A random number that tells this process from one that runs on a copy of its store.
     pub(crate) process_id: u64,
+    pub(crate) links: Mutex<Links>,
     /// The source of the addresses of members that are not configured.
     membership: OnceLock<MemberAddress>,
     /// The `controller.quorum.voters` that each node last reported, with its directory id.
@@ -116,6 +119,7 @@ impl Peers {
             lineage: Arc::default(),
             level: Arc::new(OwnLevel::new(Levels::STABLE)),
             process_id: rand::random(),
+            links: Mutex::new(Links::new(me.node_id, Instant::now())),
             membership: OnceLock::new(),
             voter_lists: Mutex::default(),
             connector,

@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures::Stream;
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -137,7 +137,9 @@ impl ControllerService {
             (state.matched.get(&key).copied().flatten(), ago)
         };
         let address = self.peers.address(key.node_id).unwrap_or_default();
+        let report = (self.peers.links.lock()).report_of(key.node_id, Instant::now());
         QuorumReplica {
+            links: report.map(|report| report.links.into()),
             host: address.host,
             port: address.port.into(),
             node_id: key.node_id.get(),

@@ -16,13 +16,14 @@ use std::{
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use ottla_rpc::{
     convert,
-    raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_server},
+    raft::{IdentifyReply, IdentifyRequest, PingReply, PingRequest, RaftMessage, raft_server},
 };
 use ottla_types::TopicId;
 
@@ -225,6 +226,23 @@ impl raft_server::Raft for RaftService {
                 .state()
                 .leader
                 .map_or(-1, |leader| leader.node_id.get()),
+        }))
+    }
+
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingReply>, Status> {
+        let (request, me) = (request.into_inner(), self.quorum.me());
+        if !self.peers.same_cluster(&request.cluster_id) {
+            return Err(other_cluster(&self.peers.cluster_id()));
+        }
+        if request.to_node_id != me.node_id.get() {
+            return Err(Status::not_found(format!("this is {me}")));
+        }
+        if self.peers.relation(&request.lineage).is_separated() {
+            return Err(Status::failed_precondition("this is another quorum"));
+        }
+        let report = self.peers.links.lock().own_report(Instant::now());
+        Ok(Response::new(PingReply {
+            links: Some(report.links.into()),
         }))
     }
 

@@ -1,0 +1,83 @@
+//! Pings the other voters, and records the results in [`crate::links`].
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+
+use ottla_rpc::{
+    convert::{self, Malformed},
+    raft::{PingReply, PingRequest},
+};
+use ottla_types::BrokerId;
+
+use crate::{links::VoterReport, peers::Peers, raft::Quorum};
+
+/// The pause after each ping.
+const PING_INTERVAL: Duration = Duration::from_millis(200);
+/// A connection that works at all delivers a response within this time.
+const PING_LIMIT: Duration = Duration::from_secs(10);
+
+/// Keeps one ping to each other voter under way. Runs until it is dropped.
+pub(crate) async fn ping_voters(quorum: Arc<Quorum>, peers: Arc<Peers>) {
+    let (mut pinged, mut pings) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let voters = other_voters(&quorum, &peers);
+        peers.links.lock().retain(&voters);
+        for voter in voters {
+            if pinged.insert(voter) {
+                pings.push(ping_and_pause(&peers, voter));
+            }
+        }
+        match pings.next().await {
+            Some(voter) => drop(pinged.remove(&voter)),
+            None => sleep(PING_INTERVAL).await,
+        }
+    }
+}
+
+/// Returns the other voters, which are the configured ones until this controller is a member.
+fn other_voters(quorum: &Quorum, peers: &Peers) -> BTreeSet<BrokerId> {
+    let members = quorum.state().all_voters();
+    let mut voters = BTreeSet::from_iter(members.iter().map(|key| key.node_id));
+    if voters.is_empty() {
+        voters.extend(peers.voters().keys());
+    }
+    voters.remove(&peers.me().node_id);
+    voters
+}
+
+async fn ping_and_pause(peers: &Peers, voter: BrokerId) -> BrokerId {
+    peers.links.lock().on_ping(voter, Instant::now());
+    match timeout(PING_LIMIT, ping(peers, voter)).await {
+        Ok(Ok(report)) => (peers.links.lock()).on_response(voter, report, Instant::now()),
+        Ok(Err(_)) | Err(_) => peers.links.lock().on_failure(voter),
+    }
+    sleep(PING_INTERVAL).await;
+    voter
+}
+
+async fn ping(peers: &Peers, voter: BrokerId) -> Result<Option<VoterReport>, Status> {
+    let client = peers.client(voter);
+    let mut client = client.ok_or_else(|| Status::unavailable("no address"))?;
+    let request = PingRequest {
+        cluster_id: peers.cluster_id(),
+        to_node_id: voter.get(),
+        lineage: peers.lineage(),
+    };
+    let reply = match client.ping(request).await {
+        Ok(reply) => reply.into_inner(),
+        // Release 0.2.0 does not know the call, but has responded.
+        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+        Err(status) => return Err(status),
+    };
+    let report = report(reply).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    Ok(Some(report))
+}
+
+fn report(reply: PingReply) -> Result<VoterReport, Malformed> {
+    Ok(VoterReport {
+        links: convert::required(reply.links, "links")?.try_into()?,
+    })
+}
