@@ -1,4 +1,4 @@
-//! Background tasks with a name, a status and a failure policy, and the delays between retries.
+//! Background tasks with a name, a status and a failure policy, and the delays and timeouts of retries.
 //!
 //! A component describes each long-lived loop as a [`Task`] and spawns it in its [`TaskGroup`]. The
 //! groups of a node share one [`Supervisor`], which applies the policies and keeps the statuses.
@@ -11,9 +11,11 @@ mod group;
 mod panics;
 mod supervisor;
 mod task;
+mod timeout;
 
 pub use backoff::Backoff;
 pub use group::TaskGroup;
 pub use panics::{catch_panic, catch_panics_on_this_thread, panics_are_caught};
 pub use supervisor::{Supervisor, TaskStatus};
 pub use task::Task;
+pub use timeout::AdaptiveTimeout;
