@@ -8,23 +8,26 @@ use std::{
     time::Duration,
 };
 
-use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::{Instant, sleep, timeout},
+    time::{Instant, error::Elapsed, sleep, timeout},
 };
 use tonic::{
     codegen::{BoxFuture, Service},
     transport::{Channel, Endpoint, Error, Uri},
 };
 
+use ottla_metadata::sessions::Dial;
 use ottla_security::{ClientSecurity, Stream};
 
-use crate::{connection::delegate_write, login};
+use crate::{connection::delegate_write, login, tcp::Paths, timeouts::Step};
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout of a whole connection attempt, which may include a request for an OAuth token.
+/// The least timeout of TCP, for an endpoint that sets none.
+const TCP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// The timeout of a whole connection attempt, which may include a lookup and a request for an OAuth token.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum time between two attempts to renew a SASL session.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -35,20 +38,25 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     security: ClientSecurity,
+    paths: Arc<Paths>,
     warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Connector {
-    /// Creates a connector with this node's certificate and SASL credentials.
-    pub fn new(security: ClientSecurity) -> Connector {
+    /// Returns a connector with this node's certificate and SASL credentials for one listener. It
+    /// shares the resolver and the timeouts of `self`.
+    #[must_use]
+    pub fn with_security(&self, security: ClientSecurity) -> Connector {
         Connector {
             security,
+            paths: self.paths.clone(),
             warned_at: Arc::default(),
         }
     }
 
     /// Connects to `address` (`host:port`). `tune` sets timeouts and window sizes; its connect
-    /// timeout applies only to TCP, so it detects a dead host equally fast with every protocol.
+    /// timeout applies only to TCP, so it detects a dead host equally fast with every protocol. That
+    /// timeout grows while attempts exceed it.
     ///
     /// # Errors
     /// The address is invalid, or the connection or the login failed.
@@ -78,6 +86,26 @@ impl Connector {
         Ok(endpoint.connect_with_connector_lazy(transport))
     }
 
+    /// Awaits the first response to a call at `address`. The timeout is at least `min`, and grows
+    /// while such calls exceed it.
+    ///
+    /// # Errors
+    /// The timeout has passed.
+    pub async fn response<T, E>(
+        &self,
+        address: &str,
+        min: Duration,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<Result<T, E>, Elapsed> {
+        (self.paths.timeouts.run(address, Step::Response, min, call)).await
+    }
+
+    /// Tests whether a process listens at `address`, by opening and closing a TCP connection.
+    pub async fn dial(&self, address: &str, limit: Duration) -> Dial {
+        let dialing = timeout(limit, self.paths.dial(address));
+        dialing.await.unwrap_or(Dial::Unknown)
+    }
+
     fn prepare(
         &self,
         address: &str,
@@ -85,11 +113,8 @@ impl Connector {
     ) -> Result<(Endpoint, Transport), Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let endpoint = tune(endpoint.keep_alive_while_idle(true));
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(endpoint.get_connect_timeout());
         let transport = Transport {
-            tcp,
+            tcp_timeout_min: endpoint.get_connect_timeout().unwrap_or(TCP_TIMEOUT_MIN),
             connector: self.clone(),
         };
         Ok((endpoint.connect_timeout(ATTEMPT_TIMEOUT), transport))
@@ -112,13 +137,13 @@ impl Connector {
 /// The service that a tonic channel calls whenever it connects or reconnects.
 #[derive(Clone)]
 struct Transport {
-    tcp: HttpConnector,
+    tcp_timeout_min: Duration,
     connector: Connector,
 }
 
 impl Transport {
     /// Renews a SASL session on short-lived connections. Returns if sessions no longer expire.
-    async fn renew(mut self, uri: Uri, mut lifetime: Option<Duration>) {
+    async fn renew(self, uri: Uri, mut lifetime: Option<Duration>) {
         while let Some(remaining) = lifetime {
             sleep(RENEWAL_INTERVAL_MIN.max(remaining / 3)).await;
             lifetime = match self.open(&uri).await {
@@ -132,7 +157,7 @@ impl Transport {
     }
 
     /// Returns a new connection and the lifetime of its SASL session.
-    async fn open(&mut self, uri: &Uri) -> io::Result<(Stream, Option<Duration>)> {
+    async fn open(&self, uri: &Uri) -> io::Result<(Stream, Option<Duration>)> {
         let security = &self.connector.security;
         let sasl = match security.sasl() {
             Some(sasl) => Some((
@@ -141,10 +166,12 @@ impl Transport {
             )),
             None => None,
         };
-        let socket = self.tcp.call(uri.clone()).await.map_err(io::Error::other)?;
+        let address = uri.authority().map_or("", |authority| authority.as_str());
+        let paths = &self.connector.paths;
+        let socket = paths.connect(address, self.tcp_timeout_min).await?;
         let handshake = async {
             let mut stream = security
-                .connect(uri.host().unwrap_or_default(), socket.into_inner())
+                .connect(uri.host().unwrap_or_default(), socket)
                 .await?;
             let mut lifetime = None;
             if let Some((mechanism, (exchange, message))) = sasl {
@@ -152,7 +179,10 @@ impl Transport {
             }
             Ok((stream, lifetime))
         };
-        timeout(HANDSHAKE_TIMEOUT, handshake).await?
+        (paths
+            .timeouts
+            .run(address, Step::Handshake, HANDSHAKE_TIMEOUT_MIN, handshake))
+        .await?
     }
 }
 
@@ -161,12 +191,12 @@ impl Service<Uri> for Transport {
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, io::Error>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tcp.poll_ready(cx).map_err(io::Error::other)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let mut transport = self.clone();
+        let transport = self.clone();
         Box::pin(async move {
             let opened = transport.open(&uri).await;
             let (stream, lifetime) =

@@ -9,8 +9,11 @@ mod connection;
 pub mod convert;
 mod gate;
 mod login;
+mod resolver;
 mod sessions;
 pub mod stream;
+mod tcp;
+mod timeouts;
 mod vitals;
 
 pub use connect::Connector;

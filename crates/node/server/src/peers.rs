@@ -43,6 +43,7 @@ impl Peers {
             (None, security.controller.clone())
         };
         let (properties, listeners) = (config.security_properties(), &config.listeners);
+        let plaintext = Connector::default();
         let others = listeners
             .clients
             .iter()
@@ -52,12 +53,12 @@ impl Peers {
             let key = "sasl.mechanism.inter.broker.protocol";
             let client =
                 ClientSecurity::for_listener(&properties, &listener.name, listener.protocol, key);
-            Some((listener.name.clone(), Connector::new(client.ok()?)))
+            Some((listener.name.clone(), plaintext.with_security(client.ok()?)))
         });
         Ok(Peers {
             connectors: Connectors {
-                controller: Connector::new(controller),
-                inter_broker: Connector::new(security.inter_broker.clone()),
+                controller: plaintext.with_security(controller),
+                inter_broker: plaintext.with_security(security.inter_broker.clone()),
                 others: others.collect(),
             },
             broker: Access::new(config.authorizer.clone()),

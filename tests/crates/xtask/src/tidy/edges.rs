@@ -48,7 +48,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ("ottla-storage", &["types", "format", "mutants", "records"]),
     (
         "ottla-rpc",
-        &["budget", "types", "records", "security", "metadata"],
+        &[
+            "tasks", "budget", "types", "records", "security", "metadata",
+        ],
     ),
     ("ottla-wire", &["types", "records"]),
     ("ottla-config", &["types", "security", "access", "records"]),
