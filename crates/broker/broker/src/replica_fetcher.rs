@@ -46,6 +46,7 @@ use decode::frame_header;
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
+/// The least timeout of TCP, and of the response to a hello.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How often a replica stream checks that it is still needed and matches the current metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -281,7 +282,9 @@ impl Fetchers {
             })
             .await?;
         let replicate = replicate(channel, outbound, MESSAGE_BYTES_MAX);
-        Ok(tokio::time::timeout(CONNECT_TIMEOUT, replicate).await??)
+        Ok(connector
+            .response(&target.address, CONNECT_TIMEOUT, replicate)
+            .await??)
     }
 
     async fn serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> Result<(), StreamError> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::debug;
@@ -176,7 +176,8 @@ async fn exchange(
         .await?;
     let mut client = PeerClient::new(channel).max_decoding_message_size(CALL_BYTES_MAX);
     let calls = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));
-    let mut replies = timeout(LIVENESS_TIMEOUT, client.exchange(calls))
+    let mut replies = connector
+        .response(address, LIVENESS_TIMEOUT, client.exchange(calls))
         .await??
         .into_inner();
     while let Some(reply) = replies.message().await? {

@@ -17,6 +17,7 @@ use ottla_rpc::{
 use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
 const RETRY: Duration = Duration::from_millis(25);
+/// The least timeout for the response of a controller.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the controllers would reject a broker.
@@ -70,8 +71,8 @@ pub async fn check_cluster(
 /// Polls a controller until it reports a cluster id.
 async fn describe_once_formed(connector: Connector, address: String) -> DescribeQuorumReply {
     loop {
-        match timeout(ATTEMPT_TIMEOUT, describe(&connector, &address)).await {
-            Ok(Ok(reply)) if !reply.cluster_id.is_empty() => return reply,
+        match describe(&connector, &address).await {
+            Ok(reply) if !reply.cluster_id.is_empty() => return reply,
             outcome => debug!(%address, ?outcome, "controller has not named its cluster"),
         }
         tokio::time::sleep(RETRY).await;
@@ -86,8 +87,8 @@ async fn describe(
         |error: tonic::transport::Error| tonic::Status::unavailable(error.to_string());
     let channel = connector.connect(address, |endpoint| endpoint).await;
     let mut client = ControllerClient::new(channel.map_err(unavailable)?);
-    let reply = client
-        .describe_quorum(DescribeQuorumRequest::default())
-        .await?;
-    Ok(reply.into_inner())
+    let call = client.describe_quorum(DescribeQuorumRequest::default());
+    let reply = connector.response(address, ATTEMPT_TIMEOUT, call).await;
+    let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("it does not respond"))?;
+    Ok(reply?.into_inner())
 }

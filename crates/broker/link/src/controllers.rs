@@ -41,6 +41,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(50);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The timeout of one attempt, including the wait for the quorum to commit.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The least timeout of TCP.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long other controllers are preferred after a connection to one has failed.
 const UNREACHABLE_PERIOD: Duration = Duration::from_millis(500);
@@ -55,6 +56,8 @@ pub(crate) struct Controllers {
     metadata: MetadataCache,
     channels: Mutex<HashMap<String, Channel>>,
     active: watch::Sender<Option<Target>>,
+    /// The address that last responded as the active controller. A hint does not change it.
+    confirmed: watch::Sender<String>,
     /// The round-robin position among the voters, used while the active controller is unknown.
     next_voter: AtomicUsize,
     /// The time of the last failed connection attempt, by address.
@@ -70,6 +73,8 @@ pub(crate) enum CallError {
     Status(#[from] Status),
     #[error("{0} did not respond")]
     TimedOut(String),
+    #[error("another controller than {0} has become active")]
+    Superseded(String),
 }
 
 enum Attempt {
@@ -87,6 +92,7 @@ impl Controllers {
             metadata,
             channels: Mutex::default(),
             active: watch::Sender::default(),
+            confirmed: watch::Sender::default(),
             next_voter: AtomicUsize::new(0),
             unreachable: Mutex::default(),
         }
@@ -133,7 +139,14 @@ impl Controllers {
             .send_if_modified(|active| active.take_if(|(_, known)| known == address).is_some());
     }
 
+    /// Records that the controller at `address` has responded as the active one.
     pub(crate) fn set_active(&self, id: Option<BrokerId>, address: &str) {
+        self.prefer(id, address);
+        self.confirmed
+            .send_if_modified(|known| std::mem::replace(known, address.to_owned()) != address);
+    }
+
+    fn prefer(&self, id: Option<BrokerId>, address: &str) {
         self.active
             .send_if_modified(|active| active.replace((id, address.to_owned())) != *active);
     }
@@ -149,7 +162,7 @@ impl Controllers {
         {
             self.rotate(from);
         } else {
-            self.set_active(id, address);
+            self.prefer(id, address);
         }
     }
 
@@ -166,17 +179,65 @@ impl Controllers {
         call: impl FnOnce(ControllerClient<Channel>) -> F,
     ) -> Result<T, CallError> {
         let calling = async {
-            let client = ControllerClient::new(self.channel(address).await?)
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            let client = tokio::select! {
+                biased;
+                client = self.client(address) => client?,
+                superseded = self.superseded(address) => return Err(superseded),
+            };
             Ok(call(client).await?.into_inner())
         };
         let result = tokio::time::timeout(timeout, calling).await;
         let result = result.unwrap_or_else(|_| Err(CallError::TimedOut(address.to_owned())));
-        result.inspect_err(|error| {
-            debug!(address, %error, "controller call failed");
-            self.rotate(address);
-        })
+        result.inspect_err(|error| self.on_failure(address, error))
+    }
+
+    /// Like [`Controllers::call`], for a call that is repeated until it succeeds and is safe to abandon.
+    /// Its timeout is at least `min`, begins after the connection is made, and follows the path. It
+    /// ends early if another controller becomes active, so a long timeout delays no failover.
+    pub(crate) async fn open<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        address: &str,
+        min: Duration,
+        call: impl FnOnce(ControllerClient<Channel>) -> F,
+    ) -> Result<T, CallError> {
+        let calling = async {
+            let call = call(self.client(address).await?);
+            match self
+                .config
+                .connectors
+                .controller
+                .response(address, min, call)
+                .await
+            {
+                Ok(response) => Ok(response?.into_inner()),
+                Err(_) => Err(CallError::TimedOut(address.to_owned())),
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = calling => result,
+            superseded = self.superseded(address) => Err(superseded),
+        };
+        result.inspect_err(|error| self.on_failure(address, error))
+    }
+
+    /// Waits until a controller at another address is newly found to be active.
+    async fn superseded(&self, address: &str) -> CallError {
+        let mut confirmed = self.confirmed.subscribe();
+        // The sender is a field of `self`, so the channel stays open.
+        while confirmed.changed().await.is_ok() && *confirmed.borrow() == address {}
+        CallError::Superseded(address.to_owned())
+    }
+
+    fn on_failure(&self, address: &str, error: &CallError) {
+        debug!(address, %error, "controller call failed");
+        self.rotate(address);
+    }
+
+    async fn client(&self, address: &str) -> Result<ControllerClient<Channel>, CallError> {
+        Ok(ControllerClient::new(self.channel(address).await?)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     async fn channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
@@ -232,7 +293,7 @@ impl Controllers {
                 debug!(address, ?reply, "command outcome is unknown");
                 self.rotate(&address);
             }
-            Err(CallError::Connect(_)) => return Attempt::NotApplied,
+            Err(CallError::Connect(_) | CallError::Superseded(_)) => return Attempt::NotApplied,
             Err(CallError::Status(_)) => self.disconnect(&address),
             Err(CallError::TimedOut(_)) => {}
         }
@@ -287,7 +348,8 @@ impl Controllers {
     }
 
     /// Applies the command at most once: retries only while it is certain that no attempt was
-    /// applied. Returns `None` on a timeout or an unknown outcome.
+    /// applied. Returns `None` on a timeout or an unknown outcome, and if another controller becomes
+    /// active during an attempt.
     pub(crate) async fn execute_once(
         &self,
         command: &Command,
@@ -297,7 +359,13 @@ impl Controllers {
         let deadline = Instant::now() + timeout;
         loop {
             let left = time_left(deadline)?;
-            match self.attempt(&bytes, left).await {
+            let (_, address) = self.target()?;
+            let attempt = tokio::select! {
+                biased;
+                attempt = self.attempt(&bytes, left) => attempt,
+                _ = self.superseded(&address) => Attempt::Unknown,
+            };
+            match attempt {
                 Attempt::Applied(index, outcome) => return Some((index, outcome)),
                 Attempt::Unknown => return None,
                 Attempt::NotApplied => sleep(BACKOFF_MIN.min(left)).await,
@@ -334,8 +402,20 @@ impl Controllers {
         Err(ControllerError::TimedOut)
     }
 
+    /// Returns the raft term if the controller at `address` is active. `min` is as for
+    /// [`Controllers::open`].
+    pub(crate) async fn active_term(&self, address: &str, min: Duration) -> Option<u64> {
+        let request = DescribeQuorumRequest {
+            cluster_id: self.cluster_id(),
+        };
+        let reply = self.open(address, min, |mut client| async move {
+            client.describe_quorum(request).await
+        });
+        Some(description(&reply.await.ok()?)?.term)
+    }
+
     /// Returns the state of the quorum if the controller at `address` is active.
-    pub(crate) async fn describe_at(
+    async fn describe_at(
         &self,
         address: &str,
         timeout: Duration,
@@ -455,6 +535,30 @@ mod tests {
             known_controllers(&[target(1, "a:9093")], &image),
             [target(1, "a:9093"), target(4, "d:9093")]
         );
+    }
+
+    #[test]
+    fn a_call_is_superseded_by_another_active_controller_but_not_by_a_hint() {
+        let config = LinkConfig {
+            broker_id: BrokerId(1),
+            cluster_id: None,
+            controllers: Vec::new(),
+            heartbeat_interval_ms: 500,
+            session_timeout_ms: 2_500,
+            connectors: Default::default(),
+            events: Default::default(),
+        };
+        let controllers = Controllers::new(config, MetadataCache::default());
+        let mut superseded = Box::pin(controllers.superseded("a:1"));
+        let mut is_superseded = || futures::FutureExt::now_or_never(&mut superseded).is_some();
+        assert!(!is_superseded());
+        let (node_id, address) = (2, "b:1".to_owned());
+        controllers.follow_hint("c:1", &LeaderHint { node_id, address });
+        assert!(!is_superseded());
+        controllers.set_active(None, "a:1");
+        assert!(!is_superseded());
+        controllers.set_active(None, "b:1");
+        assert!(is_superseded());
     }
 
     #[test]

@@ -11,6 +11,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
+    time::Duration,
 };
 
 use tracing::{debug, info, warn};
@@ -19,10 +20,12 @@ use ottla_metadata::{
     AlterPartition, AlterPartitionError, Command, Comparison, LogReport, Outcome, PartitionRecord,
 };
 use ottla_replication::{IsrProposal, IsrResponse};
+use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, MonotonicMs, PartitionId};
 
-/// The timeout for the controller's response, and again for the image that includes it.
-pub(crate) const REQUEST_TIMEOUT_MS: u64 = 2_000;
+/// The bounds of the timeout for the controller's response, and again for the image that includes it.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 /// The delay before log reports are resent after a failed request.
 const LOG_RETRY_BACKOFF_MS: u64 = 200;
 const PROPOSALS_MAX: usize = 4_096;
@@ -77,13 +80,32 @@ pub(crate) struct Effects {
 
 struct InFlight {
     sequence: u64,
+    sent_at: MonotonicMs,
     deadline: MonotonicMs,
     /// The controller's response, with the index that the image must reach before it is released.
     response: Option<(u64, Outcome)>,
 }
 
+struct RequestTimeout(AdaptiveTimeout);
+
+impl Default for RequestTimeout {
+    fn default() -> RequestTimeout {
+        RequestTimeout(AdaptiveTimeout::new(
+            REQUEST_TIMEOUT_MIN,
+            REQUEST_TIMEOUT_MAX,
+        ))
+    }
+}
+
+impl RequestTimeout {
+    fn deadline(&self, now: MonotonicMs) -> MonotonicMs {
+        now.plus_ms(u64::try_from(self.0.get().as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Outbox {
+    timeout: RequestTimeout,
     proposals: Vec<(PartitionId, IsrProposal)>,
     sent_proposals: Vec<(PartitionId, IsrProposal)>,
     logs: BTreeMap<PartitionId, LogReport>,
@@ -122,6 +144,9 @@ impl Outbox {
                 if response.is_none() && now < request.deadline {
                     continue;
                 }
+                if response.is_none() && now >= self.timeout.deadline(request.sent_at) {
+                    self.timeout.0.on_timeout();
+                }
                 self.in_flight.remove(&subject);
                 self.complete(subject, response.map(|(_, outcome)| outcome), &mut effects);
             }
@@ -129,9 +154,10 @@ impl Outbox {
                 && let Some(command) = self.batch(subject, broker_id, broker_epoch)
             {
                 self.sequence += 1;
-                let (sequence, deadline) = (self.sequence, now.plus_ms(REQUEST_TIMEOUT_MS));
+                let (sequence, deadline) = (self.sequence, self.timeout.deadline(now));
                 let request = InFlight {
                     sequence,
+                    sent_at: now,
                     deadline,
                     response: None,
                 };
@@ -164,10 +190,14 @@ impl Outbox {
         let Some(request) = request.filter(|request| request.sequence == id.sequence) else {
             return;
         };
+        if response.is_some() {
+            let elapsed = Duration::from_millis(now.ms_since(request.sent_at));
+            self.timeout.0.on_response(elapsed);
+        }
         match response {
             Some((_, Outcome::AlteredPartitions(_))) => {
                 request.response = response;
-                request.deadline = now.plus_ms(REQUEST_TIMEOUT_MS);
+                request.deadline = self.timeout.deadline(now);
             }
             Some((_, outcome)) => {
                 debug!(subject = ?id.subject, ?outcome, "reported to the controller");
@@ -178,6 +208,11 @@ impl Outbox {
             }
             None => request.deadline = now,
         }
+    }
+
+    /// Returns the timeout of the requests that the last poll has started.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.timeout.0.get()
     }
 
     pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {

@@ -44,6 +44,16 @@ impl Pinger {
         Pinger { peer, sent, stream }
     }
 
+    /// Opens the stream unless it is open. Each step has a timeout that follows the path.
+    pub(crate) async fn connect(&mut self, fetchers: &Fetchers) {
+        let peer = self.peer;
+        if fetchers.runtime.is_some() && self.stream.is_none() {
+            let opened = Stream::open(fetchers, peer).await;
+            self.stream =
+                (opened.inspect_err(|error| debug!(%peer, %error, "no ping stream"))).ok();
+        }
+    }
+
     /// Returns whether the broker has responded. It may never return.
     pub(crate) async fn ping(&mut self, fetchers: &Fetchers) -> bool {
         let peer = self.peer;
@@ -52,15 +62,12 @@ impl Pinger {
             fetchers.driven_pings.lock().push(Ping { peer, reply });
             return response.await.is_ok();
         }
-        let result = self.exchange(fetchers).await;
+        let result = self.exchange().await;
         (result.inspect_err(|error| debug!(%peer, %error, "ping failed"))).is_ok()
     }
 
-    async fn exchange(&mut self, fetchers: &Fetchers) -> Result<(), super::StreamError> {
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => Stream::open(fetchers, self.peer).await?,
-        };
+    async fn exchange(&mut self) -> Result<(), super::StreamError> {
+        let mut stream = self.stream.take().ok_or("not connected")?;
         // The count stays during failures, so that a padded ping is retried with its padding.
         let is_padded = self.sent.is_multiple_of(PADDED_EVERY);
         stream.requests.try_send(FollowerMessage {

@@ -92,6 +92,7 @@ async fn ping_forever(shared: &Shared, fetchers: &Fetchers, peer: BrokerId) {
     let mut pinger = Pinger::new(peer);
     loop {
         record(Gauge::begin);
+        pinger.connect(fetchers).await;
         let ping = clock.timeout_at(clock.instant() + limit, pinger.ping(fetchers));
         // An old connection can outlive the means to open a new one, such as a certificate.
         if matches!(ping.await, Ok(true)) && (!fetchers.follows(peer) || fetchers.is_up(peer)) {

@@ -28,9 +28,10 @@ use ottla_types::BrokerEpoch;
 use super::Link;
 use crate::{
     api::SessionState,
-    controllers::{Target, reconnect_forever},
+    controllers::{CallError, Target, reconnect_forever},
 };
 
+/// The least timeout for the first response of a controller.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How late a heartbeat reply may be before the broker asks the other controllers.
 const REPLY_DELAY_MAX: Duration = Duration::from_millis(100);
@@ -148,7 +149,7 @@ async fn mark_as_copy(link: &Link) {
     }
 }
 
-/// Waits until the controller at `address` is silent and another is active in a later term.
+/// Waits until the controller at `address` is silent and another is active.
 async fn find_successor(link: &Link, address: &str) -> Target {
     let (controllers, started) = (&link.inner.controllers, Instant::now());
     let overdue_at = || {
@@ -158,9 +159,10 @@ async fn find_successor(link: &Link, address: &str) -> Target {
     // Each voter is polled on its own, so that one that hangs does not delay the others.
     let poll = async |voter: Target| {
         while overdue_at() <= Instant::now() {
-            if let Ok(Some(quorum)) = controllers.describe_at(&voter.1, OPEN_TIMEOUT).await
-                && quorum.term > link.inner.session.borrow().term
-            {
+            let term = controllers.active_term(&voter.1, OPEN_TIMEOUT).await;
+            let session = *link.inner.session.borrow();
+            // Without a stream, this broker may be waiting for a voter that was never active.
+            if term > Some(session.term) || (term == Some(session.term) && !session.connected) {
                 return Some(voter);
             }
             sleep(SUCCESSOR_POLL).await;
@@ -193,13 +195,17 @@ async fn send_heartbeats(
     let (sender, receiver) = mpsc::channel(16);
     let send = || sender.try_send(heartbeat(link, epoch, incarnation)).is_ok();
     let mut indexes = link.metadata().changes();
-    let opening = controllers.call(&address, OPEN_TIMEOUT, |mut client| async move {
+    let opening = controllers.open(&address, OPEN_TIMEOUT, |mut client| async move {
         send();
         client.session(ReceiverStream::new(receiver)).await
     });
-    let Ok(mut replies) = opening.await else {
-        controllers.disconnect(&address);
-        return false;
+    let mut replies = match opening.await {
+        Ok(replies) => replies,
+        Err(CallError::Superseded(_)) => return false,
+        Err(CallError::Connect(_) | CallError::Status(_) | CallError::TimedOut(_)) => {
+            controllers.disconnect(&address);
+            return false;
+        }
     };
     let period = link.heartbeat_interval();
     let mut interval = tokio::time::interval_at(Instant::now() + period, period);

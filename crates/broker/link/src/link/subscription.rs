@@ -16,6 +16,7 @@ use ottla_types::BrokerId;
 use super::Link;
 use crate::controllers::{CallError, reconnect_forever};
 
+/// The least timeout for the first response of a controller.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a metadata update was not applied.
@@ -65,7 +66,7 @@ async fn subscribe(link: &Link) -> bool {
             .unwrap_or_default(),
         changed_index: position.map_or(0, |at| at.changed_index),
     };
-    let opening = controllers.call(&address, OPEN_TIMEOUT, |mut client| async move {
+    let opening = controllers.open(&address, OPEN_TIMEOUT, |mut client| async move {
         client.subscribe(request).await
     });
     let mut updates = match opening.await {
@@ -77,6 +78,7 @@ async fn subscribe(link: &Link) -> bool {
             }
             return false;
         }
+        Err(CallError::Superseded(_)) => return false,
         Err(CallError::Connect(_) | CallError::TimedOut(_)) => {
             controllers.disconnect(&address);
             return false;

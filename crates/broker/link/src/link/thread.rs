@@ -12,10 +12,7 @@ use ottla_metadata::{Command, Outcome, balancer};
 use ottla_types::MonotonicMs;
 
 use super::{Link, session, subscription};
-use crate::{
-    api::{ControllerError, QuorumDescription},
-    outbox::REQUEST_TIMEOUT_MS,
-};
+use crate::api::{ControllerError, QuorumDescription};
 
 /// The response to a call through a [`Transport`].
 pub type PendingCall<T> = BoxFuture<'static, Result<T, ControllerError>>;
@@ -136,11 +133,11 @@ impl Link {
     async fn run_outbox(&self) {
         let (inner, start) = (&self.inner, Instant::now());
         let now = || MonotonicMs(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
-        let timeout = Duration::from_millis(REQUEST_TIMEOUT_MS);
         let mut images = self.metadata().changes();
         let mut calls = FuturesUnordered::new();
         loop {
             for (id, command) in self.poll_outbox(now()) {
+                let timeout = inner.outbox.lock().request_timeout();
                 calls.push(
                     async move { (id, inner.controllers.execute_once(&command, timeout).await) },
                 );
