@@ -3,6 +3,7 @@
 mod brokers;
 pub(crate) mod harness;
 mod recovery;
+mod resignations;
 mod restored;
 mod voters;
 

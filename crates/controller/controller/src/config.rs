@@ -71,7 +71,7 @@ pub trait Origin: Debug + Send + Sync {
     fn load(&self, begun: Option<Restored>) -> BoxFuture<'_, Option<Arc<Restoration>>>;
 }
 
-/// The heartbeat interval, election timers and call deadlines of the Raft quorum.
+/// The heartbeat interval and the timers of the Raft quorum. Slow links and disks extend the timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTiming {
     pub heartbeat: Duration,
@@ -79,8 +79,7 @@ pub struct QuorumTiming {
     pub lease: Duration,
     /// The maximum random delay before a follower starts an election.
     pub election_jitter: Duration,
-    /// Deadline of one append or heartbeat call.
-    pub append_timeout: Duration,
+    /// The time after which a candidate stands again.
     pub vote_timeout: Duration,
     /// Deadline of one snapshot chunk, its installation included.
     pub snapshot_timeout: Duration,
@@ -92,7 +91,6 @@ impl Default for QuorumTiming {
             heartbeat: Duration::from_millis(75),
             lease: Duration::from_millis(300),
             election_jitter: Duration::from_millis(150),
-            append_timeout: Duration::from_millis(150),
             vote_timeout: Duration::from_millis(225),
             snapshot_timeout: Duration::from_secs(10),
         }
@@ -125,7 +123,7 @@ pub enum ConfigError {
     DuplicateVoter,
     #[error("node.id {0} is not among controller.quorum.voters")]
     NotAVoter(BrokerId),
-    #[error("append timeout < vote timeout < lease must hold")]
+    #[error("the vote timeout must be shorter than the lease")]
     TimeoutsOutOfOrder,
     #[error("the lease must cover two heartbeats")]
     LeaseTooShort,
@@ -167,7 +165,7 @@ impl ControllerConfig {
             return Err(ConfigError::NotAVoter(self.node_id));
         }
         let timing = &self.quorum;
-        if timing.append_timeout >= timing.vote_timeout || timing.vote_timeout >= timing.lease {
+        if timing.vote_timeout >= timing.lease {
             return Err(ConfigError::TimeoutsOutOfOrder);
         }
         if timing.heartbeat * 2 > timing.lease {

@@ -119,10 +119,15 @@ impl Contact {
         (end, last.gone_at.is_some())
     }
 
-    /// Returns whether a leader holds the lease.
-    pub(crate) fn has_leader(&self) -> bool {
+    /// Returns whether a leader holds the lease, prolonged by `extension`.
+    pub(crate) fn has_leader(&self, extension: Duration) -> bool {
+        self.renewed_at().is_some() && !self.has_ended(extension)
+    }
+
+    /// Returns whether the last lease has ended, which may be the one that this controller began with.
+    pub(crate) fn has_ended(&self, extension: Duration) -> bool {
         let last = *self.last.lock();
-        last.leader.is_some() && last.gone_at.is_none() && last.alive_at.elapsed() < self.lease
+        last.gone_at.is_some() || last.alive_at.elapsed() >= self.lease + extension
     }
 
     /// Returns whether a leader's message was accepted within `limit`.
@@ -157,9 +162,9 @@ mod tests {
         let contact = Contact::new(Duration::from_secs(600));
         contact.renew(leader);
         let (end, _) = contact.ends();
-        assert!(end > Instant::now() && contact.has_leader());
+        assert!(end > Instant::now() && contact.has_leader(Duration::ZERO));
         contact.gone(leader);
-        assert!(contact.ends().0 <= Instant::now() && !contact.has_leader());
+        assert!(contact.ends().0 <= Instant::now() && !contact.has_leader(Duration::ZERO));
         contact.renew(leader);
         assert!(contact.ends().0 >= end && !contact.ends().1);
         let other = ReplicaKey {

@@ -36,7 +36,7 @@ use crate::{
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
-    vitals::ping_voters,
+    vitals::{ping_voters, probe_disk},
 };
 
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
@@ -131,7 +131,6 @@ impl Controller {
 
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
-            // With an unresponsive DNS server, each pending host name blocks one of these threads.
             .max_blocking_threads(64)
             .thread_name("ottla-control")
             .enable_all()
@@ -298,7 +297,15 @@ fn wire(
     tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
     let pinging = ping_voters(quorum.clone(), peers.clone());
     tasks.spawn(Task::vital("voter_pings", pinging));
+    let probing = probe_disk(
+        quorum.clone(),
+        peers.clone(),
+        config.data_dir.join(STORE_DIRECTORY),
+    );
+    tasks.spawn(Task::vital("store_disk_probe", probing));
     let elections = Arc::new(Elections {
+        cluster: cluster.clone(),
+        session_timeout: config.session_timeout,
         quorum: quorum.clone(),
         peers: peers.clone(),
         contact: contact.clone(),
@@ -313,6 +320,10 @@ fn wire(
     ] {
         tasks.spawn(task.stops_itself());
     }
+    tasks.spawn(Task::vital_until_done(
+        "raft_transfers",
+        elections.clone().transfer_leaderships(),
+    ));
     let formation = Arc::new(Formation {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
@@ -347,7 +358,6 @@ fn wire(
         cluster: cluster.clone(),
         formation: formation.clone(),
         contact: contact.clone(),
-        quorum_limit,
         cluster_id: config.cluster_id.clone(),
         initial_cluster_configs: config.initial_cluster_configs.clone(),
         file_configs: config.file_configs.clone(),

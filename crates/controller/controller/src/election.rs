@@ -3,10 +3,11 @@
 //! openraft implements pre-vote, the vote lease and leadership transfer (P-19), but its own timer
 //! waits a full election timeout after the lease. These timers start a pre-vote after a short
 //! random delay instead, and do not wait for the lease of a leader whose process is dead (F-3).
+//! They grow while the way to a majority is slow, and a handicapped voter stands later (ADR 58).
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rand::Rng;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -16,6 +17,7 @@ use ottla_metadata::sessions::Dial;
 use ottla_types::BrokerId;
 
 use crate::{
+    cluster::Cluster,
     config::QuorumTiming,
     contact::Contact,
     peers::Peers,
@@ -30,13 +32,20 @@ const WATCH_RETRY: Duration = Duration::from_millis(50);
 const WATCH_RETRY_BROKEN: Duration = Duration::from_millis(5);
 /// The timeout of the TCP probe that checks whether the leader's process is alive.
 const DIAL_LIMIT: Duration = Duration::from_millis(200);
+/// By how many leases a handicapped voter stands later, so that the others can finish an election.
+const HANDICAP_LEASES: u32 = 2;
+/// For how long a voter is handicapped after it has resigned.
+const RESIGNED_FOR: Duration = Duration::from_secs(15);
 
 /// The tasks that trigger raft elections and heartbeats.
 pub(crate) struct Elections {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) timing: QuorumTiming,
+    /// The value of `broker.session.timeout.ms`, from which the limits of a handicap follow.
+    pub(crate) session_timeout: Duration,
     /// Cancelled when this controller begins to stop and must not be elected again.
     pub(crate) resigning: CancellationToken,
     pub(crate) shutdown: CancellationToken,
@@ -55,11 +64,11 @@ impl Elections {
                 _ = ticks.tick() => {}
             }
             let state = self.quorum.state();
-            if state.role == Role::Leader {
+            if state.role == Role::Leader && !self.quorum.has_resigned(state.term) {
                 self.quorum.heartbeat().await;
                 if !state.leads_within(self.timing.heartbeat * 3 / 2) {
                     pings.push(tokio::time::timeout(
-                        self.timing.lease,
+                        self.quorum.step_down_limit(),
                         self.ping_voters(state),
                     ));
                 }
@@ -118,8 +127,7 @@ impl Elections {
                     continue;
                 }
             }
-            let lease_end = self.contact.ends().0 + self.quorum.election_extension();
-            if self.resigning.is_cancelled() || (!alone && lease_end > Instant::now()) {
+            if self.resigning.is_cancelled() || (!alone && self.earliest() > Instant::now()) {
                 continue; // Leader contact or a granted vote extended the lease.
             }
             self.quorum.elect(state.term).await;
@@ -129,13 +137,36 @@ impl Elections {
 
     /// Returns the time of the next election: the end of the lease plus jitter.
     fn election_time(&self) -> Instant {
-        let (lease_end, gone) = self.contact.ends();
+        let (_, gone) = self.contact.ends();
         let jitter = if gone {
             JITTER_LEADER_GONE
         } else {
             self.timing.election_jitter
         };
-        lease_end + self.quorum.election_extension() + self.spread(jitter)
+        self.earliest() + self.spread(jitter)
+    }
+
+    /// Returns the time before which this controller does not stand.
+    fn earliest(&self) -> Instant {
+        let (me, extension) = (self.quorum.me().node_id, self.quorum.election_extension());
+        let has_resigned =
+            (self.quorum.last_resignation()).is_some_and(|last| last.at.elapsed() < RESIGNED_FOR);
+        let is_handicapped = has_resigned || self.is_demoted(me) || self.handicap(me).is_some();
+        let leases = if is_handicapped { HANDICAP_LEASES } else { 0 };
+        self.contact.ends().0 + extension + (self.timing.lease + extension) * leases
+    }
+
+    fn is_demoted(&self, node_id: BrokerId) -> bool {
+        self.cluster.read(|image, _| {
+            (image.broker(node_id)).is_some_and(|broker| broker.demotion().is_some())
+        })
+    }
+
+    /// Returns how a voter's links or metadata disk are worse than those of the others.
+    pub(crate) fn handicap(&self, voter: BrokerId) -> Option<String> {
+        let settings =
+            (self.cluster).read(|image, _| image.detector_settings(self.session_timeout));
+        (self.peers.links.lock()).handicap(voter, settings, Instant::now())
     }
 
     /// Returns the current time plus `pause` and jitter.
@@ -206,42 +237,69 @@ impl Elections {
         tokio::time::sleep(pause).await;
     }
 
-    /// Transfers the raft leadership to any live voter, if this controller leads.
-    pub(crate) async fn resign(&self) {
-        if let Some(successor) = self.successor(&|_| true) {
-            self.hand_over(successor).await;
+    /// Completes each resignation of this leader. Runs until it is dropped.
+    pub(crate) async fn transfer_leaderships(self: Arc<Self>) {
+        let mut resignations = self.quorum.resignations();
+        while resignations.changed().await.is_ok() {
+            let Some(resignation) = *resignations.borrow_and_update() else {
+                continue;
+            };
+            self.quorum.transfer_leadership(resignation.successor).await;
+            // A node that others cannot reach never hears of its successor.
+            let is_over = |state: &QuorumState| state.term > resignation.term;
+            while !self.becomes(is_over).await {
+                self.quorum.step_down(resignation).await;
+            }
         }
     }
 
-    /// Returns the live voter with the longest log among those on a fit node, if this controller
-    /// leads.
-    pub(crate) fn successor(&self, is_fit: &dyn Fn(BrokerId) -> bool) -> Option<ReplicaKey> {
-        let state = self.quorum.state();
-        // Among equal logs, the latest response is the best sign of a live voter.
-        let candidates = state.all_voters().into_iter().filter_map(|voter| {
-            let responded = self.peers.last_response(voter)?;
-            let is_live = responded.elapsed() < self.timing.lease;
-            (is_live && is_fit(voter.node_id)).then_some((
-                state.matched.get(&voter),
-                responded,
-                voter,
-            ))
-        });
-        let (_, _, successor) = candidates.max()?;
-        (state.role == Role::Leader).then_some(successor)
+    /// Transfers the raft leadership to any live voter if this controller leads, and waits briefly
+    /// for that.
+    pub(crate) async fn resign(&self) {
+        let best = self.fit_successor().or_else(|| self.successor(|_| true));
+        if let Some(successor) = best {
+            self.quorum.resign(successor);
+            let me = self.quorum.me();
+            let is_led = |state: &QuorumState| state.leader.is_some_and(|leader| leader != me);
+            let is_taken = self.becomes(is_led).await;
+            tracing::info!(successor = is_taken, "resigned as raft leader");
+        }
     }
 
-    /// Transfers the raft leadership, and returns whether another voter has taken it in time.
-    pub(crate) async fn hand_over(&self, successor: ReplicaKey) -> bool {
-        let (mut changes, me) = (self.quorum.changes(), self.quorum.me());
-        let transfer = async {
-            self.quorum.transfer_leadership(successor).await;
-            let is_led = |state: &Arc<QuorumState>| state.leader.is_some_and(|leader| leader != me);
-            changes.wait_for(is_led).await.is_ok()
-        };
-        let is_taken = tokio::time::timeout(self.timing.lease, transfer).await == Ok(true);
-        tracing::info!(successor = is_taken, "resigned as raft leader");
-        is_taken
+    /// Returns the best voter that is neither handicapped nor on a demoted node, if this controller
+    /// leads.
+    pub(crate) fn fit_successor(&self) -> Option<ReplicaKey> {
+        self.successor(|voter| !self.is_demoted(voter) && self.handicap(voter).is_none())
+    }
+
+    /// Returns the live voter with the most links, and then the longest log.
+    fn successor(&self, is_fit: impl Fn(BrokerId) -> bool) -> Option<ReplicaKey> {
+        let state = self.quorum.state();
+        // Count from the latest response, because this process may just have been stopped.
+        let responses = state.all_voters().into_iter();
+        let responses =
+            responses.filter_map(|voter| Some((self.peers.last_response(voter)?, voter)));
+        let responses = BTreeSet::from_iter(responses);
+        let (latest, _) = *responses.last()?;
+        let lease = self.timing.lease + self.peers.extension();
+        let live = (responses.into_iter())
+            .filter(|(at, voter)| latest - *at < lease && is_fit(voter.node_id));
+        // Among equal logs, the latest response is the best sign of a live voter.
+        let (_, successor) = live.max_by_key(|(at, voter)| {
+            let reach = (self.peers.links.lock()).reach(voter.node_id, Instant::now());
+            (reach, state.matched.get(voter), *at)
+        })?;
+        let leads = state.role == Role::Leader && latest.elapsed() < self.quorum.step_down_limit();
+        leads.then_some(successor)
+    }
+
+    /// Waits for one lease at most, and returns whether the quorum's state has become `wanted`, or
+    /// raft has stopped.
+    async fn becomes(&self, wanted: impl Fn(&QuorumState) -> bool) -> bool {
+        let mut changes = self.quorum.changes();
+        let limit = self.timing.lease + self.peers.extension();
+        let became = changes.wait_for(|state| wanted(state)).map(drop);
+        tokio::time::timeout(limit, became).await.is_ok()
     }
 }
 

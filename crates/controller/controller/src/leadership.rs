@@ -1,9 +1,9 @@
 //! Determines whether this controller is the active one.
 //!
 //! # Invariants
-//! * The active controller is the raft leader, has recently been acknowledged by a majority, and
-//!   has applied all entries of earlier leaders. Its decisions still take effect only when
-//!   committed (C-12).
+//! * The active controller is the raft leader, has not resigned, has recently been acknowledged by a
+//!   majority, and has applied all entries of earlier leaders. Its decisions still take effect only
+//!   when committed (C-12).
 //! * When a controller stops being active it closes all broker streams, so that brokers look for
 //!   the new one.
 
@@ -60,9 +60,6 @@ pub(crate) struct Leadership {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) formation: Arc<Formation>,
     pub(crate) contact: Arc<Contact>,
-    /// The controller is deactivated if no majority has acknowledged it for this long. Slow syncs
-    /// or commits extend the limit.
-    pub(crate) quorum_limit: Duration,
     pub(crate) cluster_id: Option<String>,
     pub(crate) initial_cluster_configs: BTreeMap<String, String>,
     pub(crate) file_configs: BTreeMap<String, String>,
@@ -81,12 +78,14 @@ impl Leadership {
         begin: impl Fn(Arc<Active>, &TaskGroup),
     ) {
         let mut changes = self.quorum.changes();
+        let mut resignations = self.quorum.resignations();
         let mut period: Option<(Arc<Active>, TaskGroup)> = None;
         loop {
             let state = changes.borrow_and_update().clone();
-            let limit = self.quorum_limit + self.quorum.step_down_extension();
-            let is_pinged = self.contact.has_pinged_majority(self.quorum_limit);
-            let leads = state.leads_within(if is_pinged { limit + STALL_MAX } else { limit });
+            let limit = self.quorum.step_down_limit();
+            let is_pinged = self.contact.has_pinged_majority(limit);
+            let leads = state.leads_within(if is_pinged { limit + STALL_MAX } else { limit })
+                && !self.quorum.has_resigned(state.term);
             let over = period
                 .as_ref()
                 .filter(|(active, _)| !leads || active.term != state.term);
@@ -111,6 +110,7 @@ impl Leadership {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 changed = changes.changed() => if changed.is_err() { break },
+                Ok(()) = resignations.changed() => {}
                 () = tokio::time::sleep(CHECK), if state.role == Role::Leader => {}
             }
         }

@@ -1,8 +1,10 @@
 //! What a controller knows of the links between the voters: its own pings, and those that the others
 //! report in their responses (ADR 58).
 //!
-//! # Invariant
-//! A voter's report is used only while that voter responds.
+//! # Invariants
+//! * A voter's report is used only while that voter responds.
+//! * Only responses extend the quorum's timeouts, and only if no faster majority responds. So one
+//!   slow or silent voter never delays the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,11 +13,19 @@ use std::{
 
 use tokio::time::Instant;
 
-use ottla_metadata::detector::{Gauge, Reading};
+use ottla_metadata::detector::{DetectorSettings, Finding, Gauge, Reading, Standing};
+use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerId, MonotonicMs};
 
 /// The slowest ping in this time counts, so that a voter which stops in every second is slow.
 const SLOT_MS: u64 = 1_000;
+/// The interval between two probes of the store's disk.
+pub(crate) const DISK_SLOT_MS: u64 = 400;
+/// The bounds of the time after which a ping is overdue. The fixed timeouts cover the lower one.
+const PING_TIMEOUT_MIN: Duration = Duration::from_millis(150);
+const PING_TIMEOUT_MAX: Duration = Duration::from_millis(2_650);
+/// A link counts as cut once a ping has waited this long beyond its timeout.
+const CUT_AFTER: Duration = Duration::from_millis(750);
 /// A report is outdated after this long.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(2_500);
 
@@ -24,17 +34,35 @@ const REPORT_AGE_MAX: Duration = Duration::from_millis(2_500);
 pub(crate) struct VoterReport {
     /// The round trip to each other voter.
     pub(crate) links: BTreeMap<BrokerId, Reading>,
+    /// The time to write and sync a page beside the controller's store.
+    pub(crate) disk: Reading,
 }
 
-/// The links from this controller to the other voters.
+impl VoterReport {
+    /// Returns the slowest of the fastest links that make a majority.
+    fn majority_link(&self) -> Option<Reading> {
+        let mut links = Vec::from_iter(self.links.values().copied());
+        links.sort_by_key(|link| link.typical_ms());
+        links.get(majority_position(links.len())?).copied()
+    }
+}
+
+/// Returns the position of the link that completes a majority, among `links` sorted ones.
+fn majority_position(links: usize) -> Option<usize> {
+    links.div_ceil(2).checked_sub(1)
+}
+
+/// The links from this controller to the other voters, and its own disk.
 pub(crate) struct Links {
     me: BrokerId,
     origin: Instant,
     links: BTreeMap<BrokerId, Link>,
+    disk: Gauge,
 }
 
 struct Link {
     gauge: Gauge,
+    timeout: AdaptiveTimeout,
     /// Whether the last ping that has ended was answered.
     is_up: bool,
     /// `None` for release 0.2.0, which reports nothing.
@@ -47,6 +75,7 @@ impl Links {
             me,
             origin: now,
             links: BTreeMap::new(),
+            disk: Gauge::new(DISK_SLOT_MS),
         }
     }
 
@@ -59,6 +88,7 @@ impl Links {
         let now = self.clock(now);
         let link = self.links.entry(voter).or_insert_with(|| Link {
             gauge: Gauge::new(SLOT_MS),
+            timeout: AdaptiveTimeout::new(PING_TIMEOUT_MIN, PING_TIMEOUT_MAX),
             is_up: false,
             report: None,
         });
@@ -76,6 +106,7 @@ impl Links {
             return;
         };
         if link.is_up {
+            (link.timeout).on_response(Duration::from_millis(link.gauge.read(clock).waiting_ms));
             link.gauge.end(clock);
         } else {
             // An outage and the setup of a connection say nothing about the latency.
@@ -90,9 +121,86 @@ impl Links {
         }
     }
 
+    pub(crate) fn on_disk_probe(&mut self, now: Instant) {
+        self.disk.begin(self.clock(now));
+    }
+
+    pub(crate) fn on_disk_probed(&mut self, now: Instant) {
+        self.disk.end(self.clock(now));
+    }
+
+    /// Returns the extra time that this controller needs to reach a majority.
+    pub(crate) fn extension(&self, now: Instant) -> Duration {
+        let is_timely = |link: &&Link| {
+            let waiting = Duration::from_millis(link.gauge.read(self.clock(now)).waiting_ms);
+            link.is_up && waiting <= link.timeout.get()
+        };
+        let extension = |link: &Link| link.timeout.extension();
+        let mut timely = Vec::from_iter(self.links.values().filter(is_timely).map(extension));
+        timely.sort_unstable();
+        let majority = majority_position(self.links.len()).and_then(|at| timely.get(at).copied());
+        let slowest = || {
+            self.links
+                .values()
+                .filter(|link| link.is_up)
+                .map(extension)
+                .max()
+        };
+        majority.or_else(slowest).unwrap_or_default()
+    }
+
+    /// Returns the extra time that a call needs to the first voter that `is_wanted`.
+    pub(crate) fn extension_to(&self, is_wanted: impl Fn(BrokerId) -> bool) -> Option<Duration> {
+        let (_, link) = self.links.iter().find(|(id, _)| is_wanted(**id))?;
+        Some(link.timeout.extension())
+    }
+
+    /// Returns the number of voters, `voter` included, not known to be cut off from it either way.
+    pub(crate) fn reach(&self, voter: BrokerId, now: Instant) -> usize {
+        let limit = PING_TIMEOUT_MIN + self.extension(now) + CUT_AFTER;
+        let is_cut = |from, to| {
+            let link =
+                (self.report_of(from, now)).and_then(|report| report.links.get(&to).copied());
+            link.is_some_and(|link| Duration::from_millis(link.waiting_ms) >= limit)
+        };
+        let is_connected = |other: &BrokerId| !is_cut(*other, voter) && !is_cut(voter, *other);
+        self.voters().filter(is_connected).count()
+    }
+
+    /// Returns what makes `voter` a worse leader than the others, as a lowercase clause. Without
+    /// `settings`, speeds are not compared.
+    pub(crate) fn handicap(
+        &self,
+        voter: BrokerId,
+        settings: Option<DetectorSettings>,
+        now: Instant,
+    ) -> Option<String> {
+        if 2 * self.reach(voter, now) <= self.voters().count() {
+            return Some("it is cut off from most voters".to_owned());
+        }
+        let (settings, own) = (settings?, self.report_of(voter, now)?);
+        let others = self.voters().filter(|other| *other != voter);
+        let others = Vec::from_iter(others.filter_map(|other| self.report_of(other, now)));
+        if others.is_empty() {
+            return None;
+        }
+        let disks = Vec::from_iter(others.iter().map(|other| other.disk));
+        if let Some(finding) = settings.disks.judge(own.disk, Standing::Trusted, &disks) {
+            return Some(describe("a sync of its metadata disk", finding));
+        }
+        let links = Vec::from_iter(others.iter().filter_map(VoterReport::majority_link));
+        let finding = (settings.links).judge(own.majority_link()?, Standing::Trusted, &links)?;
+        Some(describe("a round trip to most voters", finding))
+    }
+
+    fn voters(&self) -> impl Iterator<Item = BrokerId> {
+        self.links.keys().copied().chain([self.me])
+    }
+
     pub(crate) fn own_report(&self, now: Instant) -> VoterReport {
         let links = self.links.iter();
         VoterReport {
+            disk: self.disk.read(self.clock(now)),
             links: (links.map(|(id, link)| (*id, link.gauge.read(self.clock(now))))).collect(),
         }
     }
@@ -111,3 +219,15 @@ impl Links {
         MonotonicMs(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     }
 }
+
+fn describe(probe: &str, finding: Finding) -> String {
+    match finding {
+        Finding::Hung { waiting_ms } => format!("{probe} has not ended after {waiting_ms} ms"),
+        Finding::Slow { own_ms, others_ms } => {
+            format!("{probe} takes {own_ms} ms, and {others_ms} ms on the others")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

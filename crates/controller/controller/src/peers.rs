@@ -2,15 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
-    net::{SocketAddr, ToSocketAddrs},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -32,48 +30,13 @@ pub(crate) const LEASE_HEADER: &str = "ottla-lease";
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
+/// The least timeout of TCP.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// With the interval, as long as the default broker session. A broken connection counts as evidence
 /// against the node's broker (C-9), so a short pause of its machine must not break it.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(2_000);
-
-/// The DNS lookups in progress, so that an unresponsive DNS server blocks only one thread per name.
-#[derive(Clone, Default)]
-struct Lookups(Arc<Mutex<BTreeSet<String>>>);
-
-impl Lookups {
-    /// Resolves an address. Returns `None` if the lookup fails or another is already in progress.
-    async fn resolve(&self, address: &str) -> Option<Vec<SocketAddr>> {
-        if let Ok(literal) = address.parse() {
-            return Some(vec![literal]);
-        }
-        if !self.0.lock().insert(address.to_owned()) {
-            return None;
-        }
-        let (name, under_way) = (address.to_owned(), self.0.clone());
-        let looking_up = tokio::task::spawn_blocking(move || {
-            let found = name.to_socket_addrs().map(Iterator::collect);
-            under_way.lock().remove(&name);
-            found.ok()
-        });
-        looking_up.await.ok()?
-    }
-}
-
-async fn connect(lookups: &Lookups, address: &str) -> Dial {
-    let Some(found) = lookups.resolve(address).await else {
-        return Dial::Unknown;
-    };
-    match TcpStream::connect(found.as_slice()).await {
-        Ok(_) => Dial::Accepted,
-        Err(error) => match error.kind() {
-            io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => Dial::Refused,
-            _ => Dial::Unknown,
-        },
-    }
-}
 
 /// Returns the address with which a member joined the quorum.
 type MemberAddress = Box<dyn Fn(BrokerId) -> Option<Address> + Send + Sync>;
@@ -98,7 +61,6 @@ pub(crate) struct Peers {
     responses: Mutex<BTreeMap<ReplicaKey, Instant>>,
     /// The time at which the connection to each controller last broke.
     broken: Mutex<BTreeMap<BrokerId, Instant>>,
-    lookups: Lookups,
 }
 
 impl Peers {
@@ -126,7 +88,6 @@ impl Peers {
             channels: Mutex::default(),
             responses: Mutex::default(),
             broken: Mutex::default(),
-            lookups: Lookups::default(),
         }
     }
 
@@ -188,7 +149,7 @@ impl Peers {
         self.client_at(&self.address(node_id)?)
     }
 
-    /// Asks the controller at `address` who it is, without sending a report.
+    /// Asks the controller at `address` who it is, without sending a report. A slow link extends `limit`.
     pub(crate) async fn identify(
         &self,
         address: &Address,
@@ -196,6 +157,7 @@ impl Peers {
     ) -> Result<IdentifyReply, Status> {
         let client = self.client_at(address);
         let mut client = client.ok_or_else(|| Status::unavailable("invalid address"))?;
+        let limit = limit + self.extension_to(address);
         let reply = tokio::time::timeout(limit, client.identify(self.identify_request())).await;
         let reply = reply.map_err(|_| Status::deadline_exceeded("it does not respond"))?;
         Ok(reply?.into_inner())
@@ -262,8 +224,19 @@ impl Peers {
 
     /// Probes `address` by opening and closing a TCP connection.
     pub(crate) async fn dial(&self, address: &str, limit: Duration) -> Dial {
-        let dialing = tokio::time::timeout(limit, connect(&self.lookups, address));
-        dialing.await.unwrap_or(Dial::Unknown)
+        self.connector.dial(address, limit + self.extension()).await
+    }
+
+    /// Returns the extra time that this controller needs to reach a majority of the voters.
+    pub(crate) fn extension(&self) -> Duration {
+        self.links.lock().extension(Instant::now())
+    }
+
+    /// Returns the extra time that a call to the controller at `address` needs.
+    pub(crate) fn extension_to(&self, address: &Address) -> Duration {
+        let is_there = |id| self.address(id).as_ref() == Some(address);
+        let own = self.links.lock().extension_to(is_there);
+        own.unwrap_or_else(|| self.extension())
     }
 
     /// Records that the stream to a controller has closed, which may mean that its process died.
@@ -298,26 +271,10 @@ fn set_timeouts(endpoint: Endpoint) -> Endpoint {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_closed_port_refuses_and_an_open_one_accepts() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let lookups = Lookups::default();
-        assert_eq!(connect(&lookups, &address).await, Dial::Accepted);
-        drop(listener);
-        assert_eq!(connect(&lookups, &address).await, Dial::Refused);
-        let named = address.replace("127.0.0.1", "localhost");
-        assert_eq!(connect(&lookups, &named).await, Dial::Refused);
-        assert!(lookups.0.lock().is_empty());
+    #[test]
+    fn an_ipv6_address_is_written_in_brackets() {
         let (host, port) = ("::1".to_owned(), 9093);
         assert_eq!(Address { host, port }.to_string(), "[::1]:9093");
-    }
-
-    #[tokio::test]
-    async fn a_name_that_is_being_looked_up_is_not_looked_up_again() {
-        let lookups = Lookups::default();
-        lookups.0.lock().insert("localhost:1".to_owned());
-        assert_eq!(connect(&lookups, "localhost:1").await, Dial::Unknown);
     }
 
     #[tokio::test]

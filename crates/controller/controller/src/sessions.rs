@@ -40,6 +40,9 @@ const PROBE_LIMIT: Duration = Duration::from_millis(200);
 /// How often per session timeout the driver wakes at least, to notice its own pauses.
 const CHECKS_PER_SESSION: u32 = 8;
 
+/// For how long a handicap must last. The reports of other voters can be two pings old.
+const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
+
 /// The longest time that an admin response waits for all brokers to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -63,8 +66,6 @@ pub(crate) struct SessionHub {
     /// A counter that increases whenever a heartbeat response may have changed.
     changed: watch::Sender<u64>,
     fencings: AtomicU64,
-    /// See [`ControllerNode::resigned_at`].
-    resigned_at: Mutex<Option<std::time::Instant>>,
     /// The brokers that this activation has fenced and not unfenced since.
     fenced: Mutex<BTreeMap<BrokerId, FenceReason>>,
 }
@@ -93,7 +94,6 @@ impl SessionHub {
             cluster,
             peers: elections.peers.clone(),
             elections,
-            resigned_at: Mutex::default(),
             limits,
             sessions: Mutex::new(None),
             wake: Notify::new(),
@@ -107,10 +107,7 @@ impl SessionHub {
     /// Starts tracking broker sessions. Call it before announcing that this controller is active.
     pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskGroup) {
         let mut sessions = Sessions::new(self.limits, active.since.into_std());
-        sessions.set_node(ControllerNode {
-            node_id: self.quorum.me().node_id,
-            resigned_at: *self.resigned_at.lock(),
-        });
+        sessions.set_node(self.node());
         *self.sessions.lock() = Some(sessions);
         self.fenced.lock().clear();
         self.sync();
@@ -123,19 +120,25 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
-        let mut resign_after = deadline;
+        let mut handicapped_since = None;
         loop {
             index.mark_unchanged();
             self.sync();
             let now = now();
             self.with(|sessions| sessions.paused(now.saturating_duration_since(deadline)));
+            let extension = self.peers.extension();
+            let limits = Limits::new(
+                self.limits.session + extension,
+                self.limits.grace + extension,
+            );
+            self.with(|sessions| sessions.set_limits(limits));
             let reason = self.with(|sessions| sessions.resignation(now)).flatten();
-            if let Some(reason) = reason.filter(|_| now >= resign_after) {
-                if self.resign(&reason).await {
-                    active.ended.cancelled().await;
-                    break;
-                }
-                resign_after = now + self.limits.session;
+            if let Some(reason) = reason.or_else(|| self.handicap(&mut handicapped_since, now)) {
+                self.resign(&reason);
+            }
+            if self.quorum.has_resigned(active.term) {
+                active.ended.cancelled().await;
+                break;
             }
             let due = self.with(|sessions| sessions.due(now));
             for due in due.unwrap_or_default() {
@@ -157,22 +160,32 @@ impl SessionHub {
         *self.sessions.lock() = None;
     }
 
-    /// Tries to hand the role to another voter, and returns whether one has taken it.
-    async fn resign(&self, reason: &str) -> bool {
-        let is_fit = |node_id| {
-            self.cluster.read(|image, _| {
-                (image.broker(node_id)).is_none_or(|broker| broker.demotion().is_none())
-            })
-        };
-        let Some(successor) = self.elections.successor(&is_fit) else {
-            return false;
-        };
-        tracing::warn!(reason, %successor, "handing over the role of the active controller");
-        let has_resigned = self.elections.hand_over(successor).await;
-        if has_resigned {
-            *self.resigned_at.lock() = Some(now());
+    fn node(&self) -> ControllerNode {
+        ControllerNode {
+            node_id: self.quorum.me().node_id,
+            resigned_at: (self.quorum.last_resignation()).map(|last| last.at.into_std()),
         }
-        has_resigned
+    }
+
+    /// Returns this voter's handicap once it has lasted. `since` is the time of its first sighting.
+    fn handicap(
+        &self,
+        since: &mut Option<std::time::Instant>,
+        now: std::time::Instant,
+    ) -> Option<String> {
+        let node = self.node();
+        let handicap = self.elections.handicap(node.node_id);
+        *since = handicap.as_ref().and(since.or(Some(now)));
+        let has_lasted = now >= (*since)? + HANDICAP_CONFIRMATION;
+        handicap.filter(|_| has_lasted && node.may_resign(&self.limits, now))
+    }
+
+    /// Gives up the role if another voter is fit for it.
+    fn resign(&self, reason: &str) {
+        if let Some(successor) = self.elections.fit_successor() {
+            tracing::warn!(reason, %successor, "handing over the role of the active controller");
+            self.quorum.resign(successor);
+        }
     }
 
     fn sync(&self) {
@@ -354,7 +367,7 @@ impl SessionHub {
             }
         };
         // The change is committed, so the request succeeds even if this wait times out.
-        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, known).await;
+        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT + self.peers.extension(), known).await;
     }
 
     /// Records a new heartbeat stream if its registration is current, and returns the broker's

@@ -1,6 +1,14 @@
-//! Pings the other voters, and records the results in [`crate::links`].
+//! Pings the other voters, probes the disk of the store, and records the results in [`crate::links`].
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout};
@@ -12,12 +20,19 @@ use ottla_rpc::{
 };
 use ottla_types::BrokerId;
 
-use crate::{links::VoterReport, peers::Peers, raft::Quorum};
+use crate::{
+    links::{DISK_SLOT_MS, VoterReport},
+    peers::Peers,
+    raft::Quorum,
+};
 
 /// The pause after each ping.
 const PING_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection that works at all delivers a response within this time.
 const PING_LIMIT: Duration = Duration::from_secs(10);
+
+/// The file has this name only for a moment, so it needs no format and no cleanup.
+const PROBE_FILE: &str = ".ottla-probe";
 
 /// Keeps one ping to each other voter under way. Runs until it is dropped.
 pub(crate) async fn ping_voters(quorum: Arc<Quorum>, peers: Arc<Peers>) {
@@ -79,5 +94,34 @@ async fn ping(peers: &Peers, voter: BrokerId) -> Result<Option<VoterReport>, Sta
 fn report(reply: PingReply) -> Result<VoterReport, Malformed> {
     Ok(VoterReport {
         links: convert::required(reply.links, "links")?.try_into()?,
+        disk: convert::required(reply.disk, "disk")?.into(),
     })
+}
+
+/// Writes and syncs a page in `directory` again and again, which shows the disk's speed even while
+/// raft is idle. A sole voter has nobody to compare with, and does not. Runs until it is dropped.
+pub(crate) async fn probe_disk(quorum: Arc<Quorum>, peers: Arc<Peers>, directory: PathBuf) {
+    let mut file = None;
+    loop {
+        sleep(Duration::from_millis(DISK_SLOT_MS)).await;
+        if other_voters(&quorum, &peers).is_empty() {
+            continue;
+        }
+        peers.links.lock().on_disk_probe(Instant::now());
+        #[cfg(test)]
+        sleep(quorum.sync_delay()).await;
+        let (open, path) = (file.take(), directory.join(PROBE_FILE));
+        let probe = tokio::task::spawn_blocking(move || write_and_sync(open, &path));
+        // A disk that fails has responded too, and raft's next write reports the error.
+        file = probe.await.ok().and_then(Result::ok);
+        peers.links.lock().on_disk_probed(Instant::now());
+    }
+}
+
+fn write_and_sync(open: Option<File>, path: &Path) -> io::Result<File> {
+    let create = || File::create(path).and_then(|file| fs::remove_file(path).map(|()| file));
+    let file = open.map_or_else(create, Ok)?;
+    file.write_all_at(&[0], 0)?;
+    file.sync_data()?;
+    Ok(file)
 }

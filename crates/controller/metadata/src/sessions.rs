@@ -175,6 +175,11 @@ impl Sessions {
         self.node = Some(node);
     }
 
+    /// Replaces the timeouts, which grow while the controller's links to most voters are slow.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// Returns whether these sessions belong to the controller activation at `started`.
     pub fn began_at(&self, started: Instant) -> bool {
         self.started == started

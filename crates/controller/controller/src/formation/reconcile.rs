@@ -112,7 +112,7 @@ impl Formation {
         };
         for key in without(&(&state.all_voters() | &state.learners), me) {
             let heard = self.peers.last_response(key);
-            if heard.is_some_and(|at| at.elapsed() < RECENT_RESPONSE) {
+            if heard.is_some_and(|at| at.elapsed() < RECENT_RESPONSE + self.peers.extension()) {
                 view.responsive.insert(key);
             } else if heard.map_or(began, |at| at.max(began)).elapsed() >= DEPARTED_AFTER {
                 view.silent.insert(key);
@@ -164,7 +164,7 @@ impl Formation {
                 let alone = BTreeSet::from([successor]);
                 self.confirm_majority(&alone).await.map_err(postpone)?;
                 tracing::info!(%successor, "transferring the leadership, to stop being a voter");
-                self.quorum.transfer_leadership(successor).await;
+                self.quorum.resign(successor);
                 Ok(())
             }
             Step::RemoveLearner(old) => self.quorum.remove_learner(old).await,

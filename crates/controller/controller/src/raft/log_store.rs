@@ -9,7 +9,6 @@ use ottla_types::Level;
 
 use super::disk::Disk;
 use super::layout;
-use super::network::Network;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum size of the entries in one AppendEntries call, so that it meets its deadline on a
@@ -19,16 +18,11 @@ const APPEND_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Disk,
-    /// The network for [`Network::request_votes_early`]; `None` in tests of the store alone.
-    pub(super) network: Option<Network>,
 }
 
 impl LogStore {
     pub(crate) fn new(disk: Disk) -> LogStore {
-        LogStore {
-            disk,
-            network: None,
-        }
+        LogStore { disk }
     }
 
     async fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -86,20 +80,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.disk
+        Ok(self
+            .disk
             .run_synced(move |store| store.save_vote(&vote))
-            .await?;
-        // openraft sends a candidate's vote requests as soon as this call returns.
-        let limit = self.disk.sync_latency.extension();
-        if let Some(network) = &self.network
-            && !limit.is_zero()
-            && !vote.committed
-            && vote.leader_id.node_id == network.peers.me()
-        {
-            let last_log = self.disk.run(|store| store.bounds()).await?.last;
-            network.request_votes_early(vote, last_log, limit).await;
-        }
-        Ok(())
+            .await?)
     }
 
     async fn save_committed(&mut self, id: Option<LogId>) -> io::Result<()> {

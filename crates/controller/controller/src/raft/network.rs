@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -20,7 +19,7 @@ use ottla_rpc::raft::{RaftMessage, raft_client::RaftClient};
 use super::freshness::Report;
 use super::message::{AppendEntriesResponse, VoteMessage, decode_body, split_snapshot};
 use super::shared::Shared;
-use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
+use super::types::{Address, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{config::Voter, peers::Peers};
 
 /// Pause after a call that could not be delivered.
@@ -32,43 +31,6 @@ type CallError = RPCError<TypeConfig>;
 pub(super) struct Network {
     pub(super) peers: Arc<Peers>,
     pub(super) shared: Arc<Shared>,
-}
-
-impl Network {
-    /// Requests votes ahead of openraft, and waits up to `limit` until a majority has synced them.
-    ///
-    /// A vote call of openraft has a deadline of one lease, so a voter with a slower disk could never
-    /// elect anyone. After this call, openraft's request is a duplicate that needs no sync. Only
-    /// the responses to that request are counted.
-    pub(super) async fn request_votes_early(
-        &self,
-        vote: Vote,
-        last_log: Option<LogId>,
-        limit: Duration,
-    ) {
-        let (me, state) = (self.peers.me(), self.shared.state());
-        let request = |target: ReplicaKey| async move {
-            let mut link = Link {
-                peers: self.peers.clone(),
-                shared: self.shared.clone(),
-                target,
-                client: self.peers.client(target.node_id),
-            };
-            let response = link
-                .vote(VoteRequest::new(vote, last_log), RPCOption::new(limit))
-                .await;
-            response.ok()?.vote_granted.then_some(target)
-        };
-        let mut others = state.all_voters();
-        others.remove(&me);
-        let mut calls: FuturesUnordered<_> = others.into_iter().map(request).collect();
-        let mut granted = [me].into();
-        while !state.is_majority(&granted)
-            && let Some(voter) = calls.next().await
-        {
-            granted.extend(voter);
-        }
-    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {

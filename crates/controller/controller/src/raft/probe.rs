@@ -16,7 +16,7 @@ use super::store::{Store, StoreError};
 use super::types::ReplicaKey;
 use crate::peers::Peers;
 
-/// How long a voter may take to respond.
+/// How long a voter may take to respond on a fast link.
 const RESPONSE_LIMIT: Duration = Duration::from_millis(500);
 /// Pause between rounds until this controller has caught up with a leader.
 const RETRY: Duration = Duration::from_millis(200);
@@ -107,7 +107,8 @@ impl Probe {
             // Under steady writes a follower is always a little behind the latest commit index.
             let reported = self.quorum.shared.freshness.lock().committed();
             let complete = state.committed >= target.unwrap_or(reported);
-            let has_leader = peer_leads || state.has_committed_as_leader(self.quorum_limit);
+            let has_leader = peer_leads
+                || state.has_committed_as_leader(self.quorum_limit + self.peers.extension());
             if has_leader && complete && state.committed.is_some() {
                 self.advance().await?;
                 tracing::info!(was_stale = logged, "the controller has caught up");
@@ -134,14 +135,18 @@ impl Probe {
     }
 
     async fn exchange_report(&self, voter: BrokerId, starting: bool) -> Result<bool, Status> {
-        let Some(mut client) = self.peers.client(voter) else {
+        let (Some(mut client), Some(address)) =
+            (self.peers.client(voter), self.peers.address(voter))
+        else {
             return Ok(false);
         };
+        // The voter calls back before it responds.
+        let limit = RESPONSE_LIMIT + 2 * self.peers.extension_to(&address);
         let request = IdentifyRequest {
             report: ottla_metadata::codec::encode(&self.quorum.shared.report()).into(),
             ..self.peers.identify_request()
         };
-        let reply = match tokio::time::timeout(RESPONSE_LIMIT, client.identify(request)).await {
+        let reply = match tokio::time::timeout(limit, client.identify(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if status.code() == tonic::Code::AlreadyExists => {
                 self.quorum.fail_as_copy(status.message().to_owned());

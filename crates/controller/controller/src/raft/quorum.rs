@@ -11,10 +11,13 @@ use std::{
 };
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use openraft::raft::TransferLeaderRequest;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 use ottla_metadata::{Command, Outcome};
@@ -27,12 +30,12 @@ use super::freshness::Freshness;
 use super::latency::Latency;
 use super::log_store::LogStore;
 use super::network::Network;
-use super::quorum_state::QuorumState;
+use super::quorum_state::{QuorumState, Role};
 use super::shared::Shared;
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
 use super::traffic::RaftTraffic;
-use super::types::{Address, Proposal, ReplicaKey, TypeConfig};
+use super::types::{Address, Proposal, ReplicaKey, TypeConfig, Vote};
 use crate::{
     cluster::Cluster,
     config::{ControllerConfig, QuorumTiming},
@@ -40,6 +43,20 @@ use crate::{
 };
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// The least deadline of a raft call. No timer waits for it, and a late response still counts.
+const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// For how many leases a leader waits for a majority. A delay that has just begun is not measured
+/// yet, and the followers do not wait for the leader to give up.
+const STEP_DOWN_LEASES: u32 = 3;
+
+/// A leader's final decision to give up its term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resignation {
+    pub(crate) term: u64,
+    pub(crate) successor: ReplicaKey,
+    pub(crate) at: Instant,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
@@ -73,7 +90,9 @@ pub(crate) struct Quorum {
     pub(super) disk: Disk,
     pub(super) shared: Arc<Shared>,
     cluster: Arc<Cluster>,
+    peers: Arc<Peers>,
     me: ReplicaKey,
+    resignation: watch::Sender<Option<Resignation>>,
     failures: mpsc::Sender<ControllerFailure>,
     lease: Duration,
     commit_latency: Latency,
@@ -115,11 +134,10 @@ impl Quorum {
             traffic: Mutex::default(),
         });
         let network = Network {
-            peers,
+            peers: peers.clone(),
             shared: shared.clone(),
         };
-        let mut log = LogStore::new(disk.clone());
-        log.network = Some(network.clone());
+        let log = LogStore::new(disk.clone());
         let raft = Raft::new(me, Arc::new(settings), network, log, machine).await;
         let raft = raft.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
         // Wait for raft to respond, so that the first report to a peer reflects the stored state.
@@ -135,7 +153,9 @@ impl Quorum {
             disk,
             shared,
             cluster,
+            peers,
             me,
+            resignation: watch::Sender::default(),
             failures,
             lease: config.quorum.lease,
             commit_latency: Latency::default(),
@@ -154,16 +174,34 @@ impl Quorum {
         self.shared.state.clone()
     }
 
-    /// Returns the extra time that elections need because this node's disk is slow.
+    /// Returns the extra time that elections need because this node's disk or links are slow.
     pub(crate) fn election_extension(&self) -> Duration {
-        self.disk.sync_latency.extension()
+        self.disk
+            .sync_latency
+            .extension()
+            .max(self.peers.extension())
     }
 
-    /// Returns the extra time that a leader waits for a majority because syncs or commits are slow.
+    /// Returns the extra time that a leader waits for a majority because links, syncs or commits are slow.
     pub(crate) fn step_down_extension(&self) -> Duration {
         self.commit_latency
             .extension()
             .max(self.election_extension())
+    }
+
+    /// Returns how long a leader may go without the acknowledgement of a majority.
+    pub(crate) fn step_down_limit(&self) -> Duration {
+        self.lease * STEP_DOWN_LEASES + self.step_down_extension()
+    }
+
+    /// Returns whether this node leads, has not resigned, and has a majority's recent acknowledgement.
+    pub(super) fn holds_lease(&self, state: &QuorumState) -> bool {
+        state.leads_within(self.lease + self.peers.extension()) && !self.has_resigned(state.term)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn sync_delay(&self) -> Duration {
+        *self.disk.sync_delay.lock()
     }
 
     /// Delays each synced raft write to simulate a slow disk.
@@ -258,8 +296,11 @@ impl Quorum {
     pub(crate) async fn elect(&self, term: u64) {
         // The published state lags while a vote is synced; a new round would cancel that election.
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        if !vote.is_ok_and(|vote| vote.leader_id.term == term) {
+        let Some(vote) = vote.ok().filter(|vote| vote.leader_id.term == term) else {
             return;
+        };
+        if vote.is_committed() && vote.leader_id.node_id != self.me {
+            self.end_lease(vote.leader_id.node_id).await;
         }
         let last_log = self.state().last_log;
         let allowed = self.shared.freshness.lock().check_candidate(last_log);
@@ -279,6 +320,47 @@ impl Quorum {
             let request = TransferLeaderRequest::new(vote, leader, None);
             // It fails only if raft has stopped.
             let _ = self.raft.handle_transfer_leader(request).await;
+        }
+    }
+
+    /// Gives up the present term, if this node leads. It waits for neither raft nor the disk: the
+    /// controller stops being active and renews no lease, and [`crate::election`] does the rest.
+    pub(crate) fn resign(&self, successor: ReplicaKey) {
+        let state = self.state();
+        if state.role == Role::Leader && !self.has_resigned(state.term) {
+            self.resignation.send_replace(Some(Resignation {
+                term: state.term,
+                successor,
+                at: Instant::now(),
+            }));
+        }
+    }
+
+    pub(crate) fn has_resigned(&self, term: u64) -> bool {
+        (self.last_resignation()).is_some_and(|resignation| resignation.term == term)
+    }
+
+    pub(crate) fn last_resignation(&self) -> Option<Resignation> {
+        *self.resignation.borrow()
+    }
+
+    pub(crate) fn resignations(&self) -> watch::Receiver<Option<Resignation>> {
+        self.resignation.subscribe()
+    }
+
+    /// Ends this node's leadership by voting for its successor in the next term. After a transfer
+    /// openraft would otherwise refuse writes, and stand for no election, until a new leader reaches it.
+    pub(crate) async fn step_down(&self, resignation: Resignation) {
+        if let Ok(own) = self.raft.with_raft_state(|state| *state.vote_ref()).await
+            && own.leader_id.term == resignation.term
+        {
+            let request = VoteRequest {
+                vote: Vote::new(resignation.term + 1, resignation.successor),
+                last_log_id: self.state().last_log,
+                leadership_transfer_from: Some(own),
+            };
+            // It fails only if raft has stopped.
+            let _ = self.raft.vote(request).await;
         }
     }
 
@@ -318,35 +400,36 @@ impl Quorum {
     }
 
     async fn write(&self, proposal: Proposal) -> Result<(u64, Option<Outcome>), ProposeError> {
-        let term = self.state().term;
-        loop {
-            let started = tokio::time::Instant::now();
-            let error = match self.raft.client_write(proposal.clone()).await {
-                Ok(written) => {
-                    self.commit_latency.record(started.elapsed());
-                    let mut traffic = self.shared.traffic.lock();
-                    traffic.commits += 1;
-                    traffic.commit_time += started.elapsed();
-                    return Ok((written.log_id.index, written.data.outcome));
-                }
-                Err(error) => error,
-            };
-            // A slow sync lets openraft's lease expire. It then rejects writes before appending them.
-            let lease_expired = matches!(&error, RaftError::APIError(ClientWriteError::ForwardToLeader(to))
-                if to.reason == ForwardReason::LeaseExpired);
-            if !lease_expired || !self.wait_for_lease(term).await {
-                return Err(propose_error(error));
-            }
-        }
+        self.wait_for_lease().await?;
+        let started = Instant::now();
+        let written = self.raft.client_write(proposal).await;
+        let written = written.map_err(propose_error)?;
+        self.commit_latency.record(started.elapsed());
+        let mut traffic = self.shared.traffic.lock();
+        traffic.commits += 1;
+        traffic.commit_time += started.elapsed();
+        Ok((written.log_id.index, written.data.outcome))
     }
 
-    /// Waits for a majority to renew the leader lease. Returns whether it did so within `term`.
-    async fn wait_for_lease(&self, term: u64) -> bool {
-        let mut changes = self.changes();
-        let renewed =
-            changes.wait_for(|state| state.term != term || state.leads_within(self.lease));
-        let waited = tokio::time::timeout(self.lease + self.step_down_extension(), renewed).await;
-        matches!(waited, Ok(Ok(state)) if state.term == term)
+    /// Waits until a majority has renewed this leader's lease. A leader that has lost its majority
+    /// appends nothing, because a recovery of the quorum would keep such entries (C-16).
+    async fn wait_for_lease(&self) -> Result<(), ProposeError> {
+        let (mut changes, term) = (self.changes(), self.state().term);
+        let deadline = Instant::now() + self.step_down_limit();
+        loop {
+            let state = changes.borrow_and_update().clone();
+            if state.term == term && self.holds_lease(&state) {
+                return Ok(());
+            }
+            let leads =
+                state.role == Role::Leader && state.term == term && !self.has_resigned(term);
+            let changed = tokio::time::timeout_at(deadline, changes.changed());
+            if !leads || !matches!(changed.await, Ok(Ok(()))) {
+                let leader = state.leader.filter(|leader| *leader != self.me);
+                let leader = leader.map(|leader| leader.node_id);
+                return Err(ProposeError::NotLeader { leader });
+            }
+        }
     }
 
     pub(crate) async fn stop(&self) {
@@ -397,7 +480,7 @@ async fn follow_metrics(
     loop {
         publish_state(&raft, &publish);
         // openraft can report a failed state machine as a plain stop.
-        let has_stopped = publish.borrow().role == super::quorum_state::Role::Stopped;
+        let has_stopped = publish.borrow().role == Role::Stopped;
         if has_stopped && !shutdown.is_cancelled() && publish.borrow().failure.is_none() {
             let failure = ControllerFailure::Other("raft has stopped unexpectedly".to_owned());
             publish.send_modify(|state| Arc::make_mut(state).failure = Some(failure));
@@ -431,19 +514,19 @@ pub(super) fn propose_error(
 fn raft_config(config: &ControllerConfig) -> openraft::Config {
     let QuorumTiming {
         lease,
-        append_timeout,
-        vote_timeout,
         snapshot_timeout,
         ..
     } = config.quorum;
+    let call_limit = CALL_LIMIT.max(lease);
     openraft::Config {
         cluster_name: "controllers".to_owned(),
-        // Deadline of a vote call.
-        election_timeout_min: millis(vote_timeout),
-        // The lease within which openraft itself rejects vote requests.
-        election_timeout_max: millis(lease),
         // Deadline of an append call; heartbeats are triggered by `crate::election`.
-        heartbeat_interval: millis(append_timeout),
+        heartbeat_interval: millis(call_limit),
+        // Deadline of a vote call, which openraft requires to be longer.
+        election_timeout_min: millis(call_limit) + 1,
+        // openraft's lease cannot change at run time, and it refuses writes unless a round trip fits
+        // into it. So it is long, and is overridden whenever ours has expired.
+        election_timeout_max: millis(call_limit * 3),
         install_snapshot_timeout: millis(snapshot_timeout), // Per chunk.
         max_payload_entries: 1_000,
         replication_lag_threshold: config.snapshots.every_entries.saturating_mul(2),

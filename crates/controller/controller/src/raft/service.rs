@@ -33,6 +33,7 @@ use super::message::{
     AppendEntriesResponse, SnapshotHeader, VoteMessage, collect_snapshot, decode_body, next_part,
 };
 use super::quorum::Quorum;
+use super::quorum_state::Role;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
 use crate::{contact::Contact, peers::Peers};
 
@@ -121,14 +122,27 @@ impl RaftService {
         let freshness = &self.quorum.shared.freshness;
         let allowed = freshness.lock().check_candidate(request.last_log_id);
         allowed.map_err(unavailable)?;
-        if !request.leadership_transfer {
+        let is_free = self.has_lease_ended();
+        if !request.leadership_transfer && !is_free {
             return Ok((from, VoteRequest::new(request.vote, request.last_log_id)));
         }
         let own_vote = self.quorum.raft.with_raft_state(|state| *state.vote_ref());
-        Ok((
-            from,
-            request.for_voter(own_vote.await.map_err(unavailable)?),
-        ))
+        let own_vote = own_vote.await.map_err(unavailable)?;
+        let mut request = request.for_voter(own_vote);
+        if is_free {
+            // Only a transfer overrides openraft's lease.
+            request.leadership_transfer_from = Some(own_vote);
+        }
+        Ok((from, request))
+    }
+
+    /// Returns whether the lease of the last leader, which may be this node, has run out.
+    fn has_lease_ended(&self) -> bool {
+        let state = self.quorum.state();
+        if state.role == Role::Leader {
+            return !self.quorum.holds_lease(&state);
+        }
+        self.contact.has_ended(self.peers.extension())
     }
 
     /// Fails this controller if `ids`, from the current leader's log, contradict its committed log.
@@ -219,7 +233,7 @@ impl raft_server::Raft for RaftService {
             leads: self
                 .quorum
                 .state()
-                .has_committed_as_leader(self.quorum_limit),
+                .has_committed_as_leader(self.quorum_limit + self.peers.extension()),
             report: ottla_metadata::codec::encode(&self.quorum.shared.report()).into(),
             leader_id: self
                 .quorum
@@ -243,6 +257,7 @@ impl raft_server::Raft for RaftService {
         let report = self.peers.links.lock().own_report(Instant::now());
         Ok(Response::new(PingReply {
             links: Some(report.links.into()),
+            disk: Some(report.disk.into()),
         }))
     }
 
@@ -251,13 +266,17 @@ impl raft_server::Raft for RaftService {
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
         let (from, request) = self.open_vote(request.get_ref()).await?;
+        let (vote, last_log) = (request.vote, request.last_log_id);
         let mut response = (self.quorum.raft.pre_vote(request).await).map_err(unavailable)?;
+        // openraft's lease outlasts ours.
+        response.vote_granted |=
+            self.has_lease_ended() && last_log >= response.last_log_id && vote >= response.vote;
         // openraft's lease protects only a leader that has been heard from. On slow disks, a
         // winner needs several syncs to get that far. A candidate may give up its own election.
         let is_held = self.contact.is_held(self.quorum.election_extension());
         response.vote_granted &= !is_held || response.vote.leader_id.node_id == from;
-        // A leader that was wrongly found dead regains only our lease, not openraft's.
-        response.vote_granted &= !self.contact.has_leader();
+        // A leader that was wrongly given up regains only our lease, not openraft's.
+        response.vote_granted &= !self.contact.has_leader(self.peers.extension());
         self.reply(from, &(self.quorum.shared.report(), response))
     }
 

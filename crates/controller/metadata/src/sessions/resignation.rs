@@ -17,12 +17,13 @@ const PAUSE_SESSIONS: u32 = 6;
 #[derive(Clone, Copy, Debug)]
 pub struct ControllerNode {
     pub node_id: BrokerId,
-    /// When this process last handed over the role for a reason of [`super::Sessions::resignation`].
+    /// When this process last handed over the role.
     pub resigned_at: Option<Instant>,
 }
 
 impl ControllerNode {
-    pub(super) fn may_resign(self, limits: &Limits, now: Instant) -> bool {
+    /// Returns whether the pause after the last resignation is over.
+    pub fn may_resign(self, limits: &Limits, now: Instant) -> bool {
         (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 

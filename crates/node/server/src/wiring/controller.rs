@@ -69,14 +69,13 @@ fn explicit(server: &ServerConfig, keys: &[&str]) -> BTreeMap<String, String> {
     explicit.collect()
 }
 
-/// Derives the Raft timeouts so that append timeout < vote timeout < leader lease.
+/// Derives the Raft timeouts so that vote timeout < leader lease.
 fn quorum_timing(heartbeat_ms: u64, election_timeout_ms: u64) -> QuorumTiming {
     let lease = Duration::from_millis(election_timeout_ms);
     QuorumTiming {
         heartbeat: Duration::from_millis(heartbeat_ms),
         lease,
         election_jitter: lease / 2,
-        append_timeout: lease / 2,
         vote_timeout: lease * 3 / 4,
         ..QuorumTiming::default()
     }

@@ -1,0 +1,110 @@
+//! Tests of what voter 1 of three concludes from its links.
+
+use ottla_metadata::detector::{Recent, Thresholds};
+
+use super::*;
+
+const ME: BrokerId = BrokerId(1);
+
+/// Returns the links after twelve seconds in which pings to 2 and 3 took these times, or failed.
+fn pinged(round_trips_ms: [Option<u64>; 2]) -> (Links, Instant) {
+    let start = Instant::now();
+    let mut links = Links::new(ME, start);
+    for second in 0..12 {
+        let now = start + Duration::from_secs(second);
+        for (voter, ms) in [2, 3].map(BrokerId).into_iter().zip(round_trips_ms) {
+            links.on_ping(voter, now);
+            match ms {
+                Some(ms) => links.on_response(voter, None, now + Duration::from_millis(ms)),
+                None => links.on_failure(voter),
+            }
+        }
+    }
+    (links, start + Duration::from_secs(12))
+}
+
+fn steady(ms: u64) -> Reading {
+    let recent = Some(Recent {
+        least_ms: ms,
+        median_ms: ms,
+        high_ms: ms,
+    });
+    let waiting_ms = 0;
+    Reading { recent, waiting_ms }
+}
+
+/// Lets 2 and 3 report these links to 1 and to each other, and these disks.
+fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], now: Instant) {
+    for (voter, other, disk) in [(2, 3, disks[0]), (3, 2, disks[1])] {
+        let report = VoterReport {
+            links: [(ME, to_me), (BrokerId(other), between)].into(),
+            disk: steady(disk),
+        };
+        links.links.get_mut(&BrokerId(voter)).unwrap().report = Some((report, now));
+    }
+}
+
+fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
+    let thresholds = |floor_ms| Thresholds {
+        floor_ms,
+        hang_ms: 2_000,
+    };
+    let settings = DetectorSettings {
+        disks: thresholds(20),
+        links: thresholds(100),
+        confirmation: Duration::ZERO,
+    };
+    let is_handicapped = |id: &i32| links.handicap(BrokerId(*id), Some(settings), now).is_some();
+    (1..=3).filter(is_handicapped).collect()
+}
+
+#[test]
+fn p66_timeouts_grow_only_if_the_majority_is_slow() {
+    let extension_ms = |round_trips_ms| {
+        let (links, now) = pinged(round_trips_ms);
+        links.extension(now).as_millis()
+    };
+    assert_eq!(extension_ms([Some(1), Some(600)]), 0);
+    assert_eq!(extension_ms([Some(1), None]), 0);
+    assert_eq!(extension_ms([None, None]), 0);
+    assert_eq!(extension_ms([Some(200), Some(600)]), 450);
+    assert_eq!(extension_ms([None, Some(600)]), 1_650);
+}
+
+#[test]
+fn a_fast_voter_that_falls_silent_no_longer_sets_the_timeouts() {
+    let (mut links, now) = pinged([Some(1), Some(600)]);
+    links.on_ping(BrokerId(2), now);
+    let later = now + Duration::from_secs(1);
+    assert_eq!(links.extension(later).as_millis(), 1_650);
+}
+
+#[test]
+fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expire() {
+    let (mut links, now) = pinged([Some(1), Some(1)]);
+    let cut = Reading {
+        waiting_ms: 1_500,
+        ..steady(1)
+    };
+    report(&mut links, cut, steady(1), [1, 1], now);
+    assert_eq!(handicapped(&links, now), [1]);
+    assert_eq!(links.report_of(BrokerId(2), now + REPORT_AGE_MAX), None);
+    assert_eq!(handicapped(&links, now + REPORT_AGE_MAX), [0; 0]);
+    report(&mut links, steady(1), cut, [1, 1], now);
+    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!([1, 2].map(|id| links.reach(BrokerId(id), now)), [3, 2]);
+}
+
+#[test]
+fn p24_slowness_is_a_handicap_only_beside_faster_voters() {
+    let (mut links, now) = pinged([Some(600), Some(600)]);
+    report(&mut links, steady(600), steady(1), [1, 1], now);
+    assert_eq!(handicapped(&links, now), [1]);
+    report(&mut links, steady(600), steady(600), [1, 1], now);
+    assert_eq!(handicapped(&links, now), [0; 0]);
+
+    links.on_disk_probe(now - Duration::from_secs(3));
+    assert_eq!(handicapped(&links, now), [1]);
+    report(&mut links, steady(600), steady(600), [2_500, 2_500], now);
+    assert_eq!(handicapped(&links, now), [0; 0]);
+}
