@@ -66,8 +66,10 @@ class Network:
         command = [sys.executable, "-m", "harness.wire", port, near, str(delay_s), str(jitter_s), str(twice)]
         for link in (near, far):
             run("ip", "link", "set", link, "up")
-        with subprocess.Popen(command) as carrier:
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as carrier:
             try:
+                # Without this wait, the delay would begin with an outage.
+                carrier.stdout.readline()
                 run("ip", "link", "set", port, "nomaster")
                 run("ip", "link", "set", far, "master", "hub")
                 yield

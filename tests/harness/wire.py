@@ -42,6 +42,7 @@ def forward(one: str, other: str, delay_s: float, jitter_s: float, duplicate_sha
     across = {sockets[0]: sockets[1], sockets[1]: sockets[0]}
     in_progress: list[tuple[float, int, socket.socket, bytes]] = []
     numbers = itertools.count()
+    print("ready", flush=True)
     while True:
         wait = max(0.0, in_progress[0][0] - time.monotonic()) if in_progress else None
         for end in select.select(sockets, (), (), wait)[0]:
