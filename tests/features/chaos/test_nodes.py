@@ -86,9 +86,37 @@ def test_a_power_loss_covers_every_log_directory(binary: Path, workspace: Path) 
 
 @pytest.mark.full
 def test_one_log_directory_fails_fills_up_and_hangs(binary: Path, workspace: Path) -> None:
-    faults = ["full-disk 1 for 5s", "slow-disk leader for 7s", "io-error controller for 4s", "power all for 100ms"]
+    faults = ["full-disk 1 for 5s", "hung-disk leader for 7s", "io-error controller for 4s", "power all for 100ms"]
     report = run(binary, workspace, "\n".join(faults), "--log-dirs=2")
     assert (report["verdict"], len(report["faults"])) == ("passed", len(faults)), report
+
+
+@pytest.mark.full
+@pytest.mark.timeout(LIMIT_S)
+def test_writes_are_checked_while_one_node_is_half_alive(binary: Path, workspace: Path) -> None:
+    faults = ["slow-disk controller for 5s", "block-in controller for 5s", "hung-disk controller for 5s"]
+    faults += ["block-out controller for 5s", "block-port 1 for 5s", "stutter 2 for 5s by 400ms"]
+    report = run(binary, workspace, "\n".join(faults))
+    assert report["verdict"] == "passed", report
+    assert [fault["progress"]["stalled"] for fault in report["faults"]] == [[]] * len(faults), report
+    assert any("for 6 of 6 faults" in line for line in report["checked"]), report
+
+
+@pytest.mark.full
+def test_a_partition_without_writes_during_a_fault_fails_the_cluster(binary: Path, workspace: Path) -> None:
+    """The test stops a second node behind the back of the run, for as long as the run's own fault lasts."""
+    with started(binary, workspace, "wait 100ms\nfreeze 2 for 5s") as process:
+        until("a frozen node", LIMIT_S, lambda: "T" in map(process_state, children(process.pid)))
+        frozen, second, _ = sorted(children(process.pid), key=lambda node: process_state(node) != "T")
+        os.kill(second, signal.SIGSTOP)
+        until("the end of the fault", LIMIT_S, lambda: process_state(frozen) != "T")
+        os.kill(second, signal.SIGCONT)
+        report = json.loads(process.communicate(timeout=LIMIT_S)[0])
+    # On a starved machine a missed time limit is a gap.
+    (stall,) = (line for line in report["failures"] + report["gaps"] if "P-66" in line)
+    assert "-probe-0" in stall and "freeze of node 2" in stall, report
+    assert report["verdict"] == ("failed" if stall in report["failures"] else "no_verdict"), report
+    assert not report["findings"], report
 
 
 @pytest.mark.full

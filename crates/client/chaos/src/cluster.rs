@@ -7,8 +7,6 @@ mod processes;
 mod relay;
 mod rig;
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use ottla_client::BrokerId;
 use serde::Deserialize;
@@ -19,7 +17,10 @@ pub(crate) use self::{
     layout::Setup,
     processes::Processes,
 };
-use crate::error::{ChaosError, Result};
+use crate::{
+    error::{ChaosError, Result},
+    fault::{Block, Fault},
+};
 pub(crate) use crate::{fault::Halt, link::Link};
 
 /// A node of the cluster.
@@ -55,6 +56,10 @@ pub(crate) trait Cluster: Send + Sync {
     fn supports_delay(&self) -> bool {
         true
     }
+    /// Whether `set_block` works.
+    fn supports_blocks(&self) -> bool {
+        false
+    }
     /// Says why `set_link` cannot cut a node off from the others.
     fn cut_obstacle(&self) -> Option<String> {
         None
@@ -73,8 +78,17 @@ pub(crate) trait Cluster: Send + Sync {
     async fn wipe(&self, node: BrokerId) -> Result;
     /// Changes the network between `node` and the other nodes. Clients still reach it.
     async fn set_link(&self, node: BrokerId, link: Link) -> Result;
+    /// Blocks some connections between `node` and the other nodes, or none.
+    async fn set_block(&self, _: BrokerId, _: Option<Block>) -> Result {
+        Err(ChaosError("this cluster cannot block a port".to_owned()))
+    }
+    /// Returns whether the block of `node` holds up a connection.
+    fn is_blocking(&self, _: BrokerId) -> bool {
+        false
+    }
     /// Begins a fault of a kind that this cluster injects itself, and does not wait for its effect.
-    async fn begin_offered(&self, name: &str, _: &[BrokerId], _: Duration) -> Result {
+    async fn begin_offered(&self, fault: &Fault, _: &[BrokerId]) -> Result {
+        let name = fault.kind.name;
         Err(ChaosError(format!("this cluster has no fault {name}")))
     }
     /// Undoes that fault once it has run its course. Returns what showed that it took effect.

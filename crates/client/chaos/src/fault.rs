@@ -46,15 +46,29 @@ pub enum Halt {
     PowerLoss,
 }
 
+/// The connections between a node and the other nodes that carry nothing. All others still work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Block {
+    /// Those that the others open.
+    Inbound,
+    /// Those that the node opens.
+    Outbound,
+    /// Those that the others open to its inter-broker port.
+    Replication,
+}
+
 /// How a fault is injected. Schedules and safety checks do not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Halt(Halt),
     Wipe,
     Freeze,
+    /// Freezes the node for a part of every [`STUTTER_PERIOD`].
+    Stutter,
     Cut {
         from_clients: bool,
     },
+    Block(Block),
     Delay,
     /// The cluster injects and probes this kind itself.
     Offered,
@@ -95,6 +109,10 @@ pub struct Kind {
     pub loss: Loss,
     /// Whether the controller must fence a broker that suffers this fault, alone, for long.
     pub expects_fencing: bool,
+    /// Whether the cluster must take writes while one node has this fault, alone (P-66).
+    pub expects_writes: bool,
+    /// The default of `by`, if the kind has that option.
+    pub latency: Option<Duration>,
     pub action: Action,
 }
 
@@ -106,6 +124,8 @@ const KILL: Kind = Kind {
     seconds: (1, 5),
     loss: Loss::Nothing,
     expects_fencing: true,
+    expects_writes: true,
+    latency: None,
     action: Action::Halt(Halt::Kill),
 };
 
@@ -126,9 +146,18 @@ pub(crate) const IO_ERROR: Kind = Kind {
     resources: &[Resource::Process, Resource::Disk],
     scope: Scope::One,
     seconds: (4, 8),
-    loss: Loss::Nothing,
     expects_fencing: false,
     action: Action::Offered,
+    ..KILL
+};
+
+const BLOCK_IN: Kind = Kind {
+    name: "block-in",
+    help: "the other nodes cannot call the node, but it can call them (not with --compose)",
+    seconds: (5, 8),
+    expects_fencing: false,
+    action: Action::Block(Block::Inbound),
+    ..PARTITION
 };
 
 const LOST_ACK: Kind = Kind {
@@ -137,9 +166,10 @@ const LOST_ACK: Kind = Kind {
     resources: &[Resource::Network],
     scope: Scope::Application,
     seconds: (1, 2),
-    loss: Loss::Nothing,
     expects_fencing: false,
+    expects_writes: false,
     action: Action::Disturb(Disturbance::LostAck),
+    ..KILL
 };
 
 pub const KINDS: &[Kind] = &[
@@ -158,6 +188,16 @@ pub const KINDS: &[Kind] = &[
         action: Action::Freeze,
         ..KILL
     },
+    Kind {
+        name: "stutter",
+        help: "the process is suspended for a part of every second, by default 300 ms",
+        scope: Scope::One,
+        seconds: (9, 12),
+        expects_fencing: false,
+        latency: Some(Duration::from_millis(300)),
+        action: Action::Stutter,
+        ..KILL
+    },
     PARTITION,
     Kind {
         name: "isolate",
@@ -167,11 +207,25 @@ pub const KINDS: &[Kind] = &[
         },
         ..PARTITION
     },
+    BLOCK_IN,
+    Kind {
+        name: "block-out",
+        help: "the node cannot call the other nodes, but they can call it (not with --compose)",
+        action: Action::Block(Block::Outbound),
+        ..BLOCK_IN
+    },
+    Kind {
+        name: "block-port",
+        help: "the other nodes cannot call the node's inter-broker port (not with --compose)",
+        action: Action::Block(Block::Replication),
+        ..BLOCK_IN
+    },
     Kind {
         name: "delay",
         help: "all traffic of the node arrives late, by default by 100 ms in each direction",
         seconds: (3, 6),
         expects_fencing: false,
+        latency: Some(LATENCY),
         action: Action::Delay,
         ..PARTITION
     },
@@ -194,7 +248,7 @@ pub const KINDS: &[Kind] = &[
         ..KILL
     },
     IO_ERROR,
-    // It occupies the process too, because a node cannot start on a full disk.
+    // These occupy the process too, because a node cannot start on such a disk.
     Kind {
         name: "full-disk",
         help: "one log directory has no free space",
@@ -202,8 +256,15 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "slow-disk",
-        help: "the syncs of one log directory hang",
-        resources: &[Resource::Disk],
+        help: "each sync of one log directory takes longer, by default by 200 ms",
+        seconds: (5, 8),
+        latency: Some(Duration::from_millis(200)),
+        ..IO_ERROR
+    },
+    Kind {
+        name: "hung-disk",
+        help: "the writes and syncs of one log directory hang",
+        seconds: (5, 8),
         ..IO_ERROR
     },
     LOST_ACK,
@@ -241,6 +302,7 @@ pub const KINDS: &[Kind] = &[
 
 /// The latency of a `delay` in each direction, unless a scenario sets it.
 pub(crate) const LATENCY: Duration = Duration::from_millis(100);
+pub(crate) const STUTTER_PERIOD: Duration = Duration::from_secs(1);
 
 impl Kind {
     /// Looks up a kind among `kinds`. The error lists them.
@@ -273,6 +335,11 @@ impl Kind {
             (Scope::One | Scope::OneOrAll, _) | (Scope::All, Target::All) => Ok(target),
             (Scope::All, _) => Err(format!("{name} hits all nodes")),
         }
+    }
+
+    /// Returns whether a node can be left demoted. A restart ends a demotion.
+    pub(crate) fn may_demote(&self) -> bool {
+        !matches!(self.action, Action::Halt(_) | Action::Wipe)
     }
 
     pub(crate) fn affects_network(&self) -> bool {
@@ -371,7 +438,7 @@ pub struct Fault {
     pub duration: Duration,
     /// The wait after the round's previous fault has taken effect.
     pub after: Duration,
-    /// Used by `delay` only.
+    /// The value of `by`. Zero for a kind without that option.
     pub latency: Duration,
 }
 

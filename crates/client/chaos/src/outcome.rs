@@ -1,6 +1,6 @@
 //! The result of a run, which is also its JSON report.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use serde::Serialize;
 
@@ -63,6 +63,9 @@ pub struct Outcome {
     /// The faults of those rounds.
     #[serde(skip)]
     pub(crate) played: Vec<Fault>,
+    /// For how long a node may stay demoted after the latest round.
+    #[serde(skip)]
+    pub(crate) healthy_period: Duration,
     /// The nodes' logs and data and the workload's history, if they were kept.
     pub directory: Option<PathBuf>,
 }
@@ -81,6 +84,16 @@ pub struct Injected {
     pub recovered_ms: Option<RunMs>,
     /// What showed that the fault took effect. `None` if nothing did.
     pub evidence: Option<String>,
+    /// `None` if no writes were probed during the fault.
+    pub progress: Option<Progress>,
+}
+
+/// How the run's own writes fared while a fault lasted (P-66).
+#[derive(Clone, Debug, Serialize)]
+pub struct Progress {
+    pub longest_wait_ms: u64,
+    /// The partitions that acknowledged nothing for that long, so that the check gave up.
+    pub stalled: Vec<String>,
 }
 
 /// Who led a partition or the controller quorum over time.
@@ -107,6 +120,17 @@ impl Outcome {
             .iter()
             .flat_map(|client| &client.findings)
             .chain(&self.findings)
+    }
+
+    /// Says for which faults the progress was checked, if for any.
+    pub(crate) fn progress_summary(&self) -> Option<String> {
+        let probed = || self.faults.iter().flat_map(|fault| &fault.progress);
+        let longest = seconds(probed().map(|found| found.longest_wait_ms).max()?);
+        let (count, all) = (probed().count(), self.faults.len());
+        Some(format!(
+            "whether the cluster takes writes while a fault lasts, for {count} of {all} faults \
+             (the longest wait was {longest})"
+        ))
     }
 
     /// Sets the verdict. A failure stands even if the run is incomplete, unless starvation explains it.
@@ -178,6 +202,17 @@ impl Outcome {
 impl Injected {
     pub fn held(&self) -> String {
         seconds(self.end_ms.saturating_sub(self.start_ms))
+    }
+
+    /// Says which partitions took no write while the fault lasted, if there were any.
+    pub(crate) fn stall(&self) -> Option<String> {
+        let progress = (self.progress.as_ref()).filter(|found| !found.stalled.is_empty())?;
+        let (partitions, kind, target) = (progress.stalled.join(", "), self.kind, &self.target);
+        let wait = seconds(progress.longest_wait_ms);
+        Some(format!(
+            "{partitions} took no write for {wait} during {kind} of {target}, although the other \
+             nodes had no fault (P-66)"
+        ))
     }
 
     /// Returns the time from the end of the fault until the cluster was healthy.

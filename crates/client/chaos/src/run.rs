@@ -11,6 +11,7 @@ mod health;
 mod inject;
 mod on_call;
 mod plan;
+mod progress;
 mod rounds;
 mod site;
 mod supervise;
@@ -462,6 +463,7 @@ impl Run<'_> {
                     .to_owned(),
             );
         }
+        outcome.checked.extend(outcome.progress_summary());
         // Without faults the reason is already known.
         if !windows.is_empty() {
             outcome.gaps.extend(observed.gaps);

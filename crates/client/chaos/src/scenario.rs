@@ -8,7 +8,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::fault::{Action, Fault, Kind, LATENCY, Round, Target};
+use crate::fault::{Action, Fault, Kind, Round, STUTTER_PERIOD, Target};
 
 /// The time without faults before a round that no `wait` precedes.
 const WAIT: Duration = Duration::from_secs(2);
@@ -84,20 +84,23 @@ fn fault(words: &[&str], kinds: &'static [Kind]) -> Result<Fault, String> {
         target: kind.target(target)?,
         duration: duration(time)?,
         after: Duration::ZERO,
-        latency: LATENCY,
+        latency: kind.latency.unwrap_or_default(),
     };
     for option in options.chunks(2) {
         match option {
             ["after", time] => fault.after = duration(time)?,
-            ["by", time] if kind.action == Action::Delay => fault.latency = duration(time)?,
+            ["by", time] if kind.latency.is_some() => fault.latency = duration(time)?,
             _ => {
                 return Err(format!(
-                    "unexpected {:?}; only `after DURATION`, `by DURATION` (for delay) or `and` \
-                     can follow a fault",
+                    "unexpected {:?}; only `after DURATION`, `by DURATION` (for delay, stutter \
+                     and slow-disk) or `and` can follow a fault",
                     option.join(" ")
                 ));
             }
         }
+    }
+    if kind.action == Action::Stutter && fault.latency >= STUTTER_PERIOD {
+        return Err("a stutter must be shorter than 1s; use freeze".to_owned());
     }
     Ok(fault)
 }
@@ -125,7 +128,7 @@ impl fmt::Display for Round {
             let and = if index == 0 { "" } else { " and " };
             let (name, seconds) = (fault.kind.name, fault.duration.as_secs_f64());
             write!(f, "{and}{name} {} for {seconds}s", fault.target)?;
-            if fault.latency != LATENCY {
+            if fault.latency != fault.kind.latency.unwrap_or_default() {
                 write!(f, " by {}ms", fault.latency.as_millis())?;
             }
             if !fault.after.is_zero() {
@@ -166,6 +169,7 @@ mod tests {
             ("kill 1 for -1s", "not a duration"),
             ("kill 1 for 1e30h", "not a duration"),
             ("kill 1 for 1s by 1s", "unexpected \"by 1s\""),
+            ("stutter 1 for 5s by 1s", "shorter than 1s"),
             ("isolate all for 1s", "hits one node"),
             ("kill 1 for 1s and freeze 1 for 1s", "cannot hit one node"),
             ("kill all for 1s and stop leader for 1s", "cannot hit one"),

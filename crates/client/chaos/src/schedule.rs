@@ -14,7 +14,7 @@ use ottla_client::BrokerId;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom, seq::SliceRandom};
 
 pub(crate) use self::opening::Opening;
-use crate::fault::{Fault, Kind, LATENCY, Loss, Round, Scope, Target};
+use crate::fault::{Fault, Kind, Loss, Round, Scope, Target};
 
 /// A fault that a seeded schedule may deal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Choice {
             target: self.target_or(Target::Leader(None, None)),
             duration: Duration::from_secs(self.kind.seconds.0),
             after: Duration::ZERO,
-            latency: LATENCY,
+            latency: self.kind.latency.unwrap_or_default(),
         };
         Round {
             wait: Duration::ZERO,
@@ -157,7 +157,7 @@ impl Schedule {
             target: choice.target_or(drawn),
             duration: self.hold.unwrap_or(duration),
             after: Duration::ZERO,
-            latency: LATENCY,
+            latency: choice.kind.latency.unwrap_or_default(),
         })
     }
 }

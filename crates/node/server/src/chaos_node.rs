@@ -1,5 +1,5 @@
 //! What a node does only if `ottla chaos` started it: it dies with that process, it can lose power,
-//! and one of its log directories can fail, fill up or hang.
+//! and one of its log directories can fail, fill up, slow down or hang.
 //!
 //! The switch is `OTTLA_CHAOS_NODE=PARENT_PID:BOOT`. SIGKILL leaves the page cache intact, so the node
 //! records how to undo each change to a log directory before it makes it, and forgets the record

@@ -29,11 +29,11 @@ use super::{
     Cluster, Halt, Link, Node, State,
     layout::{Layout, NODES_MAX, Setup},
     node_log,
-    relay::Relay,
+    relay::{Gate, Relay},
 };
 use crate::{
     error::{ChaosError, Context, Result},
-    fault::IO_ERROR,
+    fault::{Block, Fault, IO_ERROR},
 };
 
 /// Well above `ottla.shutdown.timeout.ms`, after which a node exits by itself.
@@ -96,7 +96,10 @@ impl Processes {
                 address: Some(addresses.client.to_string()),
                 is_controller: true,
             });
-            forwards.push([addresses.inter_broker, addresses.controller]);
+            forwards.push([
+                (Gate::Replication, addresses.inter_broker),
+                (Gate::Controller, addresses.controller),
+            ]);
             let directory = directory.join(format!("node-{id}"));
             if directory.exists() {
                 let path = directory.display();
@@ -251,6 +254,10 @@ impl Cluster for Processes {
         true
     }
 
+    fn supports_blocks(&self) -> bool {
+        true
+    }
+
     async fn state(&self, node: BrokerId) -> Result<State> {
         let (_, child) = self.child(node)?;
         let (status, log) = (child.status.borrow().clone(), child.log_path());
@@ -338,10 +345,19 @@ impl Cluster for Processes {
         self.relay.set_link(self.child(node)?.0, link).await
     }
 
-    async fn begin_offered(&self, name: &str, nodes: &[BrokerId], _: Duration) -> Result {
+    async fn set_block(&self, node: BrokerId, block: Option<Block>) -> Result {
+        self.relay.set_block(self.child(node)?.0, block).await
+    }
+
+    fn is_blocking(&self, node: BrokerId) -> bool {
+        (self.child(node)).is_ok_and(|(index, _)| self.relay.is_blocking(index))
+    }
+
+    async fn begin_offered(&self, fault: &Fault, nodes: &[BrokerId]) -> Result {
+        let text = format!("{} {}", fault.kind.name, fault.latency.as_millis());
         let request = self.child(nodes[0])?.1.directory.join("fault");
         let (complete, step) = (request.with_extension("new"), "request a disk fault");
-        tokio::fs::write(&complete, name).await.context(step)?;
+        tokio::fs::write(&complete, text).await.context(step)?;
         tokio::fs::rename(complete, request).await.context(step)
     }
 

@@ -1,7 +1,8 @@
 //! The network between node processes: each node advertises ports of this process to its peers.
 //!
 //! # Invariants
-//! * A connection between two nodes crosses the links of both, whichever of them opened it.
+//! * A connection between two nodes crosses the links of both, whichever of them opened it: it leaves
+//!   through one [`Gate`] and enters through another.
 //! * The ports of a dead node refuse connections, which fast failover depends on (ADR 4). They stay
 //!   silent instead if it is cut off or has no power.
 
@@ -18,6 +19,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     error::{Context, Result},
+    fault::Block,
     link::{Link, Route},
     socket_owner::socket_owner,
 };
@@ -33,6 +35,16 @@ pub(super) struct Forward {
     pub(super) bound: SocketAddr,
 }
 
+/// Where connections leave or enter a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gate {
+    Outbound,
+    Replication,
+    Controller,
+}
+
+const GATES: [Gate; 3] = [Gate::Outbound, Gate::Replication, Gate::Controller];
+
 /// Nodes are addressed by their index in the list that `new` got.
 pub(super) struct Relay {
     hosts: Vec<Host>,
@@ -43,9 +55,9 @@ pub(super) struct Relay {
 }
 
 struct Host {
-    forwards: [Forward; 2],
-    /// The link that connections see: `Status::link`, or a cut while the power is off.
-    link: watch::Sender<Link>,
+    forwards: [(Gate, Forward); 2],
+    /// What the connections through each gate see: [`Status::link_at`].
+    links: [watch::Sender<Link>; GATES.len()],
     status: Mutex<Status>,
     listeners: tokio::sync::Mutex<JoinSet<()>>,
 }
@@ -54,16 +66,47 @@ struct Host {
 struct Status {
     pid: Option<u32>,
     link: Link,
+    block: Option<Block>,
     is_powered_off: bool,
     /// Ends the connections from and to this host.
     reset: CancellationToken,
 }
 
+impl Host {
+    fn link(&self, gate: Gate) -> &watch::Sender<Link> {
+        &self.links[gate as usize]
+    }
+
+    fn publish(&self, status: &Status) {
+        for gate in GATES {
+            self.link(gate).send_replace(status.link_at(gate));
+        }
+    }
+}
+
+impl Status {
+    fn link_at(&self, gate: Gate) -> Link {
+        if self.is_powered_off || self.blocks(gate) {
+            Link::Cut
+        } else {
+            self.link
+        }
+    }
+
+    fn blocks(&self, gate: Gate) -> bool {
+        self.block.is_some_and(|block| match block {
+            Block::Inbound => gate != Gate::Outbound,
+            Block::Outbound => gate == Gate::Outbound,
+            Block::Replication => gate == Gate::Replication,
+        })
+    }
+}
+
 impl Relay {
-    pub(super) fn new(forwards: Vec<[Forward; 2]>) -> Arc<Relay> {
+    pub(super) fn new(forwards: Vec<[(Gate, Forward); 2]>) -> Arc<Relay> {
         let host = |forwards| Host {
             forwards,
-            link: watch::Sender::default(),
+            links: Default::default(),
             status: Mutex::default(),
             listeners: tokio::sync::Mutex::default(),
         };
@@ -77,6 +120,18 @@ impl Relay {
     pub(super) async fn set_link(self: &Arc<Self>, node: usize, link: Link) -> Result {
         self.hosts[node].status.lock().link = link;
         self.apply(node).await
+    }
+
+    pub(super) async fn set_block(self: &Arc<Self>, node: usize, block: Option<Block>) -> Result {
+        self.hosts[node].status.lock().block = block;
+        self.apply(node).await
+    }
+
+    /// Returns whether a connection passes through a blocked gate of the node.
+    pub(super) fn is_blocking(&self, node: usize) -> bool {
+        let host = &self.hosts[node];
+        let status = host.status.lock();
+        (GATES.into_iter()).any(|gate| status.blocks(gate) && !host.link(gate).is_closed())
     }
 
     /// Notes that a node's process has started or ended. A start ends a power loss.
@@ -95,7 +150,7 @@ impl Relay {
     pub(super) fn power_off(&self, node: usize) {
         let mut status = self.hosts[node].status.lock();
         status.is_powered_off = true;
-        self.hosts[node].link.send_replace(Link::Cut);
+        self.hosts[node].publish(&status);
     }
 
     pub(super) async fn close(&self) {
@@ -113,40 +168,48 @@ impl Relay {
         let mut listeners = host.listeners.lock().await;
         let is_open = {
             let status = host.status.lock();
-            let link = if status.is_powered_off {
-                Link::Cut
-            } else {
-                status.link
-            };
-            host.link.send_replace(link);
-            status.pid.is_some() || link == Link::Cut
+            host.publish(&status);
+            let is_cut = |(gate, _): &(Gate, Forward)| status.link_at(*gate) == Link::Cut;
+            status.pid.is_some() || host.forwards.iter().all(is_cut)
         };
         if !is_open {
             listeners.shutdown().await;
         } else if listeners.is_empty() {
-            for Forward { advertised, bound } in host.forwards {
+            for (gate, Forward { advertised, bound }) in host.forwards {
                 let listener = TcpListener::bind(advertised).await;
                 let listener = listener.context(format_args!("listen on {advertised}"))?;
-                listeners.spawn(Arc::clone(self).accept(listener, node, bound));
+                listeners.spawn(Arc::clone(self).accept(listener, node, gate, bound));
             }
         }
         Ok(())
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, node: usize, bound: SocketAddr) {
+    async fn accept(
+        self: Arc<Self>,
+        listener: TcpListener,
+        node: usize,
+        gate: Gate,
+        bound: SocketAddr,
+    ) {
         loop {
             let Ok((inbound, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
             let reset = self.hosts[node].status.lock().reset.clone();
-            let connection = Arc::clone(&self).serve(inbound, node, bound);
+            let connection = Arc::clone(&self).serve(inbound, node, gate, bound);
             self.connections
                 .spawn(reset.run_until_cancelled_owned(connection));
         }
     }
 
-    async fn serve(self: Arc<Self>, inbound: TcpStream, target: usize, bound: SocketAddr) {
+    async fn serve(
+        self: Arc<Self>,
+        inbound: TcpStream,
+        target: usize,
+        gate: Gate,
+        bound: SocketAddr,
+    ) {
         // A liveness probe sends nothing, and is not worth a search for its owner.
         if !matches!(inbound.peek(&mut [0]).await, Ok(1)) {
             return;
@@ -158,9 +221,11 @@ impl Relay {
         let ends = if source == target {
             &[][..]
         } else {
-            &[source, target]
+            &[(source, Gate::Outbound), (target, gate)]
         };
-        let links = ends.iter().map(|end| self.hosts[*end].link.subscribe());
+        let links = ends
+            .iter()
+            .map(|(end, gate)| self.hosts[*end].link(*gate).subscribe());
         let reset = self.hosts[source].status.lock().reset.clone();
         let forwarding = forward(inbound, bound, Route(links.collect()));
         reset.run_until_cancelled(forwarding).await;

@@ -4,7 +4,7 @@
 //! stable interface. A call is one connection to a Unix socket, with one line of JSON each way:
 //! `["halt", [1, 2], "kill"]` gets `{"Ok": null}` or `{"Err": "reason"}`.
 
-use std::{collections::BTreeMap, fs, path::Path, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, path::PathBuf};
 
 use async_trait::async_trait;
 use ottla_client::BrokerId;
@@ -18,7 +18,7 @@ use tokio::{
 use super::{Cluster, Link, Node, State};
 use crate::{
     error::{ChaosError, Context, Result},
-    fault::{Action, Halt, KINDS, Kind, Loss, Resource, Scope},
+    fault::{Action, Fault, Halt, KINDS, Kind, Loss, Resource, Scope},
 };
 
 /// Brokers behind a socket.
@@ -47,6 +47,8 @@ struct Offer {
     seconds: (u64, u64),
     loss: Loss,
     expects_fencing: bool,
+    #[serde(default)]
+    expects_writes: bool,
 }
 
 impl Rig {
@@ -66,6 +68,8 @@ impl Rig {
             seconds: offer.seconds,
             loss: offer.loss,
             expects_fencing: offer.expects_fencing,
+            expects_writes: offer.expects_writes,
+            latency: None,
             action: Action::Offered,
         });
         // A rig has a real network and real disks, and brings its own faults for them.
@@ -137,8 +141,8 @@ impl Cluster for Rig {
         Err(ChaosError("a rig has its own network faults".to_owned()))
     }
 
-    async fn begin_offered(&self, name: &str, nodes: &[BrokerId], duration: Duration) -> Result {
-        let seconds = duration.as_secs_f64();
+    async fn begin_offered(&self, fault: &Fault, nodes: &[BrokerId]) -> Result {
+        let (name, seconds) = (fault.kind.name, fault.duration.as_secs_f64());
         self.call(json!(["begin", name, ids(nodes), seconds])).await
     }
 

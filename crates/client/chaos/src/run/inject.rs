@@ -6,18 +6,19 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use ottla_client::{Admin, BrokerId, ClientConfig, ConfigChange, ConfigResource};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::engine::Engine;
+use super::{engine::Engine, progress::ProbeTopic};
 use crate::{
     clock::RunMs,
     cluster::{Halt, Link, State},
     error::{ChaosError, Context, Result},
-    fault::{Action, Fault, Resource, Round, Target},
-    outcome::{Injected, seconds},
+    fault::{Action, Fault, LATENCY, Resource, Round, STUTTER_PERIOD, Target},
+    outcome::{Injected, Progress, seconds},
 };
 
 /// How long a role may be vacant while no fault is in effect, before its fault gives up.
@@ -34,10 +35,21 @@ struct Injection<'a> {
     engine: &'a Engine<'a>,
     /// Whether a fault on one broker must get it fenced: it is alone, and a quorum remains.
     can_fence: bool,
+    /// Set if the cluster must take writes during the round's only fault.
+    probe_topic: Option<&'a ProbeTopic>,
     /// Held by the fault that is beginning. Its waiters are served in order.
     turn: tokio::sync::Mutex<()>,
     occupied: Mutex<BTreeSet<(Resource, BrokerId)>>,
     injected: Mutex<Vec<Injected>>,
+}
+
+/// What was seen while a fault lasted.
+#[derive(Default)]
+struct Seen {
+    evidence: Option<String>,
+    /// `None` unless the fault had to get its node fenced.
+    is_fenced: Option<bool>,
+    progress: Option<Progress>,
 }
 
 /// Returns the faults that began, in order, and the first error.
@@ -45,10 +57,12 @@ pub(super) async fn round(
     engine: &Engine<'_>,
     round: &Round,
     voters: usize,
+    probe_topic: Option<&ProbeTopic>,
 ) -> (Vec<Injected>, Result) {
     let injection = Injection {
         engine,
         can_fence: round.faults.len() == 1 && voters >= 3,
+        probe_topic,
         turn: tokio::sync::Mutex::default(),
         occupied: Mutex::default(),
         injected: Mutex::default(),
@@ -79,27 +93,44 @@ impl Injection<'_> {
         let start_ms = engine.clock.now();
         let (at, length) = (seconds(start_ms), fault.duration.as_secs_f64());
         engine.progress(&format!("{at:>7}  {name} {target} for {length} s"));
-        let begun = self.begin(fault, &nodes).await;
-        let (mut evidence, mut is_fenced) = (None, None);
+        let (mut begun, mut seen) = (self.begin(fault, &nodes).await, Seen::default());
         if begun.is_ok() {
-            let until = Instant::now() + fault.duration;
-            evidence = self.probe(fault, &nodes, prober).await;
-            drop(turn);
-            engine.on_fault_begun();
-            let remaining = until.saturating_duration_since(Instant::now());
-            if engine.sleep(remaining).await && self.expects_fencing(fault, &nodes) {
-                is_fenced = self.wait_until_fenced(nodes[0], start_ms).await;
-            }
+            let [is_probed, is_due, is_over] = std::array::from_fn(|_| CancellationToken::new());
+            let hold = async {
+                let until = Instant::now() + fault.duration;
+                seen.evidence = self.probe(fault, &nodes, prober).await;
+                is_probed.cancel();
+                drop(turn);
+                engine.on_fault_begun();
+                let remaining = until.saturating_duration_since(Instant::now());
+                if engine.sleep(remaining).await && self.expects_fencing(fault, &nodes) {
+                    seen.is_fenced = self.wait_until_fenced(nodes[0], start_ms).await;
+                }
+                is_due.cancel();
+            };
+            // A run that ends early has not checked the progress.
+            let writes = (self.probe_topic)
+                .map(|topic| engine.stop.run_until_cancelled(topic.write_until(&is_due)));
+            let watch = async {
+                let ((), progress) = tokio::join!(hold, OptionFuture::from(writes));
+                is_over.cancel();
+                progress.flatten()
+            };
+            let sustain = async {
+                is_probed.cancelled().await;
+                self.sustain(fault, nodes[0], &is_over).await
+            };
+            (seen.progress, begun) = tokio::join!(watch, sustain);
         }
         let mut undone = join_all(nodes.iter().map(|node| self.undo(fault, *node))).await;
         if fault.kind.action == Action::Offered {
             let ended = engine.cluster.end_offered(name, &nodes).await;
-            undone.push(ended.map(|seen| evidence = seen));
+            undone.push(ended.map(|evidence| seen.evidence = evidence));
         }
-        let evidence = match is_fenced {
-            Some(true) => evidence.map(|seen| seen + "; the controller fenced it"),
+        let evidence = match seen.is_fenced {
+            Some(true) => (seen.evidence).map(|seen| seen + "; the controller fenced it"),
             Some(false) => None,
-            None => evidence,
+            None => seen.evidence,
         };
         for claim in claims(fault, &nodes) {
             self.occupied.lock().remove(&claim);
@@ -112,6 +143,7 @@ impl Injection<'_> {
             end_ms: engine.clock.now(),
             recovered_ms: None,
             evidence,
+            progress: seen.progress,
         });
         let all: Result = [begun].into_iter().chain(undone).collect();
         all.context(format_args!("{name} {target}"))
@@ -159,20 +191,37 @@ impl Injection<'_> {
                 let wiped = join_all(nodes.iter().map(|node| cluster.wipe(*node)));
                 wiped.await.into_iter().collect()
             }
-            Action::Freeze => {
+            Action::Freeze | Action::Stutter => {
                 let frozen = join_all(nodes.iter().map(|node| cluster.set_frozen(*node, true)));
                 frozen.await.into_iter().collect()
             }
             Action::Cut { .. } => self.set_link(fault, nodes[0], Link::Cut).await,
+            Action::Block(block) => cluster.set_block(nodes[0], Some(block)).await,
             Action::Delay => {
                 let link = Link::Delayed(fault.latency);
                 self.set_link(fault, nodes[0], link).await
             }
-            Action::Offered => {
-                (cluster.begin_offered(fault.kind.name, nodes, fault.duration)).await
-            }
+            Action::Offered => cluster.begin_offered(fault, nodes).await,
             Action::Disturb(_) => unreachable!("it has no node as its target"),
         }
+    }
+
+    /// Keeps a stutter going until `is_over`. Other faults last by themselves.
+    async fn sustain(&self, fault: &Fault, node: BrokerId, is_over: &CancellationToken) -> Result {
+        if fault.kind.action != Action::Stutter {
+            return Ok(());
+        }
+        let running = STUTTER_PERIOD.saturating_sub(fault.latency);
+        for (phase, freezes) in [(fault.latency, false), (running, true)]
+            .into_iter()
+            .cycle()
+        {
+            if timeout(phase, is_over.cancelled()).await.is_ok() {
+                break;
+            }
+            self.engine.cluster.set_frozen(node, freezes).await?;
+        }
+        Ok(())
     }
 
     async fn undo(&self, fault: &Fault, node: BrokerId) -> Result {
@@ -183,6 +232,11 @@ impl Injection<'_> {
                 State::Running | State::Frozen | State::Absent => Ok(()),
             },
             Action::Freeze => cluster.set_frozen(node, false).await,
+            Action::Stutter => match cluster.state(node).await? {
+                State::Frozen => cluster.set_frozen(node, false).await,
+                State::Running | State::Exited(_) | State::Absent => Ok(()),
+            },
+            Action::Block(_) => cluster.set_block(node, None).await,
             Action::Cut { .. } | Action::Delay => self.set_link(fault, node, Link::Healthy).await,
             Action::Offered | Action::Disturb(_) => Ok(()),
         }
@@ -205,7 +259,12 @@ impl Injection<'_> {
     async fn prober(&self, fault: &Fault, node: BrokerId) -> Option<Admin> {
         let engine = self.engine;
         let address = match fault.kind.action {
-            Action::Halt(_) | Action::Wipe | Action::Offered | Action::Disturb(_) => return None,
+            Action::Halt(_)
+            | Action::Wipe
+            | Action::Stutter
+            | Action::Block(_)
+            | Action::Offered
+            | Action::Disturb(_) => return None,
             Action::Delay if !engine.cluster.supports_delay() => &engine.proxy.bootstrap(),
             Action::Freeze | Action::Cut { .. } | Action::Delay => engine.address(node)?,
         };
@@ -233,7 +292,11 @@ impl Injection<'_> {
             }
             return Some("the process had exited".to_owned());
         }
-        if fault.kind.action == Action::Freeze && prober.is_none() {
+        if let Action::Block(_) = fault.kind.action {
+            let is_blocking = engine.cluster.is_blocking(nodes[0]);
+            return is_blocking.then(|| "open connections were blocked".to_owned());
+        }
+        if matches!(fault.kind.action, Action::Freeze | Action::Stutter) && prober.is_none() {
             let state = engine.cluster.state(nodes[0]).await.ok()?;
             return (state == State::Frozen).then(|| "the process was suspended".to_owned());
         }
@@ -254,7 +317,7 @@ impl Injection<'_> {
             )),
             Ok(Ok(())) if is_delayed => Some(format!("a request through it took {millis} ms")),
             Ok(Ok(())) => None,
-            Ok(Err(error)) => (began.elapsed() >= fault.latency)
+            Ok(Err(error)) => (began.elapsed() >= fault.latency.max(LATENCY))
                 .then(|| format!("a request through it failed: {error}")),
             Err(_) => Some(format!("a request through it hung for {millis} ms")),
         }

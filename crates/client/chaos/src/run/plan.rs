@@ -278,7 +278,7 @@ impl Plan {
         if choices.is_empty() {
             choices = Choice::defaults(self.nodes.kinds().iter().filter(|kind| {
                 let is_rig = matches!(self.nodes, Nodes::Rig(_));
-                let must_be_named = (kind.action == Action::Offered && !is_rig)
+                let must_be_named = (matches!(kind.name, "io-error" | "full-disk") && !is_rig)
                     || matches!(kind.action, Action::Disturb(_))
                     || (kind.loss != Loss::Nothing && self.has_user_data());
                 if must_be_named {
@@ -363,13 +363,20 @@ fn obstacle(kind: &Kind, cluster: &dyn Cluster) -> Option<String> {
         Action::Offered if !cluster.supports_disk_faults() => {
             Some("only the nodes that ottla chaos starts itself have this fault".to_owned())
         }
+        Action::Block(_) if !cluster.supports_blocks() => {
+            Some("only the nodes that ottla chaos starts itself have this fault".to_owned())
+        }
         Action::Cut { .. } if cluster.nodes().len() < 2 => {
             Some("the cluster has only one node".to_owned())
         }
         Action::Cut { .. } => cluster.cut_obstacle(),
         Action::Wipe => cluster.wipe_obstacle(),
-        Action::Halt(_) | Action::Freeze | Action::Delay | Action::Offered | Action::Disturb(_) => {
-            None
-        }
+        Action::Halt(_)
+        | Action::Freeze
+        | Action::Stutter
+        | Action::Block(_)
+        | Action::Delay
+        | Action::Offered
+        | Action::Disturb(_) => None,
     }
 }

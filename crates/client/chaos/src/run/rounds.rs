@@ -12,16 +12,20 @@ use super::{
     health::{self, Unhealthy},
     inject,
     plan::{Faults, Rounds},
+    progress::{self, ProbeTopic},
 };
 use crate::{
     error::{ChaosError, Result},
-    fault::Round,
-    outcome::Outcome,
+    fault::{Fault, Round},
+    outcome::{Injected, Outcome},
     scenario,
 };
 
 /// The time from the end of a round until the cluster must be healthy (F-6).
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+/// A demoted node returns after a healthy period, which doubles with each relapse (P-24).
+const HEALTHY_PERIOD_MIN: Duration = Duration::from_secs(5);
+const DOUBLINGS_MAX: usize = 6;
 const TRAFFIC_LIMIT: Duration = Duration::from_secs(60);
 /// A run of this length plays all its opening rounds, however slowly the application restarts.
 const WHOLE_OPENING_FROM: Duration = Duration::from_secs(60);
@@ -115,6 +119,7 @@ impl Engine<'_> {
         if !outcome.failures.is_empty() {
             return Ok(Played::Failed);
         }
+        let mut probe = None;
         let (injected, result) = if let Some(fault) = round.application_fault() {
             // A restart would cure an application that an earlier fault has broken.
             if self.plan.command.is_some() && !drain::wait_for_clients(self, &outcome.faults).await
@@ -139,22 +144,49 @@ impl Engine<'_> {
             if let Some(risk) = self.plan.risk(round, &facts) {
                 return Ok(Played::Refused(risk));
             }
-            inject::round(self, round, facts.voters).await
+            probe = self.probe_topic(round, &health, outcome).await;
+            inject::round(self, round, facts.voters, probe.as_ref()).await
         };
         outcome.scenario += &scenario::print(std::slice::from_ref(round));
         outcome
             .played
             .extend(round.faults.iter().take(injected.len()).cloned());
         let (first, count) = (outcome.faults.len(), injected.len());
+        (outcome.timeouts).extend(injected.iter().filter_map(Injected::stall));
         outcome.faults.extend(injected);
-        if self.recover(outcome).await?.is_none() {
+        outcome.healthy_period = healthy_period(round, outcome);
+        let recovered = self.recover(outcome).await;
+        let recovered_ms = self.clock.now();
+        if let Some(probe) = probe {
+            let deleted = probe.delete(self).await;
+            outcome.notes.extend(deleted.err().map(|error| error.0));
+        }
+        if recovered?.is_none() {
             outcome.gaps.extend(result.err().map(|error| error.0));
             return Ok(Played::Unhealthy);
         }
         for fault in &mut outcome.faults[first..] {
-            fault.recovered_ms = Some(self.clock.now());
+            fault.recovered_ms = Some(recovered_ms);
         }
         result.map(|()| Played::Recovered(count))
+    }
+
+    /// Prepares to check the progress during the round, if the cluster promises any.
+    async fn probe_topic(
+        &self,
+        round: &Round,
+        health: &Health,
+        outcome: &mut Outcome,
+    ) -> Option<ProbeTopic> {
+        if !progress::applies(round, health) {
+            return None;
+        }
+        let created = ProbeTopic::create(self, health).await;
+        let note = |error: ChaosError| {
+            let subject = format!("whether the cluster takes writes during `{round}`");
+            outcome.unchecked.push(format!("{subject} ({})", error.0));
+        };
+        created.map_err(note).ok()
     }
 
     pub(super) async fn wait_for_traffic(&self) -> Result {
@@ -190,9 +222,9 @@ impl Engine<'_> {
     /// Waits for a healthy cluster, and records a failure if there is none in time. A node that has
     /// exited is a failure too, and is started once more so that the logs can be checked.
     async fn recover(&self, outcome: &mut Outcome) -> Result<Option<Health>> {
-        let mut restarted = BTreeSet::new();
+        let (mut restarted, limit) = (BTreeSet::new(), RECOVERY_LIMIT + outcome.healthy_period);
         loop {
-            match health::wait(self.cluster, self.admin, RECOVERY_LIMIT).await? {
+            match health::wait(self.cluster, self.admin, limit).await? {
                 Ok(health) => return Ok(Some(health)),
                 Err(Unhealthy::Exited(node, _)) if !restarted.insert(node) => return Ok(None),
                 Err(Unhealthy::Exited(node, how)) => {
@@ -203,11 +235,22 @@ impl Engine<'_> {
                 Err(Unhealthy::Problems(problems)) => {
                     outcome.timeouts.push(format!(
                         "the cluster did not recover within {} s (F-6): {problems}",
-                        RECOVERY_LIMIT.as_secs()
+                        limit.as_secs()
                     ));
                     return Ok(None);
                 }
             }
         }
     }
+}
+
+/// Returns the longest healthy period after `round`, the last of those played: each fault that can
+/// demote a node may have been a relapse.
+fn healthy_period(round: &Round, outcome: &Outcome) -> Duration {
+    let may_demote = |fault: &&Fault| fault.kind.may_demote() && !fault.target.is_application();
+    if !round.faults.iter().any(|fault| may_demote(&fault)) {
+        return Duration::ZERO;
+    }
+    let relapses = outcome.played.iter().filter(may_demote).skip(1).count();
+    HEALTHY_PERIOD_MIN * (1 << relapses.min(DOUBLINGS_MAX))
 }

@@ -36,7 +36,7 @@ Examples:
   ottla chaos --feed orders=orders.jsonl --check ./audit.sh --instances 2 --seeds 10 -- ./app
   ottla chaos --seed 7 --duration 10m -o json -- java -jar app.jar
   ottla chaos --faults freeze:leader,kill:all --hold 20s -- ./app
-  ottla chaos --log-dirs 2 --faults io-error,full-disk,slow-disk,power
+  ottla chaos --log-dirs 2 --faults io-error,full-disk,hung-disk,power
   ottla chaos --scenario faults.txt --wait-for-exit -- ./import-and-verify.sh
   ottla chaos --compose deploy/docker-compose.yml
       the containers of a running cluster instead of new nodes";
@@ -57,7 +57,8 @@ A scenario has one round of faults per line, and the cluster recovers after each
   delay 2 for 6s by 300ms and freeze controller for 4s after 1s
 
 Every client connects through a proxy, which records what was acknowledged, delivered and \
-committed. The run also fails if a node exits or panics, or if the cluster does not recover within 60 s. \
+committed. The run also fails if a node exits or panics, if the cluster takes no writes while one node \
+has a fault, or if it does not recover within 60 s and the healthy period of a demoted node. \
 Ctrl-C ends the faults and reports; a second one skips the checks.
 
 Exit codes: 0 passed, 1 failed, 2 no verdict (also for invalid arguments and after Ctrl-C).";

@@ -1,6 +1,6 @@
-//! Makes one log directory fail, fill up or hang.
+//! Makes one log directory fail, fill up, slow down or hang.
 //!
-//! `ottla chaos` writes the name of a fault into the file `fault` beside the node's log directories.
+//! `ottla chaos` writes `NAME MILLISECONDS` into the file `fault` beside the node's log directories.
 //! The first directory to write or sync renames it to `DIRECTORY.fault`, and has the fault for as long
 //! as that file exists. So a fault hits exactly one directory, and one that is in use.
 
@@ -12,10 +12,16 @@ use std::{
 
 use rustix::io::Errno;
 
-const IO_ERROR: &str = "io-error";
-const FULL: &str = "full-disk";
-const SLOW: &str = "slow-disk";
 const POLL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    IoError,
+    Full,
+    /// Each sync takes this much longer.
+    Slow(Duration),
+    Hung,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Faults {
@@ -33,34 +39,53 @@ impl Faults {
 
     /// A full disk still accepts a write for which `grows` is false.
     pub(super) fn before_write(&self, grows: &dyn Fn() -> io::Result<bool>) -> io::Result<()> {
-        match self.claim().as_str() {
-            IO_ERROR => Err(Errno::IO.into()),
-            FULL if grows()? => Err(Errno::NOSPC.into()),
-            _ => Ok(()),
+        match self.claim() {
+            Some(Fault::IoError) => Err(Errno::IO.into()),
+            Some(Fault::Full) if grows()? => Err(Errno::NOSPC.into()),
+            Some(Fault::Hung) => {
+                self.wait(Fault::Hung, Duration::MAX);
+                Ok(())
+            }
+            Some(Fault::Full | Fault::Slow(_)) | None => Ok(()),
         }
     }
 
     pub(super) fn before_sync(&self) -> io::Result<()> {
-        loop {
-            match self.claim().as_str() {
-                IO_ERROR => return Err(Errno::IO.into()),
-                SLOW => std::thread::sleep(POLL),
-                _ => return Ok(()),
-            }
+        match self.claim() {
+            Some(Fault::IoError) => return Err(Errno::IO.into()),
+            Some(fault @ Fault::Slow(delay)) => self.wait(fault, delay),
+            Some(Fault::Hung) => self.wait(Fault::Hung, Duration::MAX),
+            Some(Fault::Full) | None => {}
         }
+        Ok(())
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.current() == FULL
+        self.current() == Some(Fault::Full)
     }
 
-    fn claim(&self) -> String {
+    /// Returns early if the fault ends.
+    fn wait(&self, fault: Fault, mut left: Duration) {
+        while !left.is_zero() && self.current() == Some(fault) {
+            std::thread::sleep(left.min(POLL));
+            left = left.saturating_sub(POLL);
+        }
+    }
+
+    fn claim(&self) -> Option<Fault> {
         // Fails unless a fault is waiting for its directory.
         let _ = fs::rename(&self.requested, &self.claimed);
         self.current()
     }
 
-    fn current(&self) -> String {
-        fs::read_to_string(&self.claimed).unwrap_or_default()
+    fn current(&self) -> Option<Fault> {
+        let text = fs::read_to_string(&self.claimed).ok()?;
+        match text.split_once(' ').unwrap_or((&text, "")) {
+            ("io-error", _) => Some(Fault::IoError),
+            ("full-disk", _) => Some(Fault::Full),
+            ("slow-disk", millis) => Some(Fault::Slow(Duration::from_millis(millis.parse().ok()?))),
+            ("hung-disk", _) => Some(Fault::Hung),
+            _ => None,
+        }
     }
 }
