@@ -2,7 +2,8 @@
 
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -36,7 +37,7 @@ class SteadyLoad:
         self.topic, self._partitions = topic, partitions
         self._interval = 1.0 / rate
         self._padding = b"." * (size - 12)
-        self._stop = threading.Event()
+        self._stop, self._idle = threading.Event(), threading.Event()
         self._producer = Producer({
             "bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, "linger.ms": 0,
             "retry.backoff.ms": 20, "retry.backoff.max.ms": 100, "message.timeout.ms": 120_000, "log_level": 2,
@@ -59,6 +60,15 @@ class SteadyLoad:
         if left:
             self.acks.errors.append(f"{left} records unacknowledged after {limit_s:.0f} s")
 
+    @contextmanager
+    def idle(self) -> Iterator[None]:
+        """Sends nothing during the block, but keeps the producer and its connections."""
+        self._idle.set()
+        try:
+            yield
+        finally:
+            self._idle.clear()
+
     def first_acks_after(self, moment: float, first_record: int) -> dict[int, float]:
         """Returns, by partition, the seconds from `moment` until a record sent after it was first acknowledged.
 
@@ -78,6 +88,8 @@ class SteadyLoad:
         number, due = 0, time.monotonic()
         while not self._stop.is_set():
             now = time.monotonic()
+            if self._idle.is_set():
+                due = now + self._interval
             while due <= now and not self._stop.is_set():
                 if not self._send(number % self._partitions):
                     due = now  # The client's queue is full. Reset the schedule to avoid a burst later.

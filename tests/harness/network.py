@@ -43,6 +43,8 @@ class Network:
         #: IP address by node id. `clients` is the source address of the clients on this machine.
         self.hosts = {node: f"{_NET}.{node}" for node in nodes}
         self.clients = f"{_NET}.254"
+        #: An address of this network that nobody has.
+        self.vacant = f"{_NET}.253"
         for node, address in self.hosts.items():
             run("ip", "netns", "add", _name(node))
             run("ip", "link", "add", f"port{node}", "type", "veth", "peer", "name", "eth0", "netns", _name(node))
@@ -111,6 +113,19 @@ class Network:
                 for flag in ("--sport", "--dport"):
                     rule = [link, "eth0", "!", peer, self.clients, "-p", "tcp", flag, str(port), "-j", "DROP"]
                     self.run_in(node, "iptables", "-w", "-A", chain, *rule)
+
+    def block(self, caller: int, callee: int, ports: Iterable[int]) -> None:
+        """Drops the packets of the connections that `caller` opens to these ports of `callee`. Heal `callee`."""
+        host, listed = self.hosts[caller], ",".join(map(str, ports))
+        for chain, peer, flag in (("INPUT", "-s", "--dports"), ("OUTPUT", "-d", "--sports")):
+            rule = [peer, host, "-p", "tcp", "-m", "multiport", flag, listed, "-j", "DROP"]
+            self.run_in(callee, "iptables", "-w", "-A", chain, *rule)
+
+    def block_calls(self, caller: int, ports: Iterable[int]) -> None:
+        """Drops the packets that `caller` sends to these ports of other hosts. Heal `caller`."""
+        for port in ports:
+            rule = ["-o", "eth0", "!", "-d", self.clients, "-p", "tcp", "--dport", str(port), "-j", "DROP"]
+            self.run_in(caller, "iptables", "-w", "-A", "OUTPUT", *rule)
 
     def reset(self, node: int) -> None:
         """Rejects every inbound TCP packet with a reset."""

@@ -1,7 +1,9 @@
 // An LD_PRELOAD library that fails or delays a node's syncs and writes, and shifts its wall clock.
 // 
 // Only files under FAULTS_DIRECTORY are affected, and only while the file FAULTS_PLAN exists. That file holds
-// directives such as "sync-eio", "fallocate-eio" and "sync-delay=3000" (milliseconds, or until the plan is deleted).
+// directives such as "sync-eio", "write-eio", "fallocate-eio", "write-delay=3000" and "sync-delay=3000"
+// (milliseconds, or until the plan is deleted).
+// "jitter=50" adds up to that many milliseconds to each delay, at random.
 // "at=/log/" restricts them to paths that contain "/log/". "clock=3600" shifts the wall clock of the whole process by
 // that many seconds, but not the monotonic clock. Each injected fault appends a line to FAULTS_PLAN.hits, so that a
 // test can confirm that the fault took effect.
@@ -77,9 +79,16 @@ static void note(const char *what, const char *path) {
 
 static void wait_while_planned(long left_ms) {
     for (; left_ms > 0 && syscall(SYS_faccessat, AT_FDCWD, plan_path, F_OK) == 0; left_ms -= STEP_MS) {
-        struct timespec step = {0, STEP_MS * 1000000L};
+        struct timespec step = {0, (left_ms < STEP_MS ? left_ms : STEP_MS) * 1000000L};
         nanosleep(&step, NULL);
     }
+}
+
+static long jitter_ms(const char *plan) {
+    const char *jitter = strstr(plan, "jitter=");
+    struct timespec now;
+    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
+    return jitter ? now.tv_nsec / 1000 % (atol(jitter + 7) + 1) : 0;
 }
 
 // Waits for the next free slot of the rate limit, and then for the latency.
@@ -106,7 +115,7 @@ static int fails(const char *kind, int fd) {
     const char *delay = strstr(plan, word);
     if (delay) {
         note(kind, path);
-        wait_while_planned(atol(delay + strlen(word)));
+        wait_while_planned(atol(delay + strlen(word)) + jitter_ms(plan));
     }
     snprintf(word, sizeof word, "%s-eio", kind);
     if (strstr(plan, word)) {

@@ -34,7 +34,7 @@ class Shim:
         return Launch(env={"LD_PRELOAD": self.launch.env["LD_PRELOAD"], "FAULTS_SYNC": f"{latency_us} {per_second}"})
 
     def plan(self, words: str) -> None:
-        """Activates faults: "sync-eio", "write-eio", "fallocate-eio", "sync-delay=MS", "at=PART", "clock=SECONDS"."""
+        """Activates faults, such as "write-eio" or "at=/log/ sync-delay=300". `shim.c` lists the words."""
         complete = self._plan.with_suffix(".new")
         complete.write_text(words)
         os.rename(complete, self._plan)

@@ -99,7 +99,7 @@ def _inside(arguments: argparse.Namespace, options: list[str]) -> int:
     if "--report" not in given:
         options.append(f"--report=chaos-{arguments.seed}.html")
     if arguments.page and not given & {"--faults", "--scenario"}:
-        options.append(f"--faults=kill,kill:all,stop,freeze,wipe,power,{','.join(FAULTS)}")
+        options.append(f"--faults=kill,kill:all,stop,freeze,stutter,wipe,power,{','.join(FAULTS)}")
     try:
         rig = Rig(arguments.binary, arguments.inside, episode.properties(arguments))
     except Skipped as reason:

@@ -134,7 +134,9 @@ class Driver:
     def _workload_topics(self) -> tuple[str, ...]:
         client = topics.admin(self._cluster.bootstrap)
         names = until("the topics", 30, lambda: topics.describe_all(client))
-        return tuple(sorted(name for name in names if not name.startswith(("_", PREFIX))))
+        # A probe topic lasts for one round only.
+        lasting = (name for name in names if not name.endswith("-probe"))
+        return tuple(sorted(name for name in lasting if not name.startswith(("_", PREFIX))))
 
     def _note(self, name: str, node: int, phase: str) -> None:
         self._history.note("rig", "fault", fault=name, target=f"node {node}", phase=phase)

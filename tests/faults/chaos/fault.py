@@ -31,7 +31,7 @@ class Injection:
     seconds: float
     #: What the probes saw.
     evidence: list[str] = field(default_factory=list)
-    #: Set when `ottla chaos` ends the fault: after `seconds`, or later if it waits for the node to be fenced.
+    #: Set when `ottla chaos` ends the fault: after `seconds`, or later if it waits for a fencing or a write.
     ended: threading.Event = field(default_factory=threading.Event)
 
     @property
@@ -72,17 +72,19 @@ FAULTS: dict[str, tuple[Injector, dict[str, object]]] = {}
 
 def fault(
     name: str, *resources: Resource, all_nodes: bool = False, seconds: tuple[int, int] = (1, 8),
-    loses_data: bool = False, expects_fencing: bool = False,
+    loses_data: bool = False, expects_fencing: bool = False, expects_writes: bool = False,
 ) -> Callable[[Injector], Injector]:
     """Registers a function that injects a fault, probes it, waits and then removes it.
 
-    A round has at most one fault that `loses_data` (P-14).
+    A round has at most one fault that `loses_data` (P-14). `ottla chaos` checks that the cluster takes writes during a
+    fault that `expects_writes` (P-66), which must last until `Injection.ended`.
     """
 
     def register(inject: Injector) -> Injector:
         FAULTS[name] = inject, {
             "name": name, "resources": resources, "scope": "all" if all_nodes else "one", "seconds": seconds,
             "loss": "disk" if loses_data else "nothing", "expects_fencing": expects_fencing,
+            "expects_writes": expects_writes,
         }
         return inject
 

@@ -24,6 +24,16 @@ def test_random_faults(run_program: Callable[..., None]) -> None:
 
 @pytest.mark.alone
 @pytest.mark.full
+@pytest.mark.timeout(600)
+def test_writes_go_on_beside_a_half_alive_node(run_program: Callable[..., None], tmp_path: Path) -> None:
+    faults = ("block-in controller", "hung-disk controller", "block-out leader", "stutter leader")
+    (tmp_path / "faults").write_text("".join(f"{fault} for 6s\n" for fault in faults))
+    options = ("--minutes=1", "--seed=3", f"--scenario={tmp_path}/faults", "--report=/dev/null")
+    run_program("faults.chaos", *options, "--copy-jobs", "librdkafka")
+
+
+@pytest.mark.alone
+@pytest.mark.full
 @pytest.mark.kafka_home
 def test_consumer_and_share_groups(run_program: Callable[..., None]) -> None:
     options = ("--minutes=0.5", "--seed=3", "--faults=kill,freeze,cut", "--report=/dev/null")

@@ -1,7 +1,9 @@
 """Waits for produce progress and measures stalls."""
 
+import bisect
 import time
 from collections.abc import Collection, Iterable
+from itertools import pairwise
 
 from harness.acks import longest_stalls
 from harness.load import SteadyLoad
@@ -43,3 +45,16 @@ def slowest(load: SteadyLoad, since: float, among: Collection[int] | None = None
     """Returns the longest produce stall in seconds after time `since`, optionally only `among` some partitions."""
     stalls = longest_stalls(load.acks, since)
     return max((stall for number, stall in stalls.items() if among is None or number in among), default=0.0)
+
+
+def longest_silence(load: SteadyLoad, partitions: int, since: float) -> float:
+    """Returns the longest time from `since` until now in which some partition acknowledged no new record.
+
+    Unlike `slowest`, it includes a stall that has not ended.
+    """
+    log, now = load.acks, time.monotonic()
+    times: dict[int, list[float]] = {number: [since, now] for number in range(partitions)}
+    for record in range(bisect.bisect_left(log.sent_at, since), len(log) - 1):
+        if log.offset[record] >= 0 and log.acked_at[record] < now:
+            times[log.partition[record]].append(log.acked_at[record])
+    return max(later - earlier for found in times.values() for earlier, later in pairwise(sorted(found)))

@@ -8,7 +8,7 @@ import pytest
 
 from faults.nodes.cases import World
 from faults.nodes.flow import flows, run_for, slowest, warm_up
-from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, create_topic, verify
+from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, PROGRESS_LIMIT_S, create_topic, verify
 from harness import http, raw, topics
 from harness.load import SteadyLoad
 from harness.network import Network
@@ -238,10 +238,9 @@ def _partial(scene: _Scene) -> None:
     scene.network.cut_from(one, other)
     dropped = until("dropped packets between the two nodes", 10, lambda: scene.network.dropped(one))
     scene.world.confirm_fault(f"node {one} drops packets to and from node {other}: {dropped} so far")
-    limit_s = max(FOLLOWER_LIMIT_S, _LAG_S + 2)
-    _flows(scene, range(PARTITIONS), began, limit_s, "P-20, F-2")
+    _flows(scene, range(PARTITIONS), began, PROGRESS_LIMIT_S, "P-20, P-66")
     run_for(scene.load, 3)
     after = {n: p.leader for n, p in raw.describe(scene.addresses(active), TOPIC).items()}
-    changed = [n for n in before if before[n] != after.get(n)]
-    scene.world.check(not changed, "P-20", f"leaders changed on {changed}")
+    deposed = {before[n] for n in before if before[n] != after.get(n)}
+    scene.world.check(deposed in ({one}, {other}), "P-20, P-24", f"nodes {deposed} lost leaderships, not one end")
     scene.network.heal(one)

@@ -1,4 +1,4 @@
-"""Tests disks with slow or hanging fsyncs (P-24)."""
+"""Tests disks with slow or hanging fsyncs (P-24). `test_half_alive.py` has more, which need root."""
 
 import time
 
@@ -6,7 +6,7 @@ import pytest
 
 from faults.nodes.cases import World
 from faults.nodes.flow import flows, run_for, slowest, warm_up
-from faults.nodes.verify import HEAL_LIMIT_S, leaders, verify
+from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, leaders, verify
 from harness import topics
 from harness.load import SteadyLoad
 from harness.shim import Shim
@@ -16,19 +16,15 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "slow-disk", 12, 600.0
 _VICTIM = 3
-#: `replica.lag.time.max.ms` in seconds, half the default to shorten the test. The bounds below derive from it.
-_LAG_S = 5.0
-#: A stalled leader gives up its partitions within twice the lag limit.
-_GIVE_UP_LIMIT_S = 2 * _LAG_S
-#: A slow follower may stall produces for the lag limit plus about one second (F-2).
-_FOLLOWER_LIMIT_S = _LAG_S + 1.5
+#: Well below `replica.lag.time.max.ms`, so that only a demotion can meet it.
+_FOLLOWER_LIMIT_S = 6.5
 
 
 def test_slow_disk(world: World) -> None:
     """Every fsync in one node's log directory hangs."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
-    cluster = world.cluster(extra={"replica.lag.time.max.ms": f"{_LAG_S * 1000:.0f}"}, only={_VICTIM: only})
+    cluster = world.cluster(only={_VICTIM: only})
     shim = Shim(world.directory, directory)
     cluster.launch[_VICTIM] = shim.launch
     with cluster:
@@ -42,10 +38,10 @@ def test_slow_disk(world: World) -> None:
             shim.plan("sync-delay=120000")
             until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
             world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
-            _bounded(world, load, followed, "partitions with a slow follower", "P-24, F-2", _FOLLOWER_LIMIT_S, began)
-            _bounded(world, load, led, "partitions with a slow leader", "P-24", _GIVE_UP_LIMIT_S, began)
+            _bounded(world, load, followed, "partitions with a slow follower", "P-66, F-2", _FOLLOWER_LIMIT_S, began)
+            _bounded(world, load, led, "partitions with a slow leader", "P-66, F-8", PROGRESS_LIMIT_S, began)
             held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
-            world.step(f"node {_VICTIM} leads {held}")
+            world.check(not held, "P-24", f"node {_VICTIM} still leads {held}")
             run_for(load, 1)
             shim.clear()
             world.step("syncs are fast again")
@@ -61,7 +57,7 @@ def test_slow_disk(world: World) -> None:
 
 
 def test_slow_disk_steady(world: World) -> None:
-    """Every fsync on one node takes 300 ms, which must not shrink any ISR."""
+    """Every fsync on one node takes 5 ms more, which is too little for a demotion and must not shrink any ISR."""
     directory = world.directory / "log"
     only = {"log.dirs": str(directory), "metadata.log.dir": str(world.directory / "metadata")}
     cluster = world.cluster(only={_VICTIM: only})
@@ -74,13 +70,13 @@ def test_slow_disk_steady(world: World) -> None:
             warm_up(load, PARTITIONS)
             before = leaders(client, TOPIC)
             began = time.monotonic()
-            shim.plan("sync-delay=300")
+            shim.plan("sync-delay=5")
             until("delayed syncs", 10, lambda: shim.hits("/log/") > 20)
-            run_for(load, 4)
-            world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 300 ms longer")
+            run_for(load, 6)
+            world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 5 ms longer")
             stall = slowest(load, began)
             world.measure("longest stall", f"{stall * 1000:,.0f} ms")
-            world.check(stall < 3, "P-24", f"a delay of 300 ms became a stall of {stall:.1f} s")
+            world.check(stall < 3, "P-24", f"a delay of 5 ms became a stall of {stall:.1f} s")
             found = topics.describe(client, TOPIC) or {}
             short = [number for number, p in found.items() if len(p.isr) < 3]
             world.check(not short, "P-24, P-26", f"replicas left the ISR of {short}")
@@ -99,5 +95,5 @@ def _bounded(
         world.check(False, guarantee, f"{label} ({sorted(among)}) stalled for {time.monotonic() - began:.1f} s")
         return
     stall = slowest(load, began, among)
-    world.measure(f"longest stall of {label}", f"{stall:.1f} s (limit {limit_s:.1f} s, lag limit {_LAG_S:.0f} s)")
+    world.measure(f"longest stall of {label}", f"{stall:.1f} s (limit {limit_s:.1f} s)")
     world.check(stall <= limit_s, guarantee, f"{label} stalled for {stall:.1f} s")

@@ -21,6 +21,7 @@ FAILOVER_LIMIT_S = 10.0  # Leader failover (F-1).
 FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (F-2).
 CONTROLLER_LIMIT_S = 6.0  # Controller failover (F-3).
 RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (F-4).
+PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0  # Writes while one node has a fault (P-66); the limit is F-1's.
 HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (F-6).
 
 

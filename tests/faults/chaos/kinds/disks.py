@@ -23,17 +23,25 @@ def _shimmed(act: Injection, plan: str, containing: str) -> None:
     try:
         act.seen(act.until(lambda: shim.hits(containing) > before, 30), f"the shim injected {plan}")
         act.hold()
+        act.ended.wait()
     finally:
         shim.clear()
 
 
-@fault("slow-disk", Resource.DISK, seconds=(3, 15))
+@fault("slow-disk", Resource.DISK, seconds=(3, 15), expects_writes=True)
 def slow_disk(act: Injection) -> None:
     """each sync in the log directory takes between 50 ms and the whole duration of the fault"""
     _shimmed(act, f"at=/log/ sync-delay={act.random.choice((50, 300, 1000, 60_000))}", "/log/")
 
 
-@fault("slow-metadata", Resource.DISK, seconds=(3, 10))
+# A node cannot start on a hung disk, so claim its process to keep other faults from restarting it.
+@fault("hung-disk", Resource.DISK, Resource.PROCESS, seconds=(5, 12), expects_writes=True)
+def hung_disk(act: Injection) -> None:
+    """writes and syncs hang, in the log directory or also in the metadata directory"""
+    _shimmed(act, f"at={act.random.choice(('/log/', '/'))} write-delay=600000 sync-delay=600000", "/log/")
+
+
+@fault("slow-metadata", Resource.DISK, seconds=(3, 10), expects_writes=True)
 def slow_metadata(act: Injection) -> None:
     """each sync in the metadata directory takes between 50 ms and 1 s"""
     _shimmed(act, f"at=/metadata/ sync-delay={act.random.choice((50, 300, 1000))}", "/metadata/")

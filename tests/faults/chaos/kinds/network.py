@@ -18,13 +18,13 @@ def _apply_rule(act: Injection, begin: Callable[[], None], probe: Callable[[], b
         act.rig.links.heal(act.node)
 
 
-@fault("cut", Resource.NETWORK, seconds=(1, 12), expects_fencing=True)
+@fault("cut", Resource.NETWORK, seconds=(1, 12), expects_fencing=True, expects_writes=True)
 def cut(act: Injection) -> None:
     """a node is partitioned from all other nodes and all clients"""
     _apply_rule(act, lambda: act.rig.links.cut(act.node), lambda: act.unreachable(act.node), "clients cannot connect")
 
 
-@fault("deaf", Resource.NETWORK, seconds=(3, 15))
+@fault("deaf", Resource.NETWORK, seconds=(3, 15), expects_writes=True)
 def deaf(act: Injection) -> None:
     """all inbound packets of a node are dropped"""
     links = act.rig.links
@@ -34,7 +34,7 @@ def deaf(act: Injection) -> None:
     )
 
 
-@fault("mute", Resource.NETWORK, seconds=(3, 15))
+@fault("mute", Resource.NETWORK, seconds=(3, 15), expects_writes=True)
 def mute(act: Injection) -> None:
     """all outbound packets of a node are dropped"""
     links = act.rig.links
@@ -44,7 +44,7 @@ def mute(act: Injection) -> None:
     )
 
 
-@fault("partial", Resource.NETWORK, seconds=(3, 15))
+@fault("partial", Resource.NETWORK, seconds=(3, 15), expects_writes=True)
 def partial(act: Injection) -> None:
     """two nodes cannot reach each other, but both reach the third"""
     links = act.rig.links
@@ -55,7 +55,7 @@ def partial(act: Injection) -> None:
     )
 
 
-@fault("cut-controllers", Resource.NETWORK, seconds=(3, 12))
+@fault("cut-controllers", Resource.NETWORK, seconds=(3, 12), expects_writes=True)
 def cut_controllers(act: Injection) -> None:
     """all controller traffic between a node and the other nodes is dropped"""
     links, ports = act.rig.links, [node.controller_port for node in act.rig.cluster.nodes.values()]
@@ -65,13 +65,46 @@ def cut_controllers(act: Injection) -> None:
     )
 
 
-@fault("cut-replication", Resource.NETWORK, seconds=(3, 12))
+@fault("cut-replication", Resource.NETWORK, seconds=(3, 12), expects_writes=True)
 def cut_replication(act: Injection) -> None:
     """all replication traffic between a broker and the other brokers is dropped"""
     links, ports = act.rig.links, [node.kafka_port for node in act.rig.cluster.nodes.values()]
     _apply_rule(
         act, lambda: links.cut_ports(act.node, ports), lambda: links.dropped(act.node) > 0,
         "replication packets are dropped",
+    )
+
+
+def _block_callers(act: Injection, ports: list[int], label: str) -> None:
+    links = act.rig.links
+
+    def begin() -> None:
+        for caller in set(act.rig.cluster.node_ids) - {act.node}:
+            links.block(caller, act.node, ports)
+
+    _apply_rule(act, begin, lambda: links.dropped(act.node) > 0, label)
+
+
+@fault("block-in", Resource.NETWORK, seconds=(5, 12), expects_writes=True)
+def block_in(act: Injection) -> None:
+    """the other nodes cannot call a node, but it can call them"""
+    node = act.rig.cluster.nodes[act.node]
+    _block_callers(act, [node.kafka_port, node.controller_port], "calls from the other nodes are dropped")
+
+
+@fault("block-port", Resource.NETWORK, seconds=(5, 12), expects_writes=True)
+def block_port(act: Injection) -> None:
+    """the other nodes cannot call a broker's port, but clients can"""
+    _block_callers(act, [act.rig.cluster.nodes[act.node].kafka_port], "calls from the other brokers are dropped")
+
+
+@fault("block-out", Resource.NETWORK, seconds=(5, 12), expects_writes=True)
+def block_out(act: Injection) -> None:
+    """a node cannot call the other nodes, but they can call it"""
+    links = act.rig.links
+    ports = [port for node in act.rig.cluster.nodes.values() for port in (node.kafka_port, node.controller_port)]
+    _apply_rule(
+        act, lambda: links.block_calls(act.node, ports), lambda: links.dropped(act.node) > 0, "its calls are dropped"
     )
 
 

@@ -18,12 +18,12 @@ def hiccup(act: Injection) -> None:
         cluster.resume(act.node)
 
 
-@fault("starve", Resource.PROCESS, seconds=(5, 12))
+@fault("starve", Resource.PROCESS, seconds=(5, 12), expects_writes=True)
 def starve(act: Injection) -> None:
     """a node is paused 95% of the time"""
     cluster, end = act.rig.cluster, time.monotonic() + act.seconds
     stops = 0
-    while time.monotonic() < end:
+    while time.monotonic() < end or not act.ended.is_set():
         cluster.pause(act.node)
         time.sleep(0.095)
         # Check after the sleep: a process that is waiting for a CPU only stops once it is scheduled.
