@@ -26,6 +26,13 @@ def test_every_figure_is_within_its_hard_limit(run_program: Callable[..., None])
     run_program("bench.figures", "--repeat=1")
 
 
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(480)
+def test_a_slow_node_at_most_doubles_the_p99(run_program: Callable[..., None]) -> None:
+    run_program("bench.half_alive", "--rounds=2")
+
+
 @pytest.mark.full
 @pytest.mark.alone
 @pytest.mark.timeout(480)

@@ -10,7 +10,7 @@ from confluent_kafka import ElectionType, TopicPartition
 from bench.figures.figure import PARTITIONS, RATE, TOPIC, Bench, Figure, Sample
 from bench.perf import produce
 from faults.nodes.flow import run_for, warm_up
-from harness import raw, topics
+from harness import demotions, raw, topics
 from harness.kafka import kafka_home
 from harness.load import SteadyLoad
 from harness.network import Network
@@ -48,6 +48,9 @@ def disk_stalled(bench: Bench) -> Iterator[Sample]:
                 until("no leadership", 60, lambda: _led(addresses) == 0)
                 yield Sample((time.monotonic() - began) * 1000)
                 shim.clear()
+                # A restart ends the demotion, whose healthy period would double with each round.
+                cluster.kill(_VICTIM)
+                cluster.restart(_VICTIM)
                 topics.wait_in_sync(cluster, TOPIC)
 
 
@@ -72,7 +75,7 @@ def network_faults(bench: Bench) -> Iterator[Sample]:
             warm_up(load, PARTITIONS)
             for _ in range(bench.repeat):
                 for name, fault in (("two brokers partitioned", _partition), ("20 to 100 ms delay", _delay)):
-                    topics.wait_in_sync(cluster, TOPIC)
+                    demotions.reinstate(cluster, TOPIC)
                     with fault(network, cluster):
                         yield Sample(_most_changes(cluster, load), name)
 
