@@ -70,9 +70,10 @@ impl Thresholds {
     }
 }
 
+/// Leaves out the present probe: on a busy machine, one late probe would restart the healthy period.
 fn own_ms(own: Reading, standing: Standing) -> u64 {
-    match standing {
-        Standing::Trusted => own.recent.map_or(0, |recent| recent.least_ms),
-        Standing::Demoted => own.typical_ms(),
-    }
+    own.recent.map_or(0, |recent| match standing {
+        Standing::Trusted => recent.least_ms,
+        Standing::Demoted => recent.median_ms,
+    })
 }

@@ -335,6 +335,18 @@ fn p24_the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
 }
 
 #[test]
+fn p24_hiccups_that_all_brokers_have_do_not_delay_a_return() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.expect(2, DemotionCause::SlowDisk, 10_000, &mut slow_disk(2, 200));
+    let mut busy = |_, target, now_ms: u64| match target {
+        Target::Disk(_) if now_ms % 2_000 < 400 => 150,
+        _ => 1,
+    };
+    assert!(cluster.run(10_000, &mut busy).is_some());
+    assert_eq!(cluster.demoted(), []);
+}
+
+#[test]
 fn p24_a_healthy_broker_returns_at_once_if_another_is_down() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
