@@ -137,6 +137,8 @@ pub struct QuorumReplica {
     /// The round trip from this controller to each other voter. `None` if that is unknown or outdated,
     /// for an observer, and for release 0.2.0.
     pub links: Option<BTreeMap<BrokerId, Reading>>,
+    /// Whether the controller's node also has the broker role; false without `links`.
+    pub has_broker: bool,
 }
 
 /// The state of the controller quorum as its leader reports it, for DescribeQuorum.

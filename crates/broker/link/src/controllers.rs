@@ -507,6 +507,7 @@ fn quorum_replica(replica: &WireReplica) -> Option<QuorumReplica> {
         directory_id: convert::uuid(&replica.directory_id, "directory_id").ok()?,
         log_end_index: u64::try_from(replica.log_end_index).ok(),
         last_answer_ms_ago: u64::try_from(replica.last_answer_ms_ago).ok(),
+        has_broker: replica.has_broker,
         links: (replica.links.clone()).and_then(|links| links.try_into().ok()),
         address: u16::try_from(replica.port)
             .ok()

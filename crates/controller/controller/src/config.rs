@@ -33,6 +33,8 @@ impl Voter {
 pub struct ControllerConfig {
     /// This controller's `node.id`, which must be among `voters`.
     pub node_id: BrokerId,
+    /// Whether the node also has the broker role.
+    pub has_broker: bool,
     /// The value of `controller.quorum.voters`.
     pub voters: Vec<Voter>,
     /// The security protocol and credentials for connections to the other voters.
@@ -133,6 +135,7 @@ impl ControllerConfig {
     pub fn new(node_id: BrokerId, voters: Vec<Voter>, data_dir: PathBuf) -> ControllerConfig {
         ControllerConfig {
             node_id,
+            has_broker: false,
             voters,
             data_dir,
             connector: Connector::default(),

@@ -229,6 +229,7 @@ async fn assemble(
     let mut peers = Peers::new(me, &config.voters, cluster_id.clone(), connector);
     peers.lineage = cluster.lineage.clone();
     peers.level = cluster.level.clone();
+    peers.links.get_mut().has_broker = config.has_broker;
     let peers = Arc::new(peers);
     let quorum = Quorum::start(
         &config,

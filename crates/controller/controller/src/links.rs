@@ -36,6 +36,8 @@ pub(crate) struct VoterReport {
     pub(crate) links: BTreeMap<BrokerId, Reading>,
     /// The time to write and sync a page beside the controller's store.
     pub(crate) disk: Reading,
+    /// Whether its node also has the broker role, so that a new cluster knows to wait for that broker.
+    pub(crate) has_broker: bool,
 }
 
 impl VoterReport {
@@ -55,6 +57,8 @@ fn majority_position(links: usize) -> Option<usize> {
 /// The links from this controller to the other voters, and its own disk.
 pub(crate) struct Links {
     me: BrokerId,
+    /// See [`VoterReport::has_broker`].
+    pub(crate) has_broker: bool,
     origin: Instant,
     links: BTreeMap<BrokerId, Link>,
     disk: Gauge,
@@ -73,6 +77,7 @@ impl Links {
     pub(crate) fn new(me: BrokerId, now: Instant) -> Links {
         Links {
             me,
+            has_broker: false,
             origin: now,
             links: BTreeMap::new(),
             disk: Gauge::new(DISK_SLOT_MS),
@@ -201,6 +206,7 @@ impl Links {
         let links = self.links.iter();
         VoterReport {
             disk: self.disk.read(self.clock(now)),
+            has_broker: self.has_broker,
             links: (links.map(|(id, link)| (*id, link.gauge.read(self.clock(now))))).collect(),
         }
     }

@@ -139,6 +139,7 @@ impl ControllerService {
         let address = self.peers.address(key.node_id).unwrap_or_default();
         let report = (self.peers.links.lock()).report_of(key.node_id, Instant::now());
         QuorumReplica {
+            has_broker: report.as_ref().is_some_and(|report| report.has_broker),
             links: report.map(|report| report.links.into()),
             host: address.host,
             port: address.port.into(),

@@ -93,6 +93,7 @@ async fn ping(peers: &Peers, voter: BrokerId) -> Result<Option<VoterReport>, Sta
 
 fn report(reply: PingReply) -> Result<VoterReport, Malformed> {
     Ok(VoterReport {
+        has_broker: reply.has_broker,
         links: convert::required(reply.links, "links")?.try_into()?,
         disk: convert::required(reply.disk, "disk")?.into(),
     })

@@ -256,6 +256,7 @@ impl raft_server::Raft for RaftService {
         }
         let report = self.peers.links.lock().own_report(Instant::now());
         Ok(Response::new(PingReply {
+            has_broker: report.has_broker,
             links: Some(report.links.into()),
             disk: Some(report.disk.into()),
         }))

@@ -36,6 +36,7 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
         voters.collect(),
         server.metadata_log_dir.clone(),
     );
+    config.has_broker = server.roles.broker;
     config.cluster_id.clone_from(&server.cluster_id);
     config.supported_levels = cluster.supported_levels;
     config.session_timeout = Duration::from_millis(cluster.broker_session_timeout_ms);
