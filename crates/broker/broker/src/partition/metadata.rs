@@ -88,6 +88,7 @@ impl Metadata {
 
 /// Returns `record` as the replication state machine takes it.
 pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBounds) -> Assignment {
+    let is_demoted = |id| (image.broker(id)).is_some_and(|broker| broker.demotion().is_some());
     let registered = record.replicas().iter().filter_map(|id| {
         let broker = image.brokers.get(id)?;
         let eligible = broker.in_service() && !record.is_offline_on(*id);
@@ -96,7 +97,8 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
             Registered {
                 epoch: broker.epoch,
                 eligible,
-                is_demoted: broker.demotion().is_some(),
+                is_demoted: broker.demotion().is_some()
+                    && !record.reassignment_needs(*id, is_demoted),
             },
         ))
     });

@@ -60,6 +60,23 @@ impl PartitionRecord {
         without(self.replicas(), &self.adding_replicas)
     }
 
+    /// Returns the replicas that a reassignment adds, and that are not in sync yet.
+    pub fn pending_replicas(&self) -> impl Iterator<Item = BrokerId> {
+        (self.adding_replicas.iter().copied()).filter(|id| !self.isr().contains(id))
+    }
+
+    /// Returns whether a reassignment needs this demoted replica in the ISR. The leader would leave it
+    /// out in favour of replicas that are about to go, and the reassignment would then never complete,
+    /// or end with a single copy (P-24). The balancer finds another broker for one that it is adding.
+    pub fn reassignment_needs(&self, id: BrokerId, is_demoted: impl Fn(BrokerId) -> bool) -> bool {
+        if !self.is_reassigning() || self.removing_replicas.contains(&id) {
+            return false;
+        }
+        let mut trusted = self.target_replicas();
+        trusted.retain(|id| !is_demoted(*id));
+        trusted.len() < 2 || (self.pending_replicas()).all(|id| is_demoted(id) && !self.balancing())
+    }
+
     /// Returns whether the partition needs a new leader: it has none, or a reassignment is removing
     /// it.
     pub fn wants_leader(&self) -> bool {
