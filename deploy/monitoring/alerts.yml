@@ -18,6 +18,14 @@ groups:
           summary: "{{ $labels.instance }} is running but fenced."
           runbook: docs/operations/runbook.md#ottlabrokerfenced
 
+      - alert: OttlaNodeImpaired
+        expr: ottla_broker_impaired == 1 or (ottla_link_round_trip_seconds > 10 and on (kafka_cluster) min by (kafka_cluster) (up) == 1)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ with $labels.kind }}{{ . }}{{ else }}no response from {{ $labels.role }} {{ $labels.peer }}{{ end }}."
+          runbook: docs/operations/runbook.md#ottlanodeimpaired
+
       - alert: OttlaNoActiveController
         expr: >-
           sum by (kafka_cluster) (kafka_controller_kafkacontroller_activecontrollercount) != 1

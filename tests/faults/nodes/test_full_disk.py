@@ -195,7 +195,7 @@ def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
 def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
     if not cluster.process(_VICTIM).alive:
         raise Violation([*world.violations, f"P-23: node {_VICTIM} exited"])
-    full = "a full or stalled disk"
+    full = "a full disk"
     check_reported(world, cluster, f"broker {_VICTIM} is on {full}", f"broker {_VICTIM} has {full}")
     began = time.monotonic()
     disk.release()

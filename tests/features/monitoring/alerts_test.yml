@@ -90,3 +90,27 @@ tests:
         eval_time: 310m
         exp_samples:
           - {labels: '{alertname="OttlaLongMaintenance"}', value: 1}
+  # A demotion, then a cut link, and then a node that is down, which has its own alert.
+  - interval: 1m
+    input_series:
+      - series: ottla_broker_impaired{kafka_cluster="a", instance="n1", kind="demoted"}
+        values: 0+0x9 1+0x9 0+0x19
+      - series: ottla_link_round_trip_seconds{kafka_cluster="a", instance="n1", role="controller", peer="2"}
+        values: 1+0x19 60+60x19
+      - series: up{kafka_cluster="a", instance="n2"}
+        values: 1+0x29 0+0x9
+    alert_rule_test:
+      - {alertname: OttlaNodeImpaired, eval_time: 9m, exp_alerts: []}
+      - alertname: OttlaNodeImpaired
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {kafka_cluster: a, instance: n1, kind: demoted, severity: warning}
+            exp_annotations: {summary: "n1: demoted.", runbook: "docs/operations/runbook.md#ottlanodeimpaired"}
+      - alertname: OttlaNodeImpaired
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: {kafka_cluster: a, instance: n1, role: controller, peer: "2", severity: warning}
+            exp_annotations:
+              summary: "n1: no response from controller 2."
+              runbook: docs/operations/runbook.md#ottlanodeimpaired
+      - {alertname: OttlaNodeImpaired, eval_time: 39m, exp_alerts: []}

@@ -507,11 +507,21 @@ pub struct LogDirInfo {
     pub cordoned: bool,
     /// Whether it is too full for producers.
     pub full: bool,
+    /// Whether a call to it hangs.
     pub stalled: bool,
+    /// Whether it is demoted, apart from the broker's other disks (P-60).
+    pub demoted: bool,
     /// The number of strays of all kinds.
     pub strays: usize,
     /// The number of strays of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: usize,
     pub total_bytes: Option<u64>,
     pub usable_bytes: Option<u64>,
+}
+
+impl LogDirInfo {
+    /// Returns whether it is full, stalled or demoted.
+    pub fn is_impaired(&self) -> bool {
+        self.full || self.stalled || self.demoted
+    }
 }

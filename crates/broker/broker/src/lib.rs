@@ -33,6 +33,7 @@ mod env;
 mod fetch;
 mod gauges;
 mod handle;
+mod impairments;
 mod journal;
 mod lane;
 mod lifecycle;

@@ -57,6 +57,7 @@ impl BrokerHandle {
                 cordoned: is_cordoned(config, &image, path),
                 full: disk.space.is_low.load(Ordering::Relaxed),
                 stalled: disk.space.stalled(),
+                demoted: disk.space.is_demoted(),
                 strays: disk.log_dir.stray_count(),
                 possible_losses: disk.log_dir.stray_count_of(StrayKind::PossibleLoss),
                 total_bytes: space.map(|space| space.total_bytes),

@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{BrokerFlag, BrokerRecord, Image, PartitionRecord, Record, TopicImage};
-use ottla_types::{BrokerId, PartitionIndex};
+use ottla_metadata::{
+    BrokerFlag, BrokerRecord, Demotion, Image, PartitionRecord, Record, TopicImage,
+};
+use ottla_types::{BrokerId, Level, PartitionIndex};
 
 use crate::{Event, Events, Kind, Severity, Subject, event::topic_bytes};
 
@@ -150,7 +152,11 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
         add(Critical, "has a failed disk");
     }
     match (old.no_space, new.no_space) {
-        (false, true) => add(Critical, "has a full or stalled disk"),
+        (false, true) if !new.is_full() => add(Critical, "has no disk left that may lead"),
+        (false, true) if update.before.level() < Level::V2 => {
+            add(Critical, "has a full or stalled disk")
+        }
+        (false, true) => add(Critical, "has a full disk"),
         (true, false) if is_same_epoch => add(Info, "can write to its disk again"),
         _ => {}
     }
@@ -168,6 +174,36 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
     }
     if old.fenced && !new.fenced {
         add(Info, "is up");
+    }
+    if is_same_epoch {
+        changes.extend(demotion_changes(&old.demotions, &new.demotions));
+    }
+    changes
+}
+
+fn demotion_changes(old: &[Demotion], new: &[Demotion]) -> Vec<(Severity, String)> {
+    let mut changes = Vec::new();
+    for demotion in new.iter().filter(|demotion| !old.contains(demotion)) {
+        let Demotion {
+            cause, evidence, ..
+        } = demotion;
+        let what = match demotion.directory {
+            None => "is demoted",
+            Some(_) => "has a demoted disk",
+        };
+        changes.push((Severity::Warning, format!("{what} ({cause}): {evidence}")));
+    }
+    for Demotion {
+        directory, cause, ..
+    } in old
+    {
+        if new.iter().all(|other| other.directory != *directory) {
+            let what = match directory {
+                None => "is no longer demoted",
+                Some(_) => "has a disk that is no longer demoted",
+            };
+            changes.push((Severity::Info, format!("{what} ({cause})")));
+        }
     }
     changes
 }
@@ -291,6 +327,25 @@ mod tests {
     use ottla_types::{LeaderEpoch, PartitionId, TopicId};
 
     use super::*;
+
+    #[test]
+    fn a_demotion_is_recorded_with_its_evidence_and_so_is_its_end() {
+        let slow = [Demotion {
+            directory: None,
+            cause: ottla_types::DemotionCause::SlowDisk,
+            evidence: "a sync of /data takes 50 ms".to_owned(),
+            healthy_period_ms: 5_000,
+        }];
+        assert_eq!(
+            demotion_changes(&[], &slow)[0].1,
+            "is demoted (slow disk): a sync of /data takes 50 ms"
+        );
+        assert_eq!(demotion_changes(&slow, &slow), []);
+        assert_eq!(
+            demotion_changes(&slow, &[])[0].1,
+            "is no longer demoted (slow disk)"
+        );
+    }
 
     #[test]
     fn a_large_failover_is_a_few_small_events_and_an_unclean_election_stands_out() {

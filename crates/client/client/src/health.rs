@@ -3,13 +3,16 @@
 //! # Invariant
 //! Whatever could not be checked is a problem, and makes it unsafe to stop a node (P-55).
 
+mod links;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, fmt};
 
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, ImpairmentKind, LinkState};
 
+use self::links::connected;
+pub use self::links::{Link, LinkKind};
 use crate::metadata::TopicPartition;
 
 /// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
@@ -23,7 +26,13 @@ pub struct Health {
     pub brokers: BTreeMap<BrokerId, NodeStatus>,
     /// The flags of brokers, such as `maintenance`. They are no problem by themselves.
     pub flags: BTreeMap<BrokerId, Vec<String>>,
-    /// Each Ottla broker's log directories that are `failed`, `full` or `stalled`, by path.
+    /// The hangs and demotions that brokers report of themselves; each broker's worst first.
+    pub impairments: Vec<Impairment>,
+    /// The links between the nodes that respond. Apache Kafka and level 1 of Ottla measure none.
+    pub links: Vec<Link>,
+    /// The reassignments that have begun and make no progress, with the reasons.
+    pub blocked_moves: Vec<(String, TopicPartition)>,
+    /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by path.
     pub impaired_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
     /// The brokers that have a bucket and are not known to be able to use it, with the reasons.
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
@@ -41,18 +50,33 @@ pub struct Health {
     pub unchecked: Vec<String>,
 }
 
+/// One thing that keeps a running broker from doing its work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Impairment {
+    /// The broker that has it.
+    pub broker: BrokerId,
+    /// What is wrong.
+    pub kind: ImpairmentKind,
+    /// What was measured, as a lowercase clause that names the disk or the link.
+    pub evidence: String,
+}
+
 /// The condition of a broker or a controller, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeStatus {
     /// The controller has fenced the broker.
     Down,
+    /// The node is a voter with the broker role, and its broker has yet to join the cluster.
+    NotRegistered,
     /// The node does not respond. A broker has not been fenced yet, or only the caller is cut off.
     Unreachable,
     /// The broker responds, but its metadata is not current.
     Stale,
     /// A log directory is offline.
     FailedDisk,
-    /// A disk of the broker is full or has stalled.
+    /// The broker, or a disk of it, hangs or is demoted.
+    Impaired(ImpairmentKind),
+    /// A disk of the broker is full.
     FullDisk,
     /// The broker is in a controlled shutdown.
     ShuttingDown,
@@ -69,10 +93,15 @@ impl NodeStatus {
     pub const fn label(self) -> &'static str {
         match self {
             NodeStatus::Down => "down",
+            NodeStatus::NotRegistered => "not registered",
             NodeStatus::Unreachable => "unreachable",
             NodeStatus::Stale => "cut off from the quorum",
             NodeStatus::FailedDisk => "on a failed disk",
-            NodeStatus::FullDisk => "on a full or stalled disk",
+            NodeStatus::Impaired(ImpairmentKind::StalledDisk) => "on a stalled disk",
+            NodeStatus::Impaired(ImpairmentKind::Blocked) => "blocked",
+            NodeStatus::Impaired(ImpairmentKind::Demoted) => "demoted",
+            NodeStatus::Impaired(ImpairmentKind::DemotedDisk) => "on a demoted disk",
+            NodeStatus::FullDisk => "on a full disk",
             NodeStatus::ShuttingDown => "shutting down",
             NodeStatus::Lagging => "catching up",
             NodeStatus::NotVoter => "not voting",
@@ -141,8 +170,12 @@ pub struct PartitionHealth {
     pub partition: TopicPartition,
     /// The result of [`PartitionStatus::of`].
     pub status: PartitionStatus,
+    /// The leader, if any.
+    pub leader: Option<BrokerId>,
     /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
+    /// The other replicas that have every committed record (KIP-966); empty if they are unknown.
+    pub elr: Vec<BrokerId>,
     /// `min.insync.replicas`, capped by the replication factor; `None` if it could not be read.
     pub min_isr: Option<usize>,
 }
@@ -157,6 +190,19 @@ pub enum Problem {
     Brokers(NodeStatus, Vec<BrokerId>),
     /// These controllers are impaired, and not already named as brokers.
     Controllers(NodeStatus, Vec<BrokerId>),
+    /// An entry of [`Health::impairments`].
+    Impaired(Impairment),
+    /// These links, which all lead to one listener, are silent.
+    Silent(Vec<Link>),
+    /// The reassignments of these partitions make no progress, for this reason.
+    BlockedMoves(String, Vec<TopicPartition>),
+    /// Fewer brokers have registered than the caller expects.
+    TooFewBrokers {
+        /// The brokers that have.
+        registered: usize,
+        /// The caller's number.
+        expected: usize,
+    },
     /// These partitions are impaired.
     Partitions(PartitionStatus, Vec<TopicPartition>),
     /// These brokers are in [`Health::bucket_problems`].
@@ -184,26 +230,27 @@ impl Health {
         self.problems().is_empty()
     }
 
-    /// Returns what is wrong: the quorum first, then nodes, partitions, the bucket, mirrors and gaps in the check.
+    /// Returns what is wrong: the quorum first, then nodes, links, partitions, the bucket, mirrors and
+    /// gaps in the check.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         let impaired = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
             let all = nodes.iter().map(|(id, status)| (*status, *id));
             Vec::from_iter(all.filter(|(status, _)| *status != NodeStatus::Up))
         };
-        let (brokers, mut controllers) = (impaired(&self.brokers), impaired(&self.controllers));
+        let (mut brokers, mut controllers) = (impaired(&self.brokers), impaired(&self.controllers));
+        brokers.retain(|(status, id)| self.worst_impairment(*id) != Some(*status));
         // A node with both roles is named once.
-        controllers.retain(|(_, id)| {
-            self.brokers
-                .get(id)
-                .is_none_or(|status| *status > NodeStatus::Stale)
-        });
+        controllers.retain(|(_, id)| !self.is_absent(*id));
         problems.extend(group(brokers, Problem::Brokers));
         problems.extend(group(controllers, Problem::Controllers));
+        problems.extend(self.impairments.iter().cloned().map(Problem::Impaired));
+        problems.extend(self.link_problems(|id| !self.is_absent(id)));
         let partitions = (self.partitions.iter())
             .filter(|partition| partition.status < PartitionStatus::Reassigning)
             .map(|partition| (partition.status, partition.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
+        problems.extend(group(self.blocked_moves.clone(), Problem::BlockedMoves));
         if !self.possible_losses.is_empty() {
             problems.push(Problem::PossibleLoss(self.possible_losses.clone()));
         }
@@ -217,8 +264,45 @@ impl Health {
         problems
     }
 
+    /// Returns the status that a broker's impairments give it, if it has any.
+    pub fn worst_impairment(&self, id: BrokerId) -> Option<NodeStatus> {
+        let own = self.impairments.iter().filter(|found| found.broker == id);
+        own.map(|found| NodeStatus::Impaired(found.kind)).min()
+    }
+
+    /// Returns whether a node's broker is in a state that explains whatever else is wrong with the node.
+    fn is_absent(&self, id: BrokerId) -> bool {
+        (self.brokers.get(&id)).is_some_and(|status| *status <= NodeStatus::Stale)
+    }
+
+    /// Describes the links that are not up, between the nodes that `counts` accepts.
+    fn link_problems(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
+        let (mut silent, mut unknown) = (Vec::new(), Vec::new());
+        for link in (self.links.iter()).filter(|link| counts(link.from) && counts(link.to)) {
+            match link.state {
+                LinkState::Silent => silent.push(((link.kind, link.to), link.clone())),
+                LinkState::Unknown => unknown.push(((link.kind, link.to), link.from)),
+                LinkState::Up => {}
+            }
+        }
+        let mut problems = group(silent, |_, links| Problem::Silent(links));
+        problems.extend(group(unknown, |(kind, to), callers| {
+            let (role, callers) = (kind.role(), nodes(kind.role(), &callers));
+            Problem::Unchecked(format!(
+                "the link from {callers} to {role} {to}: no response yet"
+            ))
+        }));
+        problems
+    }
+
+    fn broken_links(&self, kind: LinkKind) -> Vec<&Link> {
+        let broken = self.links.iter().filter(|link| link.state != LinkState::Up);
+        broken.filter(|link| link.kind == kind).collect()
+    }
+
     /// Returns why stopping `node` now would, or might, cost the quorum or a partition's
-    /// availability. It is safe if the result is empty.
+    /// availability. Of the other nodes, only those count that reach each other. It is safe if the
+    /// result is empty.
     pub fn risks_of_stopping(&self, node: BrokerId) -> Vec<Problem> {
         let mut risks = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
         risks.extend(self.unchecked.iter().cloned().map(Problem::Unchecked));
@@ -232,37 +316,65 @@ impl Health {
             || (self.controllers.iter()).filter(|(_, status)| **status != NodeStatus::NotVoter);
         let leaves = |id| id == node || self.brokers.get(&id) == Some(&NodeStatus::ShuttingDown);
         let remaining = voters().filter(|(id, status)| !leaves(**id) && **status == NodeStatus::Up);
-        let (remaining, voters) = (remaining.count(), voters().count());
+        let remaining = remaining.map(|(id, _)| *id).collect();
+        let remaining = connected(remaining, &self.broken_links(LinkKind::Quorum)).len();
+        let voters = voters().count();
         if !self.lacks_quorum && self.controllers.contains_key(&node) && 2 * remaining <= voters {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });
         }
+        risks.extend(self.risks_to_partitions(node));
+        if !risks.is_empty() {
+            risks.extend(self.link_problems(|id| id != node && !self.is_absent(id)));
+        }
+        risks
+    }
+
+    fn risks_to_partitions(&self, node: BrokerId) -> Vec<Problem> {
         // An impaired broker is about to leave every ISR that still lists it.
-        let stays = |id: &&BrokerId| **id != node && self.brokers.get(id) == Some(&NodeStatus::Up);
+        let stays = |id: &BrokerId| *id != node && self.brokers.get(id) == Some(&NodeStatus::Up);
+        let broken = self.broken_links(LinkKind::Replication);
         let (mut impaired, mut unknown) = (Vec::new(), None);
-        for partition in self
-            .partitions
-            .iter()
-            .filter(|partition| partition.isr.contains(&node))
+        for partition in (self.partitions.iter()).filter(|partition| partition.isr.contains(&node))
         {
-            match (
-                partition.isr.iter().filter(stays).count(),
-                partition.min_isr,
-            ) {
-                (0, _) => impaired.push((PartitionStatus::Offline, partition.partition.clone())),
-                (left, Some(min_isr)) if left < min_isr => {
-                    impaired.push((PartitionStatus::BelowMinIsr, partition.partition.clone()));
-                }
-                (_, Some(_)) => {}
-                (_, None) => unknown = Some(&partition.partition.topic),
+            let name = || partition.partition.clone();
+            if !partition.isr.iter().chain(&partition.elr).any(stays) {
+                impaired.push((PartitionStatus::Offline, name()));
+                continue;
+            }
+            let left = partition.isr.iter().copied().filter(stays).collect();
+            match partition.min_isr {
+                None => unknown = Some(&partition.partition.topic),
+                Some(min_isr) if connected(left, &broken).len() >= min_isr => {}
+                Some(_) if self.holds_up(node, partition, &broken) => {}
+                Some(_) => impaired.push((PartitionStatus::BelowMinIsr, name())),
             }
         }
-        risks.extend(group(impaired, Problem::WouldImpair));
+        let mut risks = group(impaired, Problem::WouldImpair);
         risks.extend(unknown.map(|topic| {
             Problem::Unchecked(format!(
                 "min.insync.replicas of {topic}: it needs DESCRIBE_CONFIGS on the topic"
             ))
         }));
         risks
+    }
+
+    /// Returns whether a partition takes no writes now, and `node` is to blame. It then loses nothing
+    /// by a successor. A healthy node is not, even below min ISR: the others are about to catch up with it.
+    fn holds_up(&self, node: BrokerId, partition: &PartitionHealth, broken: &[&Link]) -> bool {
+        let cut_followers = (broken.iter()).filter(|link| {
+            link.state == LinkState::Silent
+                && partition.leader == Some(link.to)
+                && link.touches(node)
+        });
+        let mut cut_followers = cut_followers.map(|link| link.from);
+        if partition.status == PartitionStatus::BelowMinIsr {
+            self.worst_impairment(node).is_some()
+                || cut_followers.any(|id| partition.elr.contains(&id))
+        } else {
+            // With more members, the leader could go on without the follower.
+            Some(partition.isr.len()) == partition.min_isr
+                && cut_followers.any(|id| partition.isr.contains(&id))
+        }
     }
 
     /// Returns whether a majority of the voters is in contact with the leader.
@@ -291,8 +403,13 @@ impl Problem {
     /// Returns the partitions that the problem is about, if any.
     pub fn partitions(&self) -> &[TopicPartition] {
         match self {
-            Problem::Partitions(_, partitions) | Problem::WouldImpair(_, partitions) => partitions,
+            Problem::Partitions(_, partitions)
+            | Problem::BlockedMoves(_, partitions)
+            | Problem::WouldImpair(_, partitions) => partitions,
             Problem::NoQuorum
+            | Problem::Impaired(_)
+            | Problem::Silent(_)
+            | Problem::TooFewBrokers { .. }
             | Problem::Brokers(..)
             | Problem::Controllers(..)
             | Problem::Bucket(_)
@@ -300,6 +417,18 @@ impl Problem {
             | Problem::PossibleLoss(_)
             | Problem::Unchecked(_)
             | Problem::WouldLoseQuorum { .. } => &[],
+        }
+    }
+
+    /// Returns what was measured, if anything. Unlike the problem's text, it changes as time passes.
+    pub fn evidence(&self) -> Option<String> {
+        match self {
+            Problem::Impaired(impairment) => Some(impairment.evidence.clone()),
+            Problem::Silent(links) => {
+                let waiting_ms = links.iter().map(|link| link.waiting_ms).max()?;
+                Some(format!("a ping has waited for {waiting_ms} ms"))
+            }
+            _ => None,
         }
     }
 }
@@ -312,6 +441,30 @@ impl fmt::Display for Problem {
             Problem::NoQuorum => f.write_str("the controller quorum is unavailable"),
             Problem::Brokers(status, ids) => write_nodes(f, "broker", ids, *status),
             Problem::Controllers(status, ids) => write_nodes(f, "controller", ids, *status),
+            Problem::Impaired(Impairment { broker, kind, .. }) => {
+                write_nodes(f, "broker", &[*broker], NodeStatus::Impaired(*kind))
+            }
+            Problem::Silent(links) => {
+                let callers = Vec::from_iter(links.iter().map(|link| link.from));
+                links.first().map_or(
+                    Ok(()),
+                    |Link {
+                         kind, to, address, ..
+                     }| {
+                        let (role, callers) = (kind.role(), nodes(kind.role(), &callers));
+                        write!(f, "{callers} cannot reach {role} {to} at {address}")
+                    },
+                )
+            }
+            Problem::BlockedMoves(reason, _) => {
+                write!(f, "{count} move{plural} {are} blocked ({reason})")
+            }
+            Problem::TooFewBrokers {
+                registered,
+                expected,
+            } => {
+                write!(f, "{registered} of {expected} brokers have registered")
+            }
             Problem::Partitions(status, _) => {
                 write!(f, "{count} partition{plural} {are} {}", status.label())
             }

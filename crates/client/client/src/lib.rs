@@ -58,7 +58,9 @@ pub use consumer::{
 };
 pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};
-pub use health::{Health, NodeStatus, PartitionHealth, PartitionStatus, Problem};
+pub use health::{
+    Health, Impairment, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus, Problem,
+};
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};
 pub use offsets::{IsolationLevel, ListedOffset, OffsetSpec};
@@ -66,8 +68,9 @@ pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::{Codec, TimestampType};
 pub use ottla_security::{ClientSecurity, HttpRequest, Properties};
 pub use ottla_types::{
-    BrokerCondition, BrokerId, EventKind, GroupState, GroupType, MirrorAction, MirrorStage,
-    MoveState, PromotionMode, Reported, ScramMechanism, Severity, TopicId, TxnState,
+    BrokerCondition, BrokerId, EventKind, GroupState, GroupType, ImpairmentKind, LinkState,
+    MirrorAction, MirrorStage, MoveState, PromotionMode, Reported, ScramMechanism, Severity,
+    TopicId, TxnState,
 };
 pub use ottla_wire::{
     Api, ErrorCode,

@@ -119,6 +119,32 @@ impl DemotionCause {
 }
 
 named_enum!(
+    /// What keeps a running broker from doing its work, from worst to least.
+    ImpairmentKind {
+        /// A call to one of its disks has hung for a session timeout.
+        StalledDisk = "stalled disk",
+        /// One of its shards has handled nothing for a session timeout.
+        Blocked = "blocked",
+        /// The controller has demoted it.
+        Demoted = "demoted",
+        /// The controller has demoted one of its several disks.
+        DemotedDisk = "demoted disk",
+    }
+);
+
+named_enum!(
+    /// Whether one node's pings reach another, from worst to best.
+    LinkState {
+        /// A ping has had no response for a session timeout.
+        Silent = "silent",
+        /// No ping has ended yet, or the present one is late.
+        Unknown = "unknown",
+        /// The pings get responses.
+        Up = "up",
+    }
+);
+
+named_enum!(
     /// What the balancer reports of a broker. One that is simply up has no condition.
     BrokerCondition {
         /// It is fenced or shutting down, or has an offline log directory.
@@ -127,6 +153,8 @@ named_enum!(
         Full = "full",
         /// It has lost its roles for lack of progress: see [`DemotionCause`].
         Demoted = "demoted",
+        /// One of its several disks is demoted.
+        DemotedDisk = "demoted disk",
         /// It has [`BrokerFlag::Maintenance`].
         Maintenance = "maintenance",
         /// It has [`BrokerFlag::Decommissioning`].
@@ -135,7 +163,7 @@ named_enum!(
         Lost = "lost",
         /// It has [`BrokerFlag::Cordoned`].
         Cordoned = "cordoned",
-        /// Other brokers get no response from it.
+        /// No other broker gets a response from it.
         Unreachable = "unreachable",
         /// One of its disks has failed.
         FailedDisk = "failed disk",

@@ -23,7 +23,8 @@ mod topic_name;
 mod transaction;
 
 pub use admin::{
-    BrokerCondition, BrokerFlag, DemotionCause, MirrorAction, MirrorStage, MoveState, PromotionMode,
+    BrokerCondition, BrokerFlag, DemotionCause, ImpairmentKind, LinkState, MirrorAction,
+    MirrorStage, MoveState, PromotionMode,
 };
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use event::{EventClass, EventKind, Severity};

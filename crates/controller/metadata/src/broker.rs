@@ -113,6 +113,16 @@ impl BrokerRecord {
         (self.demotion()).is_some_and(|demotion| demotion.cause.is_hang())
     }
 
+    /// Returns whether one of the broker's several disks is demoted.
+    pub fn has_demoted_disk(&self) -> bool {
+        (self.demotions.iter()).any(|demotion| demotion.directory.is_some())
+    }
+
+    /// Returns whether [`BrokerRecord::no_space`] is set, and not because of a demoted disk.
+    pub fn is_full(&self) -> bool {
+        self.no_space && !self.has_demoted_disk()
+    }
+
     pub fn has(&self, flag: BrokerFlag) -> bool {
         self.flags.contains(&flag)
     }
@@ -120,10 +130,11 @@ impl BrokerRecord {
     /// Returns what describes the broker to an operator; nothing if it is simply up.
     pub fn conditions(&self) -> Vec<BrokerCondition> {
         let down = (!self.in_service()).then_some(BrokerCondition::Down);
-        let full = self.no_space.then_some(BrokerCondition::Full);
+        let full = self.is_full().then_some(BrokerCondition::Full);
         let flags = self.flags.iter().copied().map(BrokerCondition::from);
         let demoted = self.demotion().map(|_| BrokerCondition::Demoted);
-        [down, full, demoted]
+        let disk = (self.has_demoted_disk()).then_some(BrokerCondition::DemotedDisk);
+        [down, full, demoted, disk]
             .into_iter()
             .flatten()
             .chain(flags)

@@ -29,6 +29,7 @@ mod elections;
 mod error;
 mod history;
 mod image;
+mod impairment;
 mod internal;
 mod invariants;
 mod level;
@@ -65,6 +66,7 @@ pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};
+pub use impairment::Impairment;
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use mirror::{

@@ -25,6 +25,7 @@ mod series;
 mod share;
 mod tasks;
 mod topics;
+mod vitals;
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -43,6 +44,7 @@ pub(crate) use named::{ClusterMetricsError, NamedMetrics};
 pub(crate) use pages::Pages;
 pub(crate) use recent::Recent;
 pub(crate) use remote::RemoteMetrics;
+pub(crate) use vitals::VitalsMetrics;
 
 /// A node's statistics for one scrape. Components that are not running are `None`.
 #[derive(Debug, Default)]
@@ -62,6 +64,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
     pub(crate) health: Option<(BrokerState, Vec<LogDirInfo>)>,
+    pub(crate) vitals: VitalsMetrics,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
@@ -123,6 +126,7 @@ impl Collector for NodeMetrics {
         if let Some((state, log_dirs)) = &self.health {
             broker::health(encoder, *state, log_dirs)?;
         }
+        self.vitals.encode(encoder)?;
         if let Some(named) = &self.named {
             named.encode_into(encoder)?;
         }

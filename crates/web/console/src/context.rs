@@ -13,7 +13,7 @@ use axum::{
 };
 use ottla_access::{Operation, Resource, Subject};
 use ottla_budget::Tenant;
-use ottla_client::{Admin, BrokerId, Identity};
+use ottla_client::{Admin, BrokerId, Health, Identity};
 use ottla_metadata::Image;
 use ottla_registry::Snapshot;
 use ottla_security::Principal;
@@ -46,8 +46,10 @@ pub(crate) struct Context {
     unreachable: OnceLock<Vec<i32>>,
     /// The brokers that described a failed log directory during this request.
     pub(crate) failed_disks: OnceLock<Vec<BrokerId>>,
-    /// The brokers for which `image` has a replica on a full or stalled disk.
+    /// The brokers for which `image` has a replica on a full or demoted disk.
     pub(crate) full_disks: OnceLock<BTreeSet<BrokerId>>,
+    /// What the brokers have reported of themselves during this request.
+    pub(crate) self_reports: OnceLock<Health>,
 }
 
 impl Context {
@@ -66,6 +68,7 @@ impl Context {
             unreachable: OnceLock::new(),
             failed_disks: OnceLock::new(),
             full_disks: OnceLock::new(),
+            self_reports: OnceLock::new(),
             console,
             address,
         }

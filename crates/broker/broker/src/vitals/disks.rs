@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use tracing::{info, warn};
 
 use ottla_metadata::Demotion;
-use ottla_types::Level;
+use ottla_types::{EventKind, Level, Severity};
 
 use crate::{
     disk::{Disk, PROBE_INTERVAL_MS},
@@ -66,9 +66,19 @@ fn check(shared: &Shared, disk: &Disk) {
         return;
     }
     let path = disk.log_dir.path().display();
+    let record = |severity, what| {
+        let what = format!("{what}: {path}");
+        (shared.config.events).record_own(EventKind::Node, severity, &what);
+    };
     match (was_stalled, is_stalled) {
-        (false, true) => warn!(%path, waiting_ms, "disk has stalled"),
-        (true, false) => info!(%path, "disk has recovered from a stall"),
+        (false, true) => {
+            warn!(%path, waiting_ms, "disk has stalled");
+            record(Severity::Critical, "has a stalled disk");
+        }
+        (true, false) => {
+            info!(%path, "disk has recovered from a stall");
+            record(Severity::Info, "has a disk that responds again");
+        }
         (false, false) | (true, true) => {}
     }
     disk.space.set_stalled(is_stalled);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use clap::Args;
-use ottla_client::{BrokerId, Health, NodeStatus, Problem};
+use ottla_client::{BrokerId, Health, Link, NodeStatus, Problem};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -21,9 +21,13 @@ const EXAMPLES: &str = "\
 Exit code 0 means yes. Anything that could not be checked means no, so the user needs DESCRIBE on the
 cluster and on all topics, and DESCRIBE_CONFIGS on the topics for --safe-to-stop.
 
+A new cluster is healthy only once all its voters, and the brokers on those nodes, have joined. It
+cannot know of other brokers before they first register: give their total with --brokers.
+
 Examples:
   ottla cluster health
   ottla cluster health --wait 2m -o json
+  ottla cluster health --wait --brokers 6
   ottla cluster health --safe-to-stop 2 --wait && systemctl restart ottla";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,6 +40,9 @@ pub(crate) struct HealthArguments {
     /// Check again until the answer is yes, for at most this long (default: 5m)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m", value_parser = parse_duration)]
     wait: Option<Duration>,
+    /// Also require that at least this many brokers have registered
+    #[arg(long, value_name = "COUNT", conflicts_with = "safe_to_stop")]
+    brokers: Option<usize>,
     /// Check instead that the quorum and every partition would work without this node
     #[arg(long, value_name = "NODE", value_parser = parse_broker)]
     safe_to_stop: Option<BrokerId>,
@@ -45,9 +52,11 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
     let (began, mut reported) = (Instant::now(), String::new());
     loop {
         let health = session.admin.health().await;
+        let mut problems = health.problems();
+        problems.extend(too_few_brokers(&health, arguments.brokers.unwrap_or(0)));
         let obstacles = match arguments.safe_to_stop {
             Some(node) => health.risks_of_stopping(node),
-            None => health.problems(),
+            None => problems.clone(),
         };
         let left = arguments
             .wait
@@ -55,7 +64,7 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
             .saturating_sub(began.elapsed());
         if obstacles.is_empty() || left.is_zero() {
             let shown = match session.format {
-                Format::Json => print_json(&to_json(&health, arguments.safe_to_stop)),
+                Format::Json => print_json(&to_json(&health, &problems, arguments.safe_to_stop)),
                 Format::Table => show(&health, arguments.safe_to_stop, &obstacles),
             };
             // A closed pipe counts as success, and must not replace a negative verdict.
@@ -74,6 +83,17 @@ pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outco
     }
 }
 
+fn too_few_brokers(health: &Health, expected: usize) -> Option<Problem> {
+    let statuses = health.brokers.values();
+    let registered = statuses
+        .filter(|status| **status != NodeStatus::NotRegistered)
+        .count();
+    (registered < expected).then_some(Problem::TooFewBrokers {
+        registered,
+        expected,
+    })
+}
+
 fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outcome {
     let not = if obstacles.is_empty() { "" } else { "NOT " };
     let mut text = match node {
@@ -81,7 +101,8 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
         None => format!("the cluster is {not}healthy\n"),
     };
     for problem in obstacles {
-        text += &format!("  {problem}{}\n", details(problem));
+        let line = format!("{problem}{}", details(problem));
+        text += &format!("  {}\n", one_line(&line));
     }
     for (id, dirs) in &health.impaired_dirs {
         for (path, condition) in dirs {
@@ -102,6 +123,15 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     }
     if obstacles.is_empty() {
         text += &format!("  {} partitions checked\n", health.partitions.len());
+        let slowest = health
+            .links
+            .iter()
+            .filter_map(|link| link.round_trip_ms)
+            .max();
+        if let Some(ms) = slowest.filter(|_| node.is_none()) {
+            let count = health.links.len();
+            text += &format!("  {count} links checked; the longest round trip is {ms} ms\n");
+        }
     }
     print(&text)?;
     if health.brokers.is_empty() {
@@ -122,10 +152,14 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
     columns.print()
 }
 
-/// Returns the text that follows a problem: its consequence, or the first topics that it affects.
+/// Returns the text that follows a problem: its consequence, its evidence, or the first topics that it
+/// affects.
 fn details(problem: &Problem) -> String {
     if *problem == Problem::NoQuorum {
         return ": no leader can be elected, and the state of the partitions is unknown".to_owned();
+    }
+    if let Some(evidence) = problem.evidence() {
+        return format!(": {evidence}");
     }
     let topics = problem.partitions().chunk_by(|a, b| a.topic == b.topic);
     let mut names = Vec::from_iter(topics.map(|partitions| match partitions {
@@ -148,30 +182,51 @@ fn node_ids(health: &Health) -> BTreeSet<BrokerId> {
     ids.copied().collect()
 }
 
-fn to_json(health: &Health, node: Option<BrokerId>) -> Value {
+fn link_to_json(link: &Link) -> Value {
+    json!({
+        "role": link.kind.role(),
+        "from": link.from.get(),
+        "to": link.to.get(),
+        "address": link.address,
+        "state": link.state.name(),
+        "round_trip_ms": link.round_trip_ms,
+        "waiting_ms": link.waiting_ms,
+    })
+}
+
+fn to_json(health: &Health, problems: &[Problem], node: Option<BrokerId>) -> Value {
     let list = |problems: &[Problem]| {
         Vec::from_iter(problems.iter().map(|problem| {
             let partitions = problem.partitions().iter().map(ToString::to_string);
-            json!({"message": problem.to_string(), "partitions": Vec::from_iter(partitions)})
+            let partitions = Vec::from_iter(partitions);
+            let mut row = json!({"message": problem.to_string(), "partitions": partitions});
+            if let Some(evidence) = problem.evidence() {
+                row["evidence"] = json!(evidence);
+            }
+            row
         }))
     };
     let nodes = node_ids(health).into_iter().map(|id| {
+        let own = health.impairments.iter().filter(|found| found.broker == id);
+        let own = own.map(|found| json!({"kind": found.kind.name(), "evidence": found.evidence}));
         json!({
             "id": id.get(),
             "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
             "flags": health.flags.get(&id).cloned().unwrap_or_default(),
+            "impairments": Vec::from_iter(own),
             "impaired_dirs": health.impaired_dirs.get(&id),
             "bucket_problems": health.bucket_problems.get(&id).cloned().unwrap_or_default(),
             "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
         })
     });
     let mut result = json!({
-        "healthy": health.is_healthy(),
-        "problems": list(&health.problems()),
+        "healthy": problems.is_empty(),
+        "problems": list(problems),
         "mirror_problems": health.mirror_problems,
         "notices": health.notices,
         "active_controller": health.active_controller.map(BrokerId::get),
         "nodes": Vec::from_iter(nodes),
+        "links": Vec::from_iter(health.links.iter().map(link_to_json)),
     });
     if let Some(node) = node {
         let risks = health.risks_of_stopping(node);

@@ -3,6 +3,8 @@
 //! A broker's metadata lags a failure by seconds, and stands still without a quorum. So a node counts
 //! as up only if it has responded, to this client or to the active controller, since the check began.
 
+mod reports;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -12,19 +14,19 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep};
 
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, LinkState, MoveState};
 use ottla_wire::{
     ErrorCode,
     messages::{DescribeHealthRequest, DescribeHealthResponse},
 };
 
 use super::{
-    Admin, AdminError, ConfigResource, QuorumDescription,
+    Admin, AdminError, BalancerScope, ConfigResource, QuorumDescription,
     route::{RetryPolicy, check_response},
 };
 use crate::{
     error::RequestError,
-    health::{Health, NodeStatus, PartitionHealth, PartitionStatus},
+    health::{Health, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus},
     metadata::{Metadata, TopicPartition},
 };
 
@@ -35,6 +37,11 @@ const LISTING_LIMIT: Duration = Duration::from_secs(10);
 /// How long the quorum gets to show that it works. Kafka's idle voters fetch every 500 ms.
 const QUORUM_LIMIT: Duration = Duration::from_secs(2);
 const QUORUM_POLL: Duration = Duration::from_millis(50);
+/// How long a link gets for its first ping, or for a late one. By then a dead one is silent.
+const LINKS_LIMIT: Duration = Duration::from_secs(3);
+/// How long a silent link gets. The node at its end may have only just returned.
+const SILENT_LIMIT: Duration = Duration::from_secs(1);
+const LINKS_POLL: Duration = Duration::from_millis(100);
 const TOPICS_PER_REQUEST: usize = 1000;
 
 /// What one responding broker knows.
@@ -53,11 +60,11 @@ struct Probe {
 }
 
 impl Admin {
-    /// Checks the quorum, every broker and every partition. It takes about 0.1 s on a healthy Ottla
-    /// cluster, and about 3 s if nodes do not respond. Failures are part of the result.
+    /// Checks the quorum, every broker, link and partition. It takes about 0.1 s on a healthy Ottla
+    /// cluster, and about 3 s if nodes or links do not respond. Failures are part of the result.
     ///
     /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers after 0.2.0
-    /// report a full disk or a controlled shutdown.
+    /// report links, hangs, a full disk or a controlled shutdown.
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
             let (mut health, began) = (Health::default(), Instant::now());
@@ -84,6 +91,7 @@ impl Admin {
                 responding.extend(probe.ok().map(|probe| (*id, probe)));
             }
             if let Some(source) = survey_nodes(&mut health, &responding) {
+                self.add_links(&mut health, LINKS_LIMIT).await;
                 let topics = responding.values().flat_map(|probe| &probe.topics);
                 let admin = self.pinned_to(source).timeout(LISTING_LIMIT);
                 if let Err(error) = admin.survey_topics(&mut health, topics.collect()).await {
@@ -124,20 +132,104 @@ impl Admin {
         Ok(impaired_dirs(&admin.describe_health(Duration::ZERO).await?))
     }
 
-    /// Returns those of `brokers` that respond and belong in [`Health::possible_losses`].
-    pub fn possible_losses(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Vec<BrokerId>> {
+    /// Returns only the [`Health::impairments`], [`Health::possible_losses`] and [`Health::links`]
+    /// of those `brokers` that respond. It costs one round trip.
+    pub fn self_reports(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            let checks = brokers.into_iter().map(|id| async move {
-                let own = self
-                    .pinned_to(id)
-                    .timeout(self.timeout)
-                    .describe_health(Duration::ZERO)
-                    .await
-                    .ok()?;
-                (own.possible_losses > 0).then_some(id)
+            let calls = brokers.into_iter().map(|id| async move {
+                let admin = self.pinned_to(id).timeout(self.timeout);
+                Some((id, admin.describe_health(Duration::ZERO).await.ok()?))
             });
-            join_all(checks).await.into_iter().flatten().collect()
+            let mut health = Health::default();
+            for (id, own) in join_all(calls).await.into_iter().flatten() {
+                reports::add_own(&mut health, id, &own);
+                health.links.extend(own.links.iter().map(reports::link));
+            }
+            health
         })
+    }
+
+    /// Sets [`Health::links`] for the nodes that `health` lists as responding, and adds the voters'
+    /// brokers that have not registered. It waits at most `limit` for the links that are not up.
+    pub fn add_links<'a>(&'a self, health: &'a mut Health, limit: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (began, mut seen_up) = (Instant::now(), BTreeMap::new());
+            loop {
+                let elapsed = began.elapsed();
+                let is_complete = self.read_links(health).await;
+                for link in &mut health.links {
+                    let key = (link.kind, link.from, link.to);
+                    if link.state == LinkState::Up {
+                        seen_up.insert(key, link.clone());
+                    } else if let Some(earlier) = seen_up.get(&key) {
+                        link.clone_from(earlier);
+                    }
+                }
+                let is_awaited = |link: &Link| match link.state {
+                    LinkState::Silent => elapsed < SILENT_LIMIT.min(limit),
+                    LinkState::Unknown => elapsed < limit,
+                    LinkState::Up => false,
+                };
+                if !is_complete || !health.links.iter().any(is_awaited) {
+                    return;
+                }
+                sleep(LINKS_POLL).await;
+            }
+        })
+    }
+
+    /// Returns false if a broker did not report its links.
+    async fn read_links(&self, health: &mut Health) -> bool {
+        let mut brokers = Vec::from_iter(health.brokers.keys().copied());
+        brokers.retain(|id| reports::responds(health, LinkKind::Replication, *id));
+        let fittest = brokers.iter().copied().max_by_key(|id| health.brokers[id]);
+        let calls = brokers.iter().map(|id| async move {
+            let request =
+                DescribeHealthRequest::default().with_include_voters(fittest == Some(*id));
+            self.pinned_to(*id).request_health(request).await
+        });
+        let (mut links, mut is_complete) = (Vec::new(), true);
+        for (id, response) in brokers.iter().zip(join_all(calls).await) {
+            match response {
+                Ok(own) => {
+                    links.extend(own.links.iter().map(reports::link));
+                    reports::add_unregistered(health, &own);
+                }
+                Err(error) => {
+                    (health.unchecked).push(format!("the links of broker {id}: {error}"));
+                    is_complete = false;
+                }
+            }
+        }
+        links.retain(|link| {
+            [link.from, link.to]
+                .iter()
+                .all(|id| reports::responds(health, link.kind, *id))
+        });
+        links.sort_by_key(|link| (link.kind, link.from, link.to));
+        health.links = links;
+        is_complete
+    }
+
+    /// Returns [`Health::blocked_moves`]; none where the cluster has no balancer.
+    ///
+    /// # Errors
+    /// The active controller did not respond.
+    pub async fn blocked_moves(&self) -> Result<Vec<(String, TopicPartition)>, AdminError> {
+        let rows = match self.describe_balancer(BalancerScope::Cluster).await {
+            Ok(status) => status.partitions,
+            Err(error) if is_unsupported(&error) || is_level_too_low(&error) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let blocked = (rows.iter())
+            .filter(|row| row.state.parse() == Ok(MoveState::Blocked) && !row.target.is_empty());
+        let blocked = blocked.map(|row| {
+            (
+                row.reason.to_string(),
+                TopicPartition::new(row.topic.as_str(), row.partition),
+            )
+        });
+        Ok(blocked.collect())
     }
 
     /// Returns the reasons to distrust the metadata, by broker: every broker that it lists as live
@@ -179,7 +271,15 @@ impl Admin {
         confirm: Duration,
     ) -> Result<DescribeHealthResponse, AdminError> {
         let timeout_ms = i32::try_from(confirm.as_millis()).unwrap_or(i32::MAX);
-        let build = |_| DescribeHealthRequest::default().with_confirm_timeout_ms(timeout_ms);
+        let request = DescribeHealthRequest::default().with_confirm_timeout_ms(timeout_ms);
+        self.request_health(request).await
+    }
+
+    async fn request_health(
+        &self,
+        request: DescribeHealthRequest,
+    ) -> Result<DescribeHealthResponse, AdminError> {
+        let build = |_| request.clone();
         let sent = self.send_to_any(RetryPolicy::Always, build, |_| ErrorCode::None);
         match sent.await {
             Ok(own) => check_response(own.error_code, own.error_message.as_ref()).map(|()| own),
@@ -290,7 +390,9 @@ impl Admin {
                 let (is_led, min) = (state.leader.is_some(), min_isr.unwrap_or(1));
                 health.partitions.push(PartitionHealth {
                     status: PartitionStatus::of(is_led, replicas, in_sync, adding, min),
+                    leader: state.leader,
                     isr: state.isr.clone(),
+                    elr: Vec::new(),
                     partition,
                     min_isr,
                 });
@@ -304,6 +406,13 @@ impl Admin {
                 }
             }
         }
+        self.add_elrs(&mut health.partitions).await;
+        if !moving.is_empty() {
+            match self.blocked_moves().await {
+                Ok(blocked) => health.blocked_moves = blocked,
+                Err(error) => health.unchecked.push(unchecked("the moves", &error)),
+            }
+        }
         health
             .notices
             .extend(capped_min_isr(&health.partitions, &min_isrs));
@@ -315,6 +424,25 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Only a partition below min ISR has an ELR. If it cannot be read, fewer replicas count as
+    /// successors, which errs on the safe side.
+    async fn add_elrs(&self, partitions: &mut [PartitionHealth]) {
+        let short = partitions
+            .iter()
+            .filter(|state| state.status == PartitionStatus::BelowMinIsr);
+        let mut topics = Vec::from_iter(short.map(|state| &*state.partition.topic));
+        topics.dedup();
+        if topics.is_empty() {
+            return;
+        }
+        let mut described = self.describe_partitions(&topics).await.unwrap_or_default();
+        for state in partitions {
+            if let Some(found) = described.remove(&state.partition) {
+                state.elr = found.eligible_leader_replicas;
+            }
+        }
     }
 
     /// Returns `min.insync.replicas` of the topics whose configs the caller may read, and removes
@@ -357,20 +485,19 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
     let source = current().max_by_key(|(id, probe)| (is_leader(id, probe), probe.quorum.is_some()));
     health.lacks_quorum = source.is_none() && !probes.is_empty();
     for (id, probe) in probes {
+        reports::add_own(health, *id, &probe.own);
         let conditions = [
             (probe.is_stale, NodeStatus::Stale),
             (probe.has_failed_disk, NodeStatus::FailedDisk),
             (probe.own.no_space, NodeStatus::FullDisk),
             (probe.own.shutting_down, NodeStatus::ShuttingDown),
         ];
-        let found = conditions.into_iter().find(|(applies, _)| *applies);
-        health
-            .brokers
-            .insert(*id, found.map_or(NodeStatus::Up, |condition| condition.1));
+        let found = conditions
+            .into_iter()
+            .filter_map(|(applies, status)| applies.then_some(status));
+        let worst = found.chain(health.worst_impairment(*id)).min();
+        health.brokers.insert(*id, worst.unwrap_or(NodeStatus::Up));
         health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
-        if probe.own.possible_losses > 0 {
-            health.possible_losses.push(*id);
-        }
         if probe.own.strays > probe.own.possible_losses {
             health.notices.push(format!(
                 "broker {id} keeps records that the cluster does not serve (see `ottla stray list`)"
@@ -481,6 +608,10 @@ fn is_unsupported(error: &AdminError) -> bool {
         error,
         AdminError::Request(NotOttla { .. } | UnsupportedVersion { .. })
     )
+}
+
+fn is_level_too_low(error: &AdminError) -> bool {
+    matches!(error, AdminError::Rejected(rejection) if rejection.code == ErrorCode::UnsupportedVersion)
 }
 
 fn is_denied(error: &AdminError) -> bool {

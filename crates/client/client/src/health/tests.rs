@@ -8,6 +8,8 @@ fn cluster(isrs: &[&[i32]]) -> Health {
     let partitions = isrs.iter().zip(0..).map(|(isr, index)| PartitionHealth {
         partition: TopicPartition::new("t", index),
         status: PartitionStatus::of(!isr.is_empty(), 3, isr.len(), 0, 2),
+        leader: isr.first().copied().map(BrokerId),
+        elr: Vec::new(),
         isr: isr.iter().copied().map(BrokerId).collect(),
         min_isr: Some(2),
     });
@@ -108,5 +110,87 @@ fn an_unusable_bucket_is_a_problem_but_no_reason_to_keep_a_node_running() {
         text(health.problems()),
         "brokers 1 and 3 cannot use the bucket"
     );
+    assert_eq!(risks(&health, 1), "");
+}
+
+fn link(kind: LinkKind, from: i32, to: i32, state: LinkState) -> Link {
+    Link {
+        kind,
+        from: BrokerId(from),
+        to: BrokerId(to),
+        address: format!("n{to}:1"),
+        state,
+        round_trip_ms: None,
+        waiting_ms: 3_000,
+    }
+}
+
+fn demote(health: &mut Health, id: i32) {
+    let (broker, kind) = (BrokerId(id), ImpairmentKind::Demoted);
+    health.brokers.insert(broker, Impaired(kind));
+    let evidence = "a sync of /data takes 50 ms".to_owned();
+    (health.impairments).push(Impairment {
+        broker,
+        kind,
+        evidence,
+    });
+}
+
+#[test]
+fn a_demotion_and_a_silent_link_are_named_with_their_evidence() {
+    let mut health = cluster(&[&[1, 2, 3]]);
+    demote(&mut health, 3);
+    health.links = [1, 2]
+        .map(|from| link(LinkKind::Replication, from, 3, LinkState::Silent))
+        .into();
+    let problems = health.problems();
+    assert!(problems.iter().all(|problem| problem.evidence().is_some()));
+    assert_eq!(
+        text(problems),
+        "broker 3 is demoted; brokers 1 and 2 cannot reach broker 3 at n3:1"
+    );
+    assert_eq!(risks(&health, 3), "");
+}
+
+#[test]
+fn p55_only_nodes_that_are_known_to_reach_each_other_count() {
+    for (kind, risk) in [
+        (
+            LinkKind::Replication,
+            "1 partition would be below min ISR; ",
+        ),
+        (LinkKind::Quorum, "the controller quorum would lose"),
+    ] {
+        for state in [LinkState::Silent, LinkState::Unknown] {
+            let mut health = cluster(&[&[1, 2, 3]]);
+            health.links.push(link(kind, 2, 3, state));
+            assert!(!health.is_healthy());
+            let found = risks(&health, 1);
+            assert!(found.starts_with(risk), "{found}");
+            assert!(found.contains(&format!("{} 3", kind.role())), "{found}");
+            assert_eq!([2, 3].map(|id| risks(&health, id)), ["", ""]);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
+    let alone = |elr: &[i32]| {
+        let mut health = cluster(&[&[1]]);
+        health.partitions[0].elr = elr.iter().copied().map(BrokerId).collect();
+        health
+    };
+    assert_eq!(risks(&alone(&[2]), 1), "1 partition would be below min ISR");
+    for (elr, expected) in [(&[2][..], ""), (&[], "1 partition would be offline")] {
+        let (mut demoted, mut cut) = (alone(elr), alone(elr));
+        demote(&mut demoted, 1);
+        (cut.links).push(link(LinkKind::Replication, 2, 1, LinkState::Silent));
+        assert_eq!([risks(&demoted, 1), risks(&cut, 1)], [expected; 2]);
+    }
+    // A slow broker is still needed where it completes the ISR.
+    let mut health = cluster(&[&[2, 1]]);
+    demote(&mut health, 1);
+    assert_eq!(risks(&health, 1), "1 partition would be below min ISR");
+    (health.links).push(link(LinkKind::Replication, 1, 2, LinkState::Silent));
     assert_eq!(risks(&health, 1), "");
 }

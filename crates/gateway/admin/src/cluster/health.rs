@@ -5,13 +5,17 @@ use std::time::Duration;
 use ottla_access::{Operation, Resource};
 use ottla_broker::{BrokerState, LogDirInfo};
 use ottla_gateway::{RequestContext, translate::Rejection};
+use ottla_metadata::{Impairment, detector::Reading};
+use ottla_types::{BrokerId, Level};
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
-    describe_health_response::{BrokerFlag, ImpairedDirectory},
+    describe_health_response::{BrokerFlag, BrokerImpairment, ImpairedDirectory, MeasuredLink},
 };
 
 use crate::Admin;
 
+/// How long the active controller gets to describe the voters. Their links are unknown after that.
+const VOTERS_TIMEOUT_MS: i32 = 1_000;
 const NO_BUCKET: &str =
     "the cluster has records in a bucket, but ottla.remote.storage.url is not set";
 
@@ -45,9 +49,19 @@ pub(crate) async fn describe(
     if !sees_cluster {
         return Ok(response);
     }
-    let image = cx.image();
-    let has_full_disk =
-        (broker.log_dirs().iter()).any(|dir| !dir.failed && (dir.full || dir.stalled));
+    let mut response = response.with_links(broker_links(cx));
+    if request.include_voters && cx.image().level() >= Level::V2 {
+        add_voters(cx, &mut response).await;
+    }
+    let (image, dirs) = (cx.image(), broker.log_dirs());
+    // At level 1, the metadata has the same flag for a disk that has stalled.
+    let is_marked_full = image.broker(id).is_some_and(|own| own.is_full());
+    let no_space = dirs.iter().any(|dir| !dir.failed && dir.full)
+        || (is_marked_full && !dirs.iter().any(LogDirInfo::is_impaired));
+    let impairment = |Impairment { kind, evidence }| {
+        let row = BrokerImpairment::default().with_kind(kind.name().into());
+        row.with_evidence(evidence.into())
+    };
     let flags = image.brokers.values().flat_map(|record| {
         record.flag_names().map(move |name| {
             BrokerFlag::default()
@@ -61,7 +75,7 @@ pub(crate) async fn describe(
         None => Vec::new(),
     };
     let strays = |count: fn(&LogDirInfo) -> usize| {
-        i32::try_from(broker.log_dirs().iter().map(count).sum::<usize>()).unwrap_or(i32::MAX)
+        i32::try_from(dirs.iter().map(count).sum::<usize>()).unwrap_or(i32::MAX)
     };
     Ok(response
         .with_strays(strays(|dir| dir.strays))
@@ -69,8 +83,9 @@ pub(crate) async fn describe(
         .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
         .with_mirror_problems(super::mirrors::problems(cx))
         .with_flags(flags.collect())
-        .with_directories(broker.log_dirs().iter().filter_map(impaired).collect())
-        .with_no_space(image.broker(id).is_some_and(|own| own.no_space) || has_full_disk)
+        .with_directories(dirs.iter().filter_map(impaired).collect())
+        .with_no_space(no_space)
+        .with_impairments(broker.impairments().into_iter().map(impairment).collect())
         .with_shutting_down(matches!(
             broker.state(),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown
@@ -78,11 +93,54 @@ pub(crate) async fn describe(
         .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect()))
 }
 
+fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {
+    let (broker, image) = (cx.broker(), cx.image());
+    let links = broker.links().into_iter().filter_map(|(to, reading)| {
+        let address = image.broker(to)?.replication_address.clone();
+        Some(link(cx, broker.broker_id(), to, reading).with_address(address.into()))
+    });
+    links.collect()
+}
+
+/// Lists every link between two voters, as unknown if it has no current reading.
+async fn add_voters(cx: &RequestContext, response: &mut DescribeHealthResponse) {
+    let quorum = (cx.describe_quorum(cx.deadline(VOTERS_TIMEOUT_MS)).await).ok();
+    let described = quorum.as_ref().map_or(&[][..], |quorum| &quorum.voters);
+    let voters = match described {
+        [] => Vec::from_iter(cx.image().quorum.voters.keys().copied()),
+        _ => Vec::from_iter(described.iter().map(|voter| voter.node_id)),
+    };
+    let addresses = super::describe_quorum::controllers(cx, quorum.as_ref());
+    for &from in &voters {
+        let caller = described.iter().find(|voter| voter.node_id == from);
+        for &to in voters.iter().filter(|to| **to != from) {
+            let reading = caller.and_then(|caller| caller.links.as_ref()?.get(&to).copied());
+            let address = addresses.get(&to).map(ToString::to_string);
+            let row = link(cx, from, to, reading.unwrap_or_default()).with_is_quorum(true);
+            (response.links).push(row.with_address(address.unwrap_or_default().into()));
+        }
+    }
+    let combined = described.iter().filter(|voter| voter.has_broker);
+    response.combined_voters = combined.map(|voter| voter.node_id.get()).collect();
+}
+
+fn link(cx: &RequestContext, from: BrokerId, to: BrokerId, reading: Reading) -> MeasuredLink {
+    let state = reading.link_state(cx.config().server.cluster.broker_session_timeout_ms);
+    let round_trip_ms = reading.recent.map(|recent| recent.median_ms.cast_signed());
+    MeasuredLink::default()
+        .with_from(from.get())
+        .with_to(to.get())
+        .with_state(state.name().into())
+        .with_round_trip_ms(round_trip_ms.unwrap_or(-1))
+        .with_waiting_ms(reading.waiting_ms.cast_signed())
+}
+
 fn impaired(dir: &LogDirInfo) -> Option<ImpairedDirectory> {
     let conditions = [
         (dir.failed, "failed"),
         (dir.stalled, "stalled"),
         (dir.full, "full"),
+        (dir.demoted, "demoted"),
     ];
     let (_, condition) = conditions.into_iter().find(|(applies, _)| *applies)?;
     let row = ImpairedDirectory::default()

@@ -49,8 +49,8 @@ pub(super) fn health(
     )?;
     family(
         "ottla_log_dir_impaired",
-        "1 while the log directory is too full or too slow for leaders.",
-        |dir| Some((dir.full || dir.stalled).into()),
+        "1 while the log directory is full, stalled or demoted.",
+        |dir| Some(dir.is_impaired().into()),
     )?;
     let state: u64 = match state {
         BrokerState::Starting => 1,

@@ -56,6 +56,10 @@ fn page(api: &'static str) -> String {
             exporter: Some(Default::default()),
         }),
         health: Some((BrokerState::Running, vec![log_dir])),
+        vitals: VitalsMetrics {
+            impairments: Some(Vec::new()),
+            ..Default::default()
+        },
         started_at_seconds: 1.0,
         certificate_expiries: vec![("SSL".to_owned(), 1)],
         broker: Some(Default::default()),

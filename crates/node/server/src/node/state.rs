@@ -18,7 +18,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_events::Events;
 use ottla_gateway::{GatewayMetrics, telemetry::Clients};
-use ottla_metadata::{CatchUp, Image};
+use ottla_metadata::{CatchUp, Image, Impairment};
 use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
@@ -30,7 +30,7 @@ use super::{backlog, contact::QuorumContact};
 use crate::{
     metrics::{
         ClientMetrics, ClusterMetricsError, MirrorMetrics, NamedMetrics, NodeMetrics, Recent,
-        RemoteMetrics,
+        RemoteMetrics, VitalsMetrics,
     },
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
@@ -72,7 +72,7 @@ impl BrokerRole {
 /// What the HTTP endpoints know of the node. Each role is absent until it has started as a whole.
 pub(super) struct NodeState {
     has_broker: bool,
-    /// Whether `/readyz`, which needs no login, must not reveal topic names.
+    /// Whether `/readyz`, which needs no login, must not reveal topic names or paths.
     hides_names: bool,
     catch_up: Mutex<CatchUp>,
     contact: QuorumContact,
@@ -186,12 +186,23 @@ impl NodeState {
             }
             BrokerState::Running => match (stale, broker.image().broker(broker.broker_id())) {
                 (Some(stale), _) => format!("broker's metadata is stale: {stale}"),
-                (None, Some(own)) if !own.fenced => "broker's disk has stalled".to_owned(),
+                (None, Some(own)) if !own.fenced => (self.broker_impairment())
+                    .unwrap_or_else(|| "broker's disk has stalled".to_owned()),
                 (None, _) => "broker is fenced".to_owned(),
             },
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {
                 "broker is shutting down".to_owned()
             }
+        })
+    }
+
+    /// Describes the worst hang or demotion of a serving broker. Its partitions are short of a replica.
+    fn broker_impairment(&self) -> Option<String> {
+        let Impairment { kind, evidence } = self.broker()?.impairments().into_iter().next()?;
+        Some(if self.hides_names {
+            format!("broker is impaired ({kind}): see `ottla cluster health`")
+        } else {
+            format!("broker is impaired ({kind}): {evidence}")
         })
     }
 
@@ -276,6 +287,7 @@ impl NodeStatus for NodeState {
                 )
             }),
             health: broker.map(|broker| (broker.state(), broker.log_dirs())),
+            vitals: VitalsMetrics::read(broker, self.controller.get()),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
             registry: registry.map(Registry::metrics),
@@ -308,6 +320,7 @@ impl NodeStatus for NodeState {
             controller.not_ready_reason().map(str::to_owned)
         };
         self.not_serving_reason()
+            .or_else(|| self.broker_impairment())
             .or_else(|| self.broker_backlog())
             .or_else(controller)
     }

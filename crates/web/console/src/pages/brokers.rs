@@ -108,7 +108,8 @@ impl Reports {
             }
         };
         let stats = cx.stats()?;
-        let (quorum, mut throughput) = tokio::join!(quorum, stats.broker_throughput());
+        let (quorum, mut throughput, _) =
+            tokio::join!(quorum, stats.broker_throughput(), sources::self_reports(cx));
         cx.set_unreachable(&throughput.unreachable);
         // The last sample of a silent broker is not its current traffic.
         let image = cx.image();

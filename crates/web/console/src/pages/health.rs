@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_client::{BrokerId, Health, NodeStatus, Problem, QuorumDescription};
+use ottla_client::{BrokerId, Health, ImpairmentKind, NodeStatus, Problem, QuorumDescription};
 use ottla_metadata::{BrokerRecord, DiskFault};
 
 use super::replicas::Status;
@@ -31,6 +31,10 @@ pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static s
             "Partitions below min ISR reject writes with acks=all.",
         ),
         _ if !health.unchecked.is_empty() => ("warn", "The state of some partitions is unknown."),
+        _ if problems.iter().any(|problem| problem.evidence().is_some()) => (
+            "warn",
+            "Partitions that still depend on these nodes may be slow or take no writes.",
+        ),
         _ if !is_complete => (
             if problems.is_empty() { "" } else { "warn" },
             "Your ACLs hide the quorum or some topics.",
@@ -86,13 +90,24 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
             NodeStatus::FailedDisk,
         ),
         (
+            broker.demotion().is_some(),
+            NodeStatus::Impaired(ImpairmentKind::Demoted),
+        ),
+        // The marks of a demoted disk are those of a full one, so it comes first.
+        (
+            broker.has_demoted_disk(),
+            NodeStatus::Impaired(ImpairmentKind::DemotedDisk),
+        ),
+        (
             broker.no_space || full_disks.contains(&broker.broker_id),
             NodeStatus::FullDisk,
         ),
         (broker.in_controlled_shutdown, NodeStatus::ShuttingDown),
     ];
     let found = conditions.into_iter().find(|(applies, _)| *applies);
-    found.map_or(NodeStatus::Up, |(_, status)| status)
+    let found = found.map_or(NodeStatus::Up, |(_, status)| status);
+    let reported = (cx.self_reports.get()).and_then(|all| all.worst_impairment(broker.broker_id));
+    reported.map_or(found, |reported| reported.min(found))
 }
 
 /// Returns what is wrong with a broker, in words that follow "is".

@@ -1,5 +1,7 @@
 //! The start page: health, throughput, the replica map, brokers and the controller quorum.
 
+use std::time::Duration;
+
 use askama::Template;
 use axum::response::Response;
 
@@ -22,6 +24,8 @@ use crate::{
     node::BucketState,
 };
 
+/// How long the page waits for a late ping.
+const LINKS_LIMIT: Duration = Duration::from_millis(500);
 const MAP_TOPICS_MAX: usize = 12;
 const MAP_PARTITIONS_MAX: usize = 24;
 
@@ -71,22 +75,13 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             None
         }
     };
-    let possible_losses = async {
-        let brokers = cx
-            .image()
-            .live_brokers()
-            .map(|broker| broker.broker_id)
-            .filter(|_| sees_cluster)
-            .collect();
-        sources::reader(&cx).possible_losses(brokers).await
-    };
     let stats = cx.stats()?;
-    let (quorum, throughput, dirs, mirror_problems, possible_losses) = tokio::join!(
+    let (quorum, throughput, dirs, mirror_problems, reports) = tokio::join!(
         quorum,
         stats.throughput(),
         sources::log_dirs(&cx, &[]),
         mirrors::problems(&cx),
-        possible_losses
+        sources::self_reports(&cx)
     );
     let image = cx.image();
     cx.set_unreachable(&throughput.unreachable);
@@ -124,9 +119,9 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
             lacks_quorum,
             controllers,
             bucket_problems,
-            possible_losses,
             mirror_problems: mirror_problems.unwrap_or_default(),
-            ..Health::default()
+            links: Vec::new(),
+            ..reports.clone()
         },
         is_complete: sees_cluster,
         outage: health::nodes_are("broker", &throughput.unreachable, "not included"),
@@ -143,7 +138,22 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         partitions: 0,
     };
     page.survey_topics();
+    if sees_cluster && cx.staleness().is_none() {
+        add_paths(&cx, &mut page.health).await;
+    }
     render(&page)
+}
+
+/// Adds the links, and the moves that make no progress.
+async fn add_paths(cx: &Context, health: &mut Health) {
+    let admin = sources::reader(cx);
+    admin.add_links(health, LINKS_LIMIT).await;
+    if cx.image().reassigning_partitions() > 0 {
+        match admin.blocked_moves().await {
+            Ok(blocked) => health.blocked_moves = blocked,
+            Err(error) => health.unchecked.push(format!("the moves: {error}")),
+        }
+    }
 }
 
 impl Overview<'_> {
@@ -202,7 +212,9 @@ impl Overview<'_> {
         } else if status < Status::Reassigning {
             self.health.partitions.push(PartitionHealth {
                 partition: TopicPartition::new(topic, index),
+                leader: partition.leader(),
                 isr: partition.isr().to_vec(),
+                elr: partition.elr().to_vec(),
                 min_isr: None,
                 status,
             });

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use ottla_access::{Operation, Resource};
-use ottla_client::{Admin, BrokerId, LogDir, TopicPartition};
+use ottla_client::{Admin, BrokerId, Health, LogDir, TopicPartition};
 use ottla_metadata::{Image, TopicImage};
 
 use super::health::nodes_are;
@@ -63,6 +63,16 @@ pub(super) async fn log_dirs(
     let failed = all.iter().filter(|(_, dir)| dir.error.is_some());
     (cx.failed_disks).get_or_init(|| failed.map(|(id, _)| *id).collect());
     all
+}
+
+/// Returns what the live brokers report of themselves, and notes it in `cx`.
+pub(super) async fn self_reports(cx: &Context) -> &Health {
+    let mut brokers = Vec::new();
+    if cx.allows(Operation::Describe, Resource::CLUSTER) {
+        brokers.extend(cx.image().live_brokers().map(|broker| broker.broker_id));
+    }
+    let reports = reader(cx).self_reports(brokers).await;
+    cx.self_reports.get_or_init(|| reports)
 }
 
 fn merge(mut sum: LogDir, dir: LogDir) -> LogDir {

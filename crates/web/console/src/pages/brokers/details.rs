@@ -1,4 +1,4 @@
-//! One broker's state, traffic, listeners, disks and replicas.
+//! One broker's state, traffic, listeners, disks, links and replicas.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use axum::{
 };
 
 use ottla_access::{Operation, Resource};
-use ottla_client::{BrokerId, LogDir, TopicPartition};
+use ottla_client::{BrokerId, Impairment, Link, LinkState, LogDir, TopicPartition};
 use ottla_metadata::{Image, PartitionRecord};
 
 use super::{Broker, Reports, find, is_out_of_sync};
@@ -37,6 +37,9 @@ struct Details<'a> {
     charts: Vec<Chart>,
     /// Empty if the broker did not describe them.
     dirs: Vec<LogDir>,
+    impairments: Vec<&'a Impairment>,
+    /// To and from the other brokers.
+    links: Vec<&'a Link>,
     rows: Vec<Replica<'a>>,
     table: Sorted,
 }
@@ -101,7 +104,14 @@ pub(in crate::pages) async fn show(
     }
     let broker = reports.summarize(&cx, &image).remove(&id);
     let samples = reports.throughput.value.get(&id.get());
+    let reported = cx.self_reports.get().into_iter();
+    let impairments = reported.clone().flat_map(|all| &all.impairments);
+    let links = reported.flat_map(|all| &all.links);
     render(&Details {
+        impairments: impairments.filter(|found| found.broker == id).collect(),
+        links: links
+            .filter(|link| link.from == id || link.to == id)
+            .collect(),
         cx: &cx,
         params: &params,
         id,
@@ -112,6 +122,15 @@ pub(in crate::pages) async fn show(
         table: MAIN.show(&params, &mut rows, &columns())?,
         rows,
     })
+}
+
+/// Returns the CSS class of a link's state.
+fn tone(link: &Link) -> &'static str {
+    match link.state {
+        LinkState::Silent => "bad",
+        LinkState::Unknown => "warn",
+        LinkState::Up => "ok",
+    }
 }
 
 /// Returns the visible replicas that match the filter, with those out of sync first.

@@ -1,0 +1,112 @@
+//! What a broker's vitals and demotions mean to an operator (P-55).
+//!
+//! The detector demotes only in comparison with other brokers. A hang is reported here regardless,
+//! so also on a single broker, and if all brokers have it.
+
+use ottla_types::{ImpairmentKind, LinkState};
+
+use crate::{
+    Demotion,
+    detector::{Reading, Vitals},
+};
+
+/// A ping is late once it has taken this much longer than twice the usual time.
+const LATE_MS: u64 = 250;
+
+/// One thing that keeps a running broker from doing its work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Impairment {
+    pub kind: ImpairmentKind,
+    /// What was measured, as a lowercase clause that names the disk or the link.
+    pub evidence: String,
+}
+
+impl Vitals {
+    /// Returns what is wrong with the broker that has these vitals and demotions, worst first.
+    pub fn impairments(&self, demotions: &[Demotion], session_ms: u64) -> Vec<Impairment> {
+        let mut found = Vec::new();
+        let mut add = |kind, evidence| found.push(Impairment { kind, evidence });
+        for disk in &self.disks {
+            let (path, waiting_ms) = (&disk.path, disk.reading.waiting_ms);
+            if waiting_ms >= session_ms {
+                let evidence = format!("a sync of {path} has not ended after {waiting_ms} ms");
+                add(ImpairmentKind::StalledDisk, evidence);
+            }
+        }
+        let waiting_ms = self.shards.waiting_ms;
+        if waiting_ms >= session_ms {
+            let evidence = format!("a shard has handled nothing for {waiting_ms} ms");
+            add(ImpairmentKind::Blocked, evidence);
+        }
+        for demotion in demotions {
+            let kind = match demotion.directory {
+                None => ImpairmentKind::Demoted,
+                Some(_) => ImpairmentKind::DemotedDisk,
+            };
+            add(kind, demotion.evidence.clone());
+        }
+        found.sort_by_key(|impairment| impairment.kind);
+        found
+    }
+}
+
+impl Reading {
+    /// Judges the pings of one link.
+    pub fn link_state(self, session_ms: u64) -> LinkState {
+        match self.recent {
+            _ if self.waiting_ms >= session_ms => LinkState::Silent,
+            Some(recent) if self.waiting_ms < 2 * recent.median_ms + LATE_MS => LinkState::Up,
+            Some(_) | None => LinkState::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::detector::{DiskReading, Recent};
+
+    fn reading(median_ms: Option<u64>, waiting_ms: u64) -> Reading {
+        let recent = median_ms.map(|median_ms| Recent {
+            median_ms,
+            ..Recent::default()
+        });
+        Reading { recent, waiting_ms }
+    }
+
+    #[test]
+    fn a_link_is_up_only_with_a_measurement_and_silent_only_after_a_session() {
+        for (median_ms, waiting_ms, expected) in [
+            (None, 0, LinkState::Unknown),
+            (Some(1), 100, LinkState::Up),
+            (Some(600), 900, LinkState::Up),
+            (Some(1), 900, LinkState::Unknown),
+            (Some(1), 2_500, LinkState::Silent),
+            (None, 2_500, LinkState::Silent),
+        ] {
+            assert_eq!(reading(median_ms, waiting_ms).link_state(2_500), expected);
+        }
+    }
+
+    #[test]
+    fn a_hang_needs_no_demotion() {
+        let vitals = |waiting_ms| Vitals {
+            disks: vec![DiskReading {
+                directory_id: Uuid::max(),
+                path: "/data".to_owned(),
+                reading: reading(Some(1), waiting_ms),
+            }],
+            shards: reading(Some(0), waiting_ms),
+            ..Vitals::default()
+        };
+        assert_eq!(vitals(2_499).impairments(&[], 2_500), []);
+        let found = vitals(2_500).impairments(&[], 2_500);
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|impairment| impairment.kind)),
+            [ImpairmentKind::StalledDisk, ImpairmentKind::Blocked]
+        );
+        assert!(found[0].evidence.contains("/data"));
+    }
+}

@@ -1,0 +1,89 @@
+//! Metrics of what a node's probes measure, and of the verdicts on them (ADR 58).
+
+use std::{fmt, time::Duration};
+
+use prometheus_client::encoding::DescriptorEncoder;
+
+use ottla_broker::BrokerHandle;
+use ottla_controller::ControllerHandle;
+use ottla_metadata::detector::{DiskReading, Reading};
+use ottla_types::{BrokerId, ImpairmentKind};
+
+use super::encode::gauge_family;
+
+/// A node's readings for one scrape.
+#[derive(Debug, Default)]
+pub(crate) struct VitalsMetrics {
+    /// `None` without a broker.
+    pub(super) impairments: Option<Vec<ImpairmentKind>>,
+    pub(super) disks: Vec<DiskReading>,
+    pub(super) links: Vec<LinkReading>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LinkReading {
+    role: &'static str,
+    peer: String,
+    reading: Reading,
+}
+
+impl VitalsMetrics {
+    pub(crate) fn read(
+        broker: Option<&BrokerHandle>,
+        controller: Option<&ControllerHandle>,
+    ) -> VitalsMetrics {
+        let link = |role| {
+            move |(peer, reading): (BrokerId, Reading)| LinkReading {
+                role,
+                peer: peer.to_string(),
+                reading,
+            }
+        };
+        let of_broker = broker.into_iter().flat_map(BrokerHandle::links);
+        let of_controller = controller.into_iter().flat_map(ControllerHandle::links);
+        let kinds = |broker: &BrokerHandle| {
+            broker
+                .impairments()
+                .iter()
+                .map(|found| found.kind)
+                .collect()
+        };
+        VitalsMetrics {
+            impairments: broker.map(kinds),
+            disks: broker.map_or_else(Vec::new, |broker| broker.vitals().disks),
+            links: (of_broker.map(link("broker")))
+                .chain(of_controller.map(link("controller")))
+                .collect(),
+        }
+    }
+
+    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
+        if let Some(found) = &self.impairments {
+            gauge_family(
+                encoder,
+                "ottla_broker_impaired",
+                "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
+                ImpairmentKind::ALL
+                    .map(|kind| ([("kind", kind.name())], u64::from(found.contains(&kind)))),
+            )?;
+            gauge_family(
+                encoder,
+                "ottla_log_dir_sync_seconds",
+                "Time that the probe of the log directory takes to write and sync a page.",
+                (self.disks.iter())
+                    .map(|disk| ([("path", &*disk.path)], seconds(disk.reading.typical_ms()))),
+            )?;
+        }
+        let links = self.links.iter();
+        gauge_family(
+            encoder,
+            "ottla_link_round_trip_seconds",
+            "Time that a ping to another broker or voter takes; it grows while there is no response.",
+            links.map(|link| {
+                let labels = [("role", link.role), ("peer", &*link.peer)];
+                (labels, seconds(link.reading.typical_ms()))
+            }),
+        )
+    }
+}
