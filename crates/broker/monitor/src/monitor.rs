@@ -26,7 +26,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_rpc::peer::call::Body;
 use ottla_stats::{GroupLag, TopicStats};
-use ottla_types::{BrokerEpoch, BrokerId, Offset, PartitionId};
+use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     clock::wall_ms,
@@ -96,13 +96,6 @@ impl Monitor {
         }
     }
 
-    /// Returns whether this registration of a broker responds at its advertised address. Needs
-    /// level 2.
-    pub async fn reaches(&self, peer: BrokerId, epoch: BrokerEpoch) -> bool {
-        let report = self.query(peer, Query::BrokerEpoch, GATHER_TIMEOUT).await;
-        report.is_some_and(|report| report.broker_epoch == Some(epoch))
-    }
-
     /// Queries a broker, which may be this one. The future is boxed because a response to one query
     /// may need another.
     fn query(
@@ -160,7 +153,6 @@ impl Monitor {
                 }
                 report.groups = measured.into_iter().collect();
             }
-            Query::BrokerEpoch => report.broker_epoch = self.broker.broker_epoch(),
             Query::Offsets => {
                 (report.watermarks, report.groups) = (self.watermarks(), self.sampled_groups(true));
             }

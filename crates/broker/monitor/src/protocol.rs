@@ -10,7 +10,7 @@ use ottla_rpc::{
     monitor::{self as proto, query::Kind},
 };
 use ottla_stats::{GroupLag, Lag, LagSample, PartitionLag, Rates, TopicStats};
-use ottla_types::{BrokerEpoch, Offset, PartitionId, Reported};
+use ottla_types::{Offset, PartitionId, Reported};
 
 /// The `committed` field of a partition without a commit, as in OffsetFetch.
 const NO_OFFSET: i64 = -1;
@@ -35,8 +35,6 @@ pub(crate) enum Query {
     GroupDetails(Vec<String>),
     /// The watermarks, and the last sample of every group with partitions.
     Offsets,
-    /// The epoch of its registration, which no other broker has.
-    BrokerEpoch,
 }
 
 /// The response to a [`Query`]. Only the requested fields are filled.
@@ -48,7 +46,6 @@ pub(crate) struct Report {
     pub(crate) topics: Vec<(String, TopicStats)>,
     pub(crate) groups: Vec<(String, GroupLag)>,
     pub(crate) watermarks: Vec<(PartitionId, (Offset, Offset))>,
-    pub(crate) broker_epoch: Option<BrokerEpoch>,
 }
 
 /// The records from a position to the end of its partition.
@@ -83,7 +80,6 @@ impl Query {
             Query::Groups => Kind::Groups(proto::Everything {}),
             Query::GroupDetails(names) => Kind::GroupDetails(proto::Names { names }),
             Query::Offsets => Kind::Offsets(proto::Everything {}),
-            Query::BrokerEpoch => Kind::BrokerEpoch(proto::Everything {}),
         });
         proto::Query { kind }.encode_to_vec().into()
     }
@@ -107,7 +103,6 @@ impl Query {
             Kind::Groups(_) => Query::Groups,
             Kind::GroupDetails(groups) => Query::GroupDetails(groups.names),
             Kind::Offsets(_) => Query::Offsets,
-            Kind::BrokerEpoch(_) => Query::BrokerEpoch,
         })
     }
 }
@@ -142,7 +137,6 @@ impl Report {
                 log_start_offset: start.get(),
                 high_watermark: end.get(),
             }),
-            broker_epoch: self.broker_epoch.map(BrokerEpoch::get),
         };
         report.encode_to_vec().into()
     }
@@ -184,7 +178,6 @@ impl Report {
             }),
             groups: map(report.groups, decode_group),
             watermarks: watermarks.collect::<Result<_, _>>()?,
-            broker_epoch: report.broker_epoch.and_then(BrokerEpoch::new),
         })
     }
 }
@@ -305,7 +298,6 @@ mod tests {
             topics: vec![("t".into(), topic)],
             groups: vec![("g".into(), group)],
             watermarks: vec![(id, (Offset::saturating(14), Offset::saturating(15)))],
-            broker_epoch: BrokerEpoch::new(16),
         };
         assert_eq!(Report::decode(report.clone().encode()).unwrap(), report);
     }

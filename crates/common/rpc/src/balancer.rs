@@ -120,13 +120,6 @@ fn encode_usage(usage: &Usage) -> proto::BrokerUsage {
             replicas: replicas.collect(),
         }
     });
-    let peers = usage
-        .peers
-        .iter()
-        .map(|&(epoch, has_responded)| broker_usage::Peer {
-            broker_epoch: epoch.get(),
-            has_responded,
-        });
     proto::BrokerUsage {
         broker_id: usage.broker_id.get(),
         broker_epoch: usage.broker_epoch.get(),
@@ -136,7 +129,6 @@ fn encode_usage(usage: &Usage) -> proto::BrokerUsage {
         largest_free_bytes: usage.largest_free_bytes,
         has_failed_disk: usage.has_failed_disk,
         topics: topics.collect(),
-        peers: peers.collect(),
     }
 }
 
@@ -148,9 +140,6 @@ fn decode_usage(usage: proto::BrokerUsage) -> Result<Usage, Malformed> {
         })?;
         Ok((topic_id(&topic.topic_id)?, replicas))
     })?;
-    let peers = convert::each(usage.peers, |peer| {
-        Ok((broker_epoch(peer.broker_epoch)?, peer.has_responded))
-    })?;
     Ok(Usage {
         broker_id: broker_id(usage.broker_id)?,
         broker_epoch: broker_epoch(usage.broker_epoch)?,
@@ -160,7 +149,6 @@ fn decode_usage(usage: proto::BrokerUsage) -> Result<Usage, Malformed> {
         largest_free_bytes: usage.largest_free_bytes,
         has_failed_disk: usage.has_failed_disk,
         topics,
-        peers,
     })
 }
 
@@ -248,7 +236,6 @@ mod tests {
             largest_free_bytes: 7,
             has_failed_disk: true,
             topics: vec![(topic, vec![(PartitionIndex(8), 9, 10)])],
-            peers: vec![(BrokerEpoch::saturating(11), true)],
         };
         for request in [
             Request::Report(usage),

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 use ottla_metadata::{
@@ -26,6 +26,8 @@ type Pace = (Duration, u32);
 const AFTER_REQUEST: Pace = (Duration::from_millis(20), 4);
 const AFTER_CHANGE: Pace = (Duration::from_millis(250), 10);
 const AFTER_USAGE: Pace = (Duration::from_secs(5), 200);
+/// How often the driver looks whether a link has begun or ceased to work.
+const LINKS_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of calls that may be queued, and that may wait for a round.
 const CALLS_MAX: usize = 256;
 
@@ -109,6 +111,9 @@ impl BalancerHub {
         self.sessions.settled().await;
         loop {
             index.mark_unchanged();
+            if (driver.balancer).set_working_links(self.sessions.working_links()) {
+                driver.revision = None;
+            }
             let is_current = driver.revision == Some(self.cluster.revision());
             let paced = |(least, factor): Pace| ended + least.max(cost * factor);
             let recheck = driver.recheck_at.and_then(|at| since.checked_add(at));
@@ -127,6 +132,7 @@ impl BalancerHub {
                 }
                 Some(call) = calls.recv() => self.accept(&mut driver, call, since),
                 changed = index.changed(), if is_current => if changed.is_err() { return },
+                () = sleep(LINKS_INTERVAL) => {}
             }
         }
     }

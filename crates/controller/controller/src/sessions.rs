@@ -333,6 +333,11 @@ impl SessionHub {
             .unwrap_or_default()
     }
 
+    pub(crate) fn working_links(&self) -> BTreeSet<ottla_metadata::balancer::Link> {
+        self.with(|sessions| sessions.working_links())
+            .unwrap_or_default()
+    }
+
     /// Waits until brokers have had time to connect to this newly active controller.
     pub(crate) async fn settled(&self) {
         self.wait_while(|sessions| !sessions.settled(now())).await;

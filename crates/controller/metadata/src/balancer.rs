@@ -4,13 +4,16 @@
 //! and starts as many as the limits allow. A new controller loses only timers, which start again.
 //!
 //! # Invariants
-//! * Optional moves start only while every broker that stays is in service, is reachable and has
-//!   reported its usage.
+//! * Optional moves start only while every broker that stays is in service, is not demoted, reaches
+//!   the others and has reported its usage.
+//! * No replica goes to a broker that is demoted, or does not reach the partition's leader.
 //! * A round on unchanged inputs, before [`Round::recheck_at`], decides nothing new.
 
 mod disk_faults;
 mod inputs;
 mod outlook;
+mod paths;
+mod progress;
 mod round;
 mod slots;
 mod status;
@@ -23,10 +26,11 @@ use std::{
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use self::disk_faults::DiskFaults;
 pub use self::inputs::{BalancerSettings, ReplicaUsage, Usage};
+pub use self::paths::Link;
 pub use self::status::{BrokerBalance, PartitionBalance, Request, Scope, Status, Survey, Totals};
-use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image};
+use self::{disk_faults::DiskFaults, paths::Paths, progress::Progress};
+use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord};
 pub use ottla_types::MoveState;
 
 /// How long all moves wait for a broker that has just come into service to report and be reached.
@@ -49,7 +53,8 @@ pub struct Balancer {
     usage: BTreeMap<BrokerId, Usage>,
     /// Since when each broker has been down, or else up.
     since: BTreeMap<BrokerId, (bool, Duration)>,
-    unreached: BTreeSet<BrokerId>,
+    paths: Paths,
+    progress: Progress,
     disk_faults: DiskFaults,
     /// The brokers that stay, with their epochs and whether they were available.
     members: Vec<(BrokerId, BrokerEpoch, bool)>,
@@ -96,7 +101,8 @@ enum Hold {
     Unavailable(BrokerId),
     Maintenance(BrokerId),
     NoUsage(BrokerId),
-    Unreachable(BrokerId),
+    Unreachable(Link),
+    Demoted(BrokerId),
     /// With the time that is left.
     Delay(Duration),
     /// Only partitions that have made [`LEVELING_MOVES_MAX`] are left to move.
@@ -104,15 +110,18 @@ enum Hold {
 }
 
 impl Balancer {
-    /// Returns whether the report has news that moves wait for: it is the first of the broker's
-    /// registration, or the broker has reached others.
+    /// Returns whether the report is the first of the broker's registration, which moves wait for.
     pub fn report(&mut self, usage: Usage) -> bool {
         let earlier = self.usage.get(&usage.broker_id);
-        let is_news = earlier.is_none_or(|earlier| {
-            earlier.broker_epoch != usage.broker_epoch || earlier.peers != usage.peers
-        });
+        let is_news = earlier.is_none_or(|earlier| earlier.broker_epoch != usage.broker_epoch);
         self.usage.insert(usage.broker_id, usage);
         is_news
+    }
+
+    /// Takes [`Sessions::working_links`](crate::sessions::Sessions::working_links), and returns
+    /// whether they have changed.
+    pub fn set_working_links(&mut self, links: BTreeSet<Link>) -> bool {
+        std::mem::replace(&mut self.paths.working, links) != self.paths.working
     }
 
     /// Lets optional moves start without `ottla.balancer.delay.ms`, until a broker next changes.
@@ -135,7 +144,7 @@ impl Balancer {
     fn observe(&mut self, image: &Image, now: Duration) {
         self.since.retain(|id, _| image.brokers.contains_key(id));
         self.usage.retain(|id, _| image.brokers.contains_key(id));
-        self.unreached = self.find_unreached(image);
+        self.paths.observe(image, now);
         let staying = || image.brokers.values().filter(|broker| !broker.is_leaving());
         let is_outage =
             staying().filter(|broker| broker.may_be_lost()).count() * 2 > staying().count();
@@ -148,7 +157,9 @@ impl Balancer {
                 *since = (is_down, now);
             }
             if !broker.is_leaving() {
-                let is_available = broker.in_service() && !broker.has(BrokerFlag::Maintenance);
+                let is_available = broker.in_service()
+                    && !broker.has(BrokerFlag::Maintenance)
+                    && broker.demotions.is_empty();
                 members.push((id, broker.epoch, is_available));
             }
         }
@@ -175,29 +186,50 @@ impl Balancer {
         is_gone || broker.no_space || broker.has(BrokerFlag::Maintenance)
     }
 
+    /// Returns whether the balancer should give up its copy of a partition on this broker.
+    fn gives_up(&self, record: &PartitionRecord, broker: &BrokerRecord, now: Duration) -> bool {
+        let from = broker.broker_id;
+        let is_overdue = |to| self.paths.is_overdue(Link { from, to }, now);
+        record.balancing()
+            && (self.is_unfit(broker, now)
+                || record.is_full_on(from)
+                || record.leader().is_some_and(is_overdue))
+    }
+
+    /// Returns whether the broker has only just come into service, so that all moves wait for it.
+    fn is_new(&self, id: BrokerId, now: Duration) -> bool {
+        now < self.after(id, USAGE_WAIT)
+    }
+
+    /// Returns whether a link does not work, although it has had the time to be measured.
+    fn is_broken(&self, link: Link, now: Duration) -> bool {
+        self.paths.fails(link) && !self.is_new(link.from, now) && !self.is_new(link.to, now)
+    }
+
     fn hold(&self, image: &Image, settings: &BalancerSettings, now: Duration) -> Option<Hold> {
         let staying = || image.brokers.values().filter(|broker| !broker.is_leaving());
         let unreported =
             staying().filter(|broker| broker.in_service() && self.usage_of(broker).is_none());
         let mut unreported = unreported.map(|broker| broker.broker_id);
-        let mut unreached = staying()
-            .map(|broker| broker.broker_id)
-            .filter(|id| self.unreached.contains(id));
-        let is_new = |id: &BrokerId| now < self.after(*id, USAGE_WAIT);
+        let unmeasured = self.paths.failing().flat_map(|link| [link.to, link.from]);
+        let stays = |id| image.broker(id).is_some_and(|broker| !broker.is_leaving());
+        let broken = (self.paths.failing()).find(|link| stays(link.from) && stays(link.to));
+        let demoted = staying().find(|broker| !broker.demotions.is_empty());
         let resting = staying().find(|broker| broker.has(BrokerFlag::Maintenance));
         let down = staying().find(|broker| !broker.in_service());
         let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
         (unreported
             .clone()
-            .chain(unreached.clone())
-            .find(is_new)
+            .chain(unmeasured)
+            .find(|id| self.is_new(*id, now))
             .map(Hold::Starting))
         .or((!settings.is_enabled).then_some(Hold::Paused))
         .or(self.is_outage.then_some(Hold::Outage))
         .or(resting.map(|broker| Hold::Maintenance(broker.broker_id)))
         .or(down.map(|broker| Hold::Unavailable(broker.broker_id)))
         .or(unreported.next().map(Hold::NoUsage))
-        .or(unreached.next().map(Hold::Unreachable))
+        .or(broken.map(Hold::Unreachable))
+        .or(demoted.map(|broker| Hold::Demoted(broker.broker_id)))
         .or(end
             .filter(|end| now < *end)
             .map(|end| Hold::Delay(end - now)))
@@ -215,6 +247,8 @@ impl Balancer {
         });
         let deadlines = brokers
             .chain(self.disk_faults.deadlines(settings.repair_delay))
+            .chain(self.paths.deadlines())
+            .chain(self.progress.deadlines())
             .chain(self.changed_at.map(|at| at.saturating_add(settings.delay)))
             .chain(self.limited().map(|times| times[0] + MOVE_WINDOW));
         deadlines.filter(|at| *at > now).min()

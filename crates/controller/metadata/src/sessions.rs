@@ -25,6 +25,7 @@ use uuid::Uuid;
 use self::session::Session;
 use crate::{
     Command, Image,
+    balancer::Link,
     detector::{Census, Detector, DetectorSettings, Report, Vitals},
 };
 
@@ -249,6 +250,21 @@ impl Sessions {
         if let Some(session) = self.current(id, epoch) {
             session.vitals = Some(vitals);
         }
+    }
+
+    /// Returns the links on which a ping has had a response, and none has since waited for a whole
+    /// session.
+    pub fn working_links(&self) -> BTreeSet<Link> {
+        let mut working = BTreeSet::new();
+        for (&from, session) in &self.brokers {
+            for (&to, reading) in session.vitals.iter().flat_map(|vitals| &vitals.links) {
+                let waiting = Duration::from_millis(reading.waiting_ms);
+                if reading.recent.is_some() && waiting < self.limits.session {
+                    working.insert(Link { from, to });
+                }
+            }
+        }
+        working
     }
 
     /// Records that this controller did not run for `time`, so heartbeats may be waiting unread.

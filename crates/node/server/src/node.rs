@@ -268,8 +268,8 @@ impl Node {
         let sample = move || sampler.clone().run(interval);
         self.tasks
             .spawn_on(Task::restarted("metrics_sampling", sample), control);
-        let (prober, config) = (monitor.clone(), Arc::clone(&self.config));
-        let report = move || usage::run(broker.clone(), prober.clone(), Arc::clone(&config));
+        let config = Arc::clone(&self.config);
+        let report = move || usage::run(broker.clone(), Arc::clone(&config));
         self.tasks
             .spawn_on(Task::restarted("usage_reports", report), control);
         monitor

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::mpsc, time::Duration};
 
 use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, Outcome, PartitionRecord,
-    balancer::{Status, Usage},
+    balancer::{Link, Status, Usage},
 };
 use ottla_types::{BrokerId, PartitionId};
 
@@ -37,6 +37,8 @@ impl World {
                 self.controllers.balancer.report(usage);
             }
         }
+        let links = self.working_links().collect();
+        self.controllers.balancer.set_working_links(links);
         let live = self.controllers.live(self.instant());
         let controllers = &mut self.controllers;
         let round = controllers.balancer.round(
@@ -62,8 +64,19 @@ impl World {
         }
     }
 
+    fn working_links(&self) -> impl Iterator<Item = Link> {
+        let nodes = 0..self.nodes.len();
+        let pairs = (nodes.clone()).flat_map(move |from| nodes.clone().map(move |to| (from, to)));
+        pairs
+            .filter(|(from, to)| (self.net).is_connected(Place::Broker(*from), Place::Broker(*to)))
+            .map(|(from, to)| Link {
+                from: self.nodes[from].id,
+                to: self.nodes[to].id,
+            })
+    }
+
     fn usage(&self, node: usize) -> Option<Usage> {
-        let (at, image) = (&self.nodes[node], self.controllers.image());
+        let at = &self.nodes[node];
         let reaches = |place| !at.paused && self.net.is_connected(Place::Broker(node), place);
         let broker = at.broker.as_ref().filter(|_| reaches(Place::Controllers))?;
         let mut topics = BTreeMap::<_, Vec<_>>::new();
@@ -74,13 +87,6 @@ impl World {
                 .or_default()
                 .push((replica.id.partition, size, 0));
         }
-        let others = (0..self.nodes.len()).filter(|other| *other != node);
-        let peers = others.filter_map(|other| {
-            Some((
-                image.broker(self.nodes[other].id)?.epoch,
-                reaches(Place::Broker(other)),
-            ))
-        });
         let dirs = broker.handle().log_dirs();
         let (closed, open): (Vec<_>, Vec<_>) = dirs.iter().partition(|dir| dir.full || dir.stalled);
         Some(Usage {
@@ -96,7 +102,6 @@ impl World {
                 .unwrap_or(0),
             has_failed_disk: dirs.iter().any(|dir| dir.failed),
             topics: topics.into_iter().collect(),
-            peers: peers.collect(),
         })
     }
 

@@ -1,4 +1,4 @@
-//! Tracks the replicas that are out of sync because their disk is full, stalled or offline, while
+//! Tracks the replicas that are out of sync because their disk is full, demoted or offline, while
 //! their broker runs. They are rebuilt elsewhere after the repair delay.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use ottla_tasks::Backoff;
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
+use crate::{BrokerFlag, BrokerRecord, DiskFault, Image, PartitionRecord};
 
 /// For how long a broker whose disk could not take a partition is not tried again. The time doubles
 /// with each failure.
@@ -84,6 +84,11 @@ fn running(image: &Image, id: BrokerId) -> Option<&BrokerRecord> {
     broker.filter(|broker| broker.in_service() && !broker.has(BrokerFlag::Maintenance))
 }
 
+/// A broker whose disks are all demoted counts as a demoted broker, which keeps its replicas.
 fn has_fault(record: &PartitionRecord, broker: &BrokerRecord) -> bool {
-    broker.no_space || record.disk_fault(broker.broker_id).is_some()
+    match record.disk_fault(broker.broker_id) {
+        Some(DiskFault::Offline { .. }) => true,
+        Some(DiskFault::Full) if !broker.no_space => true,
+        Some(DiskFault::Full) | None => broker.is_full(),
+    }
 }

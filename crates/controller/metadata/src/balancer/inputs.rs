@@ -1,14 +1,11 @@
 //! The balancer's settings and the brokers' usage reports, and the planner's input made of them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use ottla_placement::{Broker, BrokerState, Disk, Mobility, Partition, Site};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
 
-use super::{Balancer, USAGE_WAIT};
+use super::{Balancer, progress::Copies};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// Reported sizes are capped at this, so that no sum overflows.
@@ -58,15 +55,14 @@ pub struct Usage {
     /// The size of the log directories that have not failed; zero if unknown.
     pub total_bytes: u64,
     pub usable_bytes: u64,
-    /// The part of `usable_bytes` in directories that accept no replica: cordoned, full or stalled.
+    /// The part of `usable_bytes` in directories that accept no replica: cordoned, full, stalled or
+    /// demoted.
     pub closed_bytes: u64,
     /// The most usable bytes in any one of the other directories.
     pub largest_free_bytes: u64,
     pub has_failed_disk: bool,
     /// The replicas that are not empty, sorted by topic and partition.
     pub topics: Vec<(TopicId, Vec<ReplicaUsage>)>,
-    /// The other brokers that it has called, by their epochs, and whether they have responded.
-    pub peers: Vec<(BrokerEpoch, bool)>,
 }
 
 /// A partition, the size of its log, and the bytes that are appended to it per second.
@@ -102,27 +98,37 @@ impl Balancer {
         usage.filter(|usage| usage.broker_epoch == broker.epoch)
     }
 
-    /// Returns the brokers in service that no other has called yet, or that most have failed to
-    /// reach. Such a broker can copy partitions, but none that it leads would be available.
-    pub(super) fn find_unreached(&self, image: &Image) -> BTreeSet<BrokerId> {
-        let serving = || image.brokers.values().filter(|broker| broker.in_service());
-        let reports = Vec::from_iter(serving().filter_map(|broker| self.usage_of(broker)));
-        let mut votes = BTreeMap::<BrokerEpoch, i32>::new();
-        for &(epoch, is_reached) in reports.iter().flat_map(|report| &report.peers) {
-            *votes.entry(epoch).or_default() += if is_reached { 1 } else { -1 };
-        }
-        let unreached = serving().filter(|broker| match votes.get(&broker.epoch) {
-            Some(votes) => *votes < 0,
-            None => reports
-                .iter()
-                .any(|report| report.broker_id != broker.broker_id),
-        });
-        unreached.map(|broker| broker.broker_id).collect()
+    /// Returns whether no other broker reaches this one. It can copy partitions, but none that it
+    /// leads would be available. False while all moves still wait for the broker.
+    pub(super) fn is_unreachable(&self, image: &Image, id: BrokerId, now: Duration) -> bool {
+        !self.is_new(id, now) && self.paths.is_cut_off(image, id)
     }
 
-    /// Returns false while all moves still wait for the broker.
-    pub(super) fn is_unreachable(&self, id: BrokerId, now: Duration) -> bool {
-        self.unreached.contains(&id) && now >= self.after(id, USAGE_WAIT)
+    /// Returns the copies that each broker in service is making from a leader.
+    pub(super) fn copies(&self, image: &Image) -> BTreeMap<BrokerId, Copies> {
+        let mut copies = BTreeMap::<_, Copies>::new();
+        for (id, record) in image.partitions() {
+            let pending = record.pending_replicas().filter_map(|id| image.broker(id));
+            for broker in pending.filter(|broker| broker.in_service() && record.leader().is_some())
+            {
+                let usage = self.usage_of(broker).and_then(|usage| usage.of(id));
+                let bytes = usage.map_or(0, |(bytes, _)| bytes);
+                copies
+                    .entry(broker.broker_id)
+                    .or_default()
+                    .insert(id, bytes);
+            }
+        }
+        copies
+    }
+
+    /// Returns, for each broker, the others that could not follow it.
+    pub(super) fn cut_followers(&self, now: Duration) -> BTreeMap<BrokerId, Vec<BrokerId>> {
+        let mut cut = BTreeMap::<_, Vec<_>>::new();
+        for link in (self.paths.failing()).filter(|link| self.is_broken(*link, now)) {
+            cut.entry(link.to).or_default().push(link.from);
+        }
+        cut
     }
 
     /// Returns the leader's size of each partition whose replica on the broker is out of sync,
@@ -161,7 +167,8 @@ impl Balancer {
             !self.is_unfit(record, now)
                 && record.flags.is_empty()
                 && has_disk
-                && !self.is_unreachable(record.broker_id, now)
+                && record.demotion().is_none()
+                && !self.is_unreachable(image, record.broker_id, now)
         };
         let broker = |record: &'a BrokerRecord| Broker {
             site: Site {
@@ -203,12 +210,8 @@ impl Balancer {
         // A move that has filled another replica cannot be cancelled, so it gets a new target.
         let is_abandoned = |id: &BrokerId| {
             let is_pending = record.adding_replicas().contains(id) && !record.isr().contains(id);
-            let is_unfit = || {
-                image
-                    .broker(*id)
-                    .is_some_and(|broker| self.is_unfit(broker, now))
-            };
-            record.balancing() && is_pending && (is_unfit() || record.is_full_on(*id))
+            is_pending
+                && (image.broker(*id)).is_some_and(|broker| self.gives_up(record, broker, now))
         };
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr().contains(id));

@@ -35,6 +35,7 @@ impl Balancer {
         self.disk_faults.observe(image, now);
         let view = self.view(image, live, now, false);
         let settings = view.settings;
+        (self.progress).observe(self.copies(image), view.records.len(), now);
         for at in (0..view.records.len()).filter(|at| view.records[*at].1.is_reassigning()) {
             self.remember_size(&view, at, now);
         }
@@ -84,10 +85,19 @@ impl Balancer {
             let times = self.leveling_moves.get(&(id, kind));
             !is_preview && times.is_some_and(|times| times.len() >= LEVELING_MOVES_MAX)
         };
-        let partition = |&(id, record): &_| Partition {
-            keeps_brokers: is_limited(id, Leveling::Replicas),
-            keeps_leader: is_limited(id, Leveling::Leaders),
-            ..self.partition(image, id, record, now, cutoff)
+        let cut_followers = self.cut_followers(now);
+        let partition = |&(id, record): &(_, &PartitionRecord)| {
+            let mut partition = Partition {
+                keeps_brokers: is_limited(id, Leveling::Replicas),
+                keeps_leader: is_limited(id, Leveling::Leaders),
+                ..self.partition(image, id, record, now, cutoff)
+            };
+            let cut = record
+                .leader()
+                .and_then(|leader| cut_followers.get(&leader));
+            let cut = cut.into_iter().flatten();
+            (partition.unfit).extend(cut.filter(|id| !partition.replicas.contains(id)));
+            partition
         };
         View {
             partitions: records.iter().map(partition).collect(),
@@ -152,15 +162,12 @@ impl Balancer {
     /// cancelled only if that broker is leaving.
     fn cancellations(&self, view: &View<'_>, now: Duration) -> Vec<PlannedMove> {
         let is_stuck = |record: &PartitionRecord| {
-            let pending = record.adding_replicas().iter();
-            let pending = pending.filter(|id| !record.isr().contains(id));
-            pending
-                .filter_map(|id| view.image.broker(*id))
+            (record.pending_replicas())
+                .filter_map(|id| view.image.broker(id))
                 .any(|broker| {
                     broker.has(BrokerFlag::Decommissioning)
                         || (broker.is_leaving() && view.settings.is_enabled)
-                        || (record.balancing() && self.is_unfit(broker, now))
-                        || (record.balancing() && record.is_full_on(broker.broker_id))
+                        || self.gives_up(record, broker, now)
                 })
         };
         let stuck = (0..view.records.len()).filter(|at| is_stuck(view.records[*at].1));

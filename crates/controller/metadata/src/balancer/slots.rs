@@ -68,7 +68,6 @@ impl PartitionRecord {
     /// Returns the brokers that are copying this partition for the balancer. Without a leader none
     /// is, and the move may never end.
     pub fn balancer_targets(&self) -> impl Iterator<Item = BrokerId> {
-        let adding = self.adding_replicas().iter().copied();
-        adding.filter(|id| self.balancing() && self.leader().is_some() && !self.isr().contains(id))
+        (self.pending_replicas()).filter(|_| self.balancing() && self.leader().is_some())
     }
 }

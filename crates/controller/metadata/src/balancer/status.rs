@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_placement::{Mobility, Obstacle, Plan, Reason};
 use ottla_types::{BrokerCondition, BrokerId, MoveState, PartitionId, PartitionIndex, TopicId};
 
-use super::{Balancer, Hold, Usage, outlook::within, view::View};
+use super::{Balancer, Hold, Link, Usage, outlook::within, view::View};
 use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 
 /// The number of partitions in each state that a status lists.
@@ -81,7 +81,7 @@ pub struct PartitionBalance {
     pub id: PartitionId,
     pub state: MoveState,
     pub replicas: Vec<BrokerId>,
-    /// Empty if it is blocked.
+    /// Empty if it is blocked before it has begun.
     pub target: Vec<BrokerId>,
     /// The bytes to copy.
     pub bytes: u64,
@@ -120,6 +120,14 @@ enum Cause {
     Unsafe,
     BelowMinIsr,
     TargetDown(BrokerId),
+    TargetDemoted(BrokerId),
+    /// A replica of the target is out of sync on a demoted disk.
+    DiskDemoted(BrokerId),
+    /// From a new replica to the leader.
+    Unreachable(Link),
+    NoProgress(BrokerId),
+    /// A replica is rebuilt because its disk has been demoted for the repair delay.
+    Evacuated(BrokerId),
     NoSuccessor(BrokerId),
 }
 
@@ -148,7 +156,11 @@ impl Survey {
             add(at, Vec::new(), Cause::Obstacle(obstacle));
         }
         for (at, (_, record)) in view.records.iter().enumerate() {
-            if let Some(cause) = standstill(view.image, record) {
+            if let Some(cause) =
+                obstruction(balancer, view, record).filter(|_| !blocked.contains(&at))
+            {
+                add(at, record.target_replicas(), cause);
+            } else if let Some(cause) = standstill(view.image, record) {
                 add(at, Vec::new(), cause);
             } else if record.is_reassigning() && record.leader().is_some() && !blocked.contains(&at)
             {
@@ -168,7 +180,8 @@ impl Survey {
                     .checked(step.partition, Some(step.replicas.clone()))
                     .is_some()
             {
-                add(step.partition, step.replicas, Cause::Planned(step.reason));
+                let cause = planned(view.image, view.records[step.partition].1, step.reason);
+                add(step.partition, step.replicas, cause);
             } else if !blocked.contains(&step.partition) {
                 add(step.partition, Vec::new(), Cause::Unsafe);
             }
@@ -256,6 +269,44 @@ impl Survey {
     }
 }
 
+fn planned(image: &Image, record: &PartitionRecord, reason: Reason) -> Cause {
+    match reason {
+        Reason::Unfit(id) if is_on_demoted_disk(image, record, id) => Cause::Evacuated(id),
+        reason => Cause::Planned(reason),
+    }
+}
+
+/// The metadata marks the replicas of a demoted disk as it marks those of a full one.
+fn is_on_demoted_disk(image: &Image, record: &PartitionRecord, id: BrokerId) -> bool {
+    record.is_full_on(id) && image.broker(id).is_some_and(BrokerRecord::has_demoted_disk)
+}
+
+/// Returns why a reassignment between running brokers makes no progress.
+fn obstruction(balancer: &Balancer, view: &View<'_>, record: &PartitionRecord) -> Option<Cause> {
+    let to = record.leader().filter(|_| record.is_reassigning())?;
+    let mut awaited = Vec::from_iter(record.pending_replicas());
+    if awaited.is_empty() {
+        awaited = record.target_replicas();
+        awaited.retain(|id| !record.isr().contains(id));
+    }
+    awaited.into_iter().find_map(|from| {
+        let broker = view
+            .image
+            .broker(from)
+            .filter(|broker| broker.in_service())?;
+        let (link, is_demoted) = (Link { from, to }, broker.demotion().is_some());
+        if balancer.is_broken(link, view.now) {
+            Some(Cause::Unreachable(link))
+        } else if is_demoted && (record.balancing() || broker.is_stuck()) {
+            Some(Cause::TargetDemoted(from))
+        } else if is_on_demoted_disk(view.image, record, from) {
+            Some(Cause::DiskDemoted(from))
+        } else {
+            (balancer.progress.is_stalled(from, view.now)).then_some(Cause::NoProgress(from))
+        }
+    })
+}
+
 /// Returns what keeps a partition from a change that the planner does not see.
 fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
     let Some(leader) = record.leader() else {
@@ -300,7 +351,7 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
         let mut conditions = broker.conditions();
         conditions.extend(
             balancer
-                .is_unreachable(broker_id, view.now)
+                .is_unreachable(view.image, broker_id, view.now)
                 .then_some(BrokerCondition::Unreachable),
         );
         let has_failed_disk = balancer
@@ -337,13 +388,17 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
 impl Cause {
     fn state(self) -> MoveState {
         match self {
-            Cause::Planned(_) => MoveState::Planned,
+            Cause::Planned(_) | Cause::Evacuated(_) => MoveState::Planned,
             Cause::Balancing | Cause::Reassigning => MoveState::Moving,
             Cause::Obstacle(_)
             | Cause::Offline
             | Cause::Unsafe
             | Cause::BelowMinIsr
             | Cause::TargetDown(_)
+            | Cause::TargetDemoted(_)
+            | Cause::DiskDemoted(_)
+            | Cause::Unreachable(_)
+            | Cause::NoProgress(_)
             | Cause::NoSuccessor(_) => MoveState::Blocked,
         }
     }
@@ -354,7 +409,23 @@ impl Cause {
                 return format!("broker {id} is lost or decommissioning");
             }
             Cause::Planned(Reason::Unfit(id)) => {
-                return format!("the replica's disk on broker {id} is full, stalled or offline");
+                return format!("the replica's disk on broker {id} is full or offline");
+            }
+            Cause::Evacuated(id) => return format!("the replica's disk on broker {id} is demoted"),
+            Cause::TargetDemoted(id) => {
+                return format!("the move waits for broker {id}, which is demoted");
+            }
+            Cause::DiskDemoted(id) => {
+                return format!("the move waits for a demoted disk of broker {id}");
+            }
+            Cause::Unreachable(Link { from, to }) => {
+                return format!("broker {from} gets no response from the leader, broker {to}");
+            }
+            Cause::NoProgress(id) => {
+                return format!(
+                    "broker {id} has copied nothing for over a minute: check its log and the \
+                     replication throttles"
+                );
             }
             Cause::TargetDown(id) => {
                 return format!(
@@ -374,8 +445,8 @@ impl Cause {
             Cause::Balancing => "started by the balancer",
             Cause::Reassigning => "not started by the balancer",
             Cause::Obstacle(Obstacle::NoBroker) => {
-                "no broker can take a replica: each has one, or is down, unreachable, leaving, \
-                 cordoned, full or in maintenance"
+                "no broker can take a replica: each has one, or is down, demoted, unreachable, \
+                 cut off from the leader, leaving, cordoned, full or in maintenance"
             }
             Cause::Obstacle(Obstacle::NoSpace) => "no broker has enough free disk space",
             Cause::Offline => "the partition has no leader to copy from",
@@ -394,10 +465,13 @@ impl Hold {
             Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
             Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
             Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),
-            Hold::Unreachable(id) => format!(
-                "leveling waits while the other brokers cannot reach broker {id}: check its \
-                 advertised.listeners"
+            Hold::Unreachable(Link { from, to }) => format!(
+                "leveling waits while broker {from} cannot reach broker {to}: check the network, \
+                 and the advertised.listeners of broker {to}"
             ),
+            Hold::Demoted(id) => {
+                format!("leveling waits while broker {id}, or a disk of it, is demoted")
+            }
             Hold::MoveLimit => "leveling waits because these partitions have made their moves for \
                                 the day: `ottla cluster balance` allows more"
                 .to_owned(),

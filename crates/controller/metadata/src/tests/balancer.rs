@@ -6,7 +6,7 @@ use ottla_types::{BrokerCondition, BrokerId, Level, PartitionId};
 use uuid::Uuid;
 
 use super::world::{World, ids, new_topic, part, topic_id};
-use crate::balancer::{Balancer, MoveState, Scope, Status, Usage};
+use crate::balancer::{Balancer, Link, MoveState, Scope, Status, Usage};
 use crate::{
     AlterConfigOp, BalanceCommand, BrokerFlag, Command, CommandError, ConfigResource, CreateTopic,
     DeleteTopic, ElectionKind, Outcome, PartitionRecord, PlannedMove, Registration, TopicRef,
@@ -15,6 +15,7 @@ use BrokerFlag::{Cordoned, Decommissioning, Lost, Maintenance};
 
 mod disk_faults;
 mod mistakes;
+mod paths;
 mod properties;
 mod reports;
 mod tenants;
@@ -27,8 +28,8 @@ struct Site {
     now: Duration,
     /// The size of each partition of `t1` that brokers 1 to 3 report. The others report none.
     bytes: u64,
-    /// Whether a call from the first broker to the second succeeds; `None` if it was not made yet.
-    reaches: fn(i32, i32) -> Option<bool>,
+    /// Whether a call from the first broker to the second succeeds.
+    reaches: fn(i32, i32) -> bool,
 }
 
 impl Site {
@@ -48,7 +49,7 @@ impl Site {
             balancer,
             now,
             bytes,
-            reaches: |_, _| Some(true),
+            reaches: |_, _| true,
         }
     }
 
@@ -105,12 +106,6 @@ impl Site {
             let held = image.partitions_of(broker.broker_id);
             let held = held.filter(|_| self.bytes > 0 && broker.broker_id.get() <= 3);
             let held = held.map(|(id, _)| (id.partition, self.bytes, 0));
-            let others = image
-                .live_brokers()
-                .filter(|peer| peer.epoch != broker.epoch);
-            let from = broker.broker_id.get();
-            let peers = others
-                .filter_map(|peer| Some((peer.epoch, (self.reaches)(from, peer.broker_id.get())?)));
             self.balancer.report(Usage {
                 broker_id: broker.broker_id,
                 broker_epoch: broker.epoch,
@@ -120,9 +115,12 @@ impl Site {
                 largest_free_bytes: 0,
                 has_failed_disk: false,
                 topics: vec![(topic_id(1), held.collect())],
-                peers: peers.collect(),
             });
         }
+        let ids = || image.brokers.keys().copied();
+        let links = ids().flat_map(|from| ids().map(move |to| Link { from, to }));
+        let links = links.filter(|link| (self.reaches)(link.from.get(), link.to.get()));
+        self.balancer.set_working_links(links.collect());
         let round = self.balancer.round(image, &self.world.live, self.now, true);
         let has_proposed = !round.commands.is_empty();
         for command in round.commands {
@@ -162,8 +160,13 @@ impl Site {
 
     fn can_sync(&self, record: &PartitionRecord, id: BrokerId) -> bool {
         let is_full = || self.world.state.image().brokers[&id].no_space;
-        self.world.live.contains(&id)
-            && (record.isr().contains(&id) || !(is_full() || record.disk_fault(id).is_some()))
+        let follows = |leader: BrokerId| (self.reaches)(id.get(), leader.get());
+        let is_demoted = || self.world.state.image().brokers[&id].demotion().is_some();
+        let can_join = || {
+            !(is_full() || is_demoted() || record.disk_fault(id).is_some())
+                && record.leader().is_some_and(follows)
+        };
+        self.world.live.contains(&id) && (record.isr().contains(&id) || can_join())
     }
 
     /// Lets time pass, and then runs rounds until one has nothing to do.

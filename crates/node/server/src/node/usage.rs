@@ -1,14 +1,9 @@
 //! Keeps the controller's balancer informed of this broker: its disk space, the size and write rate
-//! of its replicas, which other brokers it reaches, and whether it is cordoned. Nothing is sent
-//! while nothing changes.
+//! of its replicas, and whether it is cordoned. Nothing is sent while nothing changes.
 
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
-use futures::future::join_all;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, sleep_until},
-};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use ottla_broker::{BrokerHandle, LogDirInfo};
 use ottla_config::ServerConfig;
@@ -16,8 +11,7 @@ use ottla_metadata::{
     BalanceCommand, BrokerFlag, BrokerRecord, Command, ConfigResource, Image,
     balancer::{Request, Usage},
 };
-use ottla_monitor::Monitor;
-use ottla_types::{BrokerEpoch, Level, PartitionId};
+use ottla_types::{Level, PartitionId};
 
 /// The interval between samples is this, plus a millisecond for each replica.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -31,53 +25,7 @@ const SPACE_STEPS: u64 = 200;
 /// The size and the write rate of each replica that is not empty.
 type Samples = BTreeMap<PartitionId, (u64, u64)>;
 
-/// See [`Usage::peers`].
-type Peers = Vec<(BrokerEpoch, bool)>;
-
-pub(super) async fn run(broker: BrokerHandle, monitor: Monitor, config: Arc<ServerConfig>) {
-    let (sender, peers) = watch::channel(Peers::new());
-    tokio::join!(
-        probe(broker.clone(), monitor, &sender),
-        report(broker, config, peers)
-    );
-}
-
-/// Calls each registration of another broker until it has responded once.
-async fn probe(broker: BrokerHandle, monitor: Monitor, peers: &watch::Sender<Peers>) {
-    let mut images = broker.image_changes();
-    loop {
-        images.mark_unchanged();
-        let (image, known, monitor) = (broker.image(), peers.borrow().clone(), &monitor);
-        let others = image.brokers.values();
-        let others = others.filter(|peer| peer.broker_id != broker.broker_id());
-        let probes = others
-            .filter(|_| image.level() >= Level::V2)
-            .filter_map(|peer| {
-                let (id, epoch) = (peer.broker_id, peer.epoch);
-                let is_known = known.contains(&(epoch, true));
-                (is_known || peer.in_service())
-                    .then_some(async move { (epoch, is_known || monitor.reaches(id, epoch).await) })
-            });
-        let probes = Vec::from_iter(probes);
-        drop(image);
-        let found = join_all(probes).await;
-        let is_done = found.iter().all(|(_, is_reached)| *is_reached);
-        if found != known {
-            peers.send_replace(found);
-        }
-        if !is_done {
-            sleep(RETRY_PAUSE).await;
-        } else if images.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-async fn report(
-    broker: BrokerHandle,
-    config: Arc<ServerConfig>,
-    mut peers: watch::Receiver<Peers>,
-) {
+pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
     let dirs = broker.log_dirs();
     let device = |dir: LogDirInfo| Some(std::fs::metadata(dir.path).ok()?.dev());
     let devices = tokio::task::spawn_blocking(move || {
@@ -115,8 +63,7 @@ async fn report(
                     .map(|replica| (replica.id, replica.size_bytes)),
                 elapsed,
             );
-            let (dirs, peers) = (broker.log_dirs(), peers.borrow().clone());
-            let usage = usage(own, &dirs, &devices, &samples, peers);
+            let usage = usage(own, &broker.log_dirs(), &devices, &samples);
             if current != recipient || !sent.as_ref().is_some_and(|sent| is_alike(sent, &usage)) {
                 let request = Request::Report(usage.clone());
                 let result = broker
@@ -130,7 +77,6 @@ async fn report(
         drop(image);
         tokio::select! {
             changed = images.changed(), if is_done => if changed.is_err() { return },
-            Ok(()) = peers.changed() => due = Instant::now(),
             () = sleep_until(due), if is_done && is_serving => {}
             () = sleep(RETRY_PAUSE), if !is_done => {}
         }
@@ -197,7 +143,7 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
         if let Some(space) = dir.total_bytes.zip(dir.usable_bytes) {
             (entry.total_bytes, entry.usable_bytes) = space;
         }
-        entry.is_open |= !(dir.cordoned || dir.full || dir.stalled);
+        entry.is_open |= !(dir.cordoned || dir.is_impaired());
     }
     found.into_values().collect()
 }
@@ -207,7 +153,6 @@ fn usage(
     dirs: &[LogDirInfo],
     devices: &[Option<u64>],
     samples: &Samples,
-    peers: Peers,
 ) -> Usage {
     let disks = file_systems(dirs, devices);
     let mut topics = BTreeMap::<_, Vec<_>>::new();
@@ -229,7 +174,6 @@ fn usage(
         largest_free_bytes: usable(true).max().unwrap_or(0),
         has_failed_disk: dirs.iter().any(|dir| dir.failed),
         topics: topics.into_iter().collect(),
-        peers,
     }
 }
 
@@ -243,7 +187,7 @@ fn is_alike(one: &Usage, other: &Usage) -> bool {
         ]
     };
     let is_near = |(one, other): (u64, u64)| one.abs_diff(other) < step && (one > 0) == (other > 0);
-    (one.total_bytes, &one.topics, &one.peers) == (other.total_bytes, &other.topics, &other.peers)
+    (one.total_bytes, &one.topics) == (other.total_bytes, &other.topics)
         && one.has_failed_disk == other.has_failed_disk
         && free(one).into_iter().zip(free(other)).all(is_near)
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ReplicaCondition;
 
-fn report(site: &mut Site, broker: i32, id: PartitionId, condition: ReplicaCondition) {
+pub(super) fn report(site: &mut Site, broker: i32, id: PartitionId, condition: ReplicaCondition) {
     let seen = vec![(id.partition, site.world.record(id).partition_epoch())];
     site.world.apply(Command::ReportReplicas {
         broker_id: BrokerId(broker),

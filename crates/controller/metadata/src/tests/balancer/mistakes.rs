@@ -156,21 +156,20 @@ fn p57_a_start_without_its_disk_neither_ends_a_decommission_nor_lets_the_disk_re
 }
 
 #[test]
-fn a_broker_that_most_others_cannot_reach_gets_no_replica() {
+fn a_broker_that_no_other_reaches_gets_no_replica() {
     let mut site = Site::new(3, 8);
     site.world.start(4);
     site.flag(3, Decommissioning, true);
-    site.reaches = |_, to| (to != 4).then_some(true);
+    site.reaches = |_, to| to != 4;
     let (status, has_proposed) = site.round();
     assert!(!has_proposed && status.totals.blocked == 0, "{status:?}");
 
-    site.reaches = |from, to| Some(to != 4 || from == 1);
     let status = site.settle(60 * MINUTE);
     assert_eq!((site.held(4), status.totals.blocked), (0, 8));
     assert_eq!(status.brokers[3].conditions, [BrokerCondition::Unreachable]);
     assert!(status.waiting.unwrap().contains("cannot reach broker 4"));
 
-    site.reaches = |from, _| Some(from != 1);
+    site.reaches = |from, _| from != 1;
     site.settle(Duration::ZERO);
     assert_eq!(site.held(4), 8);
 }
