@@ -6,50 +6,47 @@
 
 use std::sync::Arc;
 
-use ottla_link::MetadataCache;
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::PartitionId;
 
 use crate::{
     api::{Acks, NotServed, ProduceEntry, ProduceError},
     append_condition::AppendCondition,
-    completion::{Completion, Resend, Ticket},
-    mailbox::{ProduceInput, Router},
+    bypass::Bypass,
+    completion::{Completion, PendingBatch, Resend, Ticket},
+    mailbox::ProduceInput,
     metrics::BrokerMetrics,
+    rejected::{BatchSequence, BatchTarget},
     view::PartitionRegistry,
 };
 
 /// Broker state needed to route produce batches to shards.
 pub(crate) struct Admission<'a> {
-    pub(crate) broker_id: BrokerId,
     pub(crate) closing: bool,
     pub(crate) registry: &'a PartitionRegistry,
-    pub(crate) image: &'a MetadataCache,
-    pub(crate) router: &'a Router,
+    pub(crate) bypass: &'a Bypass,
     pub(crate) metrics: &'a BrokerMetrics,
 }
 
 impl Admission<'_> {
     /// Enqueues each batch in its shard's mailbox, or fails it immediately.
     pub(crate) fn admit(&self, entries: Vec<ProduceEntry>, acks: Acks) -> Arc<Completion> {
-        let completion = Completion::new(entries.len());
+        let completion = Completion::new(entries.iter().map(pending));
+        let router = &self.bypass.router;
         let mut by_shard: Vec<Vec<ProduceInput>> = Vec::new();
-        by_shard.resize_with(self.router.all().len(), Vec::new);
+        by_shard.resize_with(router.all().len(), Vec::new);
         for (slot, entry) in entries.into_iter().enumerate() {
             let rejection = if self.closing {
                 Some(ProduceError::ShuttingDown)
             } else {
-                self.check_assignment(entry.id)
+                (self.check_assignment(entry.id)).or_else(|| self.check_shard(&entry))
             };
             if let Some(error) = rejection {
                 self.metrics.failed_produce_requests.inc();
                 completion.complete(slot, Err(error));
                 continue;
             }
-            let resend = match entry.condition {
-                AppendCondition::None if entry.header.producer_id < 0 => Resend::Duplicates,
-                _ => Resend::Harmless,
-            };
-            by_shard[self.router.shard_of(entry.id)].push(ProduceInput {
+            let resend = pending(&entry).resend;
+            by_shard[router.shard_of(entry.id)].push(ProduceInput {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
@@ -66,7 +63,7 @@ impl Admission<'_> {
             if produces.is_empty() {
                 continue;
             }
-            if let Err(rejected) = self.router.mailbox(shard).admit(produces) {
+            if let Err(rejected) = router.mailbox(shard).admit(produces) {
                 self.metrics.throttled_produces.add_len(rejected.len());
                 for produce in rejected {
                     produce.ticket.complete(Err(ProduceError::Throttled));
@@ -83,29 +80,54 @@ impl Admission<'_> {
         if self.registry.contains(id) {
             return None;
         }
-        let image = self.image.load();
+        let image = self.bypass.image.load();
         let assigned = image.partition(id);
-        let elsewhere = assigned.is_some_and(|record| !record.replicas().contains(&self.broker_id));
+        let elsewhere = assigned.is_some_and(|record| !record.replicas().contains(&self.bypass.broker_id));
         elsewhere.then(|| NotServed::not_hosted(&image, id).into())
+    }
+
+    /// Returns the error that the partition's shard would, if it were not blocked.
+    fn check_shard(&self, entry: &ProduceEntry) -> Option<ProduceError> {
+        let error = self.bypass.check(entry.id).err()?;
+        if let Some(batch) = BatchSequence::new(&entry.header) {
+            let is_known = error != NotServed::UnknownPartition;
+            let mailbox = self.bypass.router.of(entry.id);
+            mailbox.post_rejected(BatchTarget::Id(entry.id), batch, is_known);
+        }
+        Some(error.into())
+    }
+}
+
+fn pending(entry: &ProduceEntry) -> PendingBatch {
+    let resend = match entry.condition {
+        AppendCondition::None if entry.header.producer_id < 0 => Resend::Duplicates,
+        _ => Resend::Harmless,
+    };
+    PendingBatch {
+        id: entry.id,
+        resend,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::{PartitionIndex, TopicId};
+    use ottla_types::{BrokerId, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::mailbox::Mailbox;
+    use crate::mailbox::{Mailbox, Router};
 
     #[test]
     fn p8_batches_for_unknown_partitions_reach_the_shard() {
         let mailbox = Arc::new(Mailbox::new(1 << 20, 100));
         let admission = Admission {
-            broker_id: BrokerId(1),
             closing: false,
             registry: &PartitionRegistry::default(),
-            image: &MetadataCache::default(),
-            router: &Router::new(vec![Arc::clone(&mailbox)]),
+            bypass: &Bypass {
+                broker_id: BrokerId(1),
+                clock: crate::clock::Clock::system(),
+                image: Default::default(),
+                router: Arc::new(Router::new(vec![Arc::clone(&mailbox)])),
+            },
             metrics: &BrokerMetrics::default(),
         };
         let header = crate::testing::any_header();

@@ -21,12 +21,14 @@ use ottla_types::PartitionId;
 
 use crate::{
     api::BrokerState,
+    bypass::Bypass,
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
     disk::{Disk, Disks},
     disk_faults,
     env::{Env, Peers},
+    gauges::Gauges,
     handle::{BrokerHandle, Shared},
     journal,
     link_host::new_link,
@@ -110,7 +112,7 @@ impl Parts {
         });
         let disks: Arc<Disks> = Arc::new(disks.collect());
         let unfinished_moves = log_dirs::prepare(&disks);
-        let gauges = Arc::default();
+        let gauges = Arc::new(Gauges::new(config.shard_count()));
         let link = new_link(
             &config,
             &settings,
@@ -140,7 +142,14 @@ impl Parts {
             Arc::clone(&router),
             settings.load().cleaner,
         );
+        let bypass = Arc::new(Bypass {
+            broker_id: config.broker_id,
+            clock: platform.clock.clone(),
+            image: link.metadata().clone(),
+            router: Arc::clone(&router),
+        });
         let shared = Arc::new(Shared {
+            bypass,
             clock: platform.clock,
             metrics: Arc::default(),
             image: link.metadata().clone(),
@@ -246,7 +255,10 @@ impl Parts {
             ]);
         }
         let disks = || Arc::clone(&self.disks);
-        tasks.push(Task::vital("shard_probe", vitals::watch_shards(shared())));
+        for shard in 0..self.shared.router.all().len() {
+            let probe = vitals::watch_shard(shared(), shard);
+            tasks.push(Task::vital("shard_probe", probe));
+        }
         let pings = vitals::watch_links(shared(), Arc::clone(&self.peers.fetchers));
         tasks.push(Task::vital("peer_pings", pings));
         for disk in self.disks.iter() {

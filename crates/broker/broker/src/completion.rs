@@ -1,12 +1,8 @@
 //! Collects the per-partition results of one produce request.
 //!
-//! Shards fill one slot per batch, and the last result wakes the request's task. At the deadline,
-//! batches without a result time out with an unknown outcome (P-7). Their appends are not
-//! cancelled.
+//! Shards fill one slot per batch, and the last result wakes the request's task.
 
 use std::{
-    future::Future,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -15,18 +11,41 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep};
 
-use crate::{
-    api::{Acks, ProduceError, Produced},
-    clock::Clock,
-};
+use ottla_types::PartitionId;
+
+use crate::api::{Acks, ProduceError, Produced};
 
 pub(crate) type ProduceResult = Result<Produced, ProduceError>;
 
+/// A batch without a result.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingBatch {
+    pub(crate) id: PartitionId,
+    pub(crate) resend: Resend,
+}
+
+#[cfg(test)]
+impl PendingBatch {
+    pub(crate) fn any() -> PendingBatch {
+        let id = PartitionId {
+            topic_id: ottla_types::TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+            partition: ottla_types::PartitionIndex(0),
+        };
+        let resend = Resend::Harmless;
+        PendingBatch { id, resend }
+    }
+}
+
+#[derive(Debug)]
+enum Slot {
+    Pending(PendingBatch),
+    Done(ProduceResult),
+}
+
 #[derive(Debug)]
 struct Slots {
-    results: Vec<Option<ProduceResult>>,
+    results: Vec<Slot>,
     missing: usize,
     waker: Option<Waker>,
 }
@@ -39,10 +58,10 @@ pub(crate) struct Completion {
 }
 
 impl Completion {
-    pub(crate) fn new(count: usize) -> Arc<Completion> {
+    pub(crate) fn new(batches: impl ExactSizeIterator<Item = PendingBatch>) -> Arc<Completion> {
         let slots = Slots {
-            results: vec![None; count],
-            missing: count,
+            missing: batches.len(),
+            results: batches.map(Slot::Pending).collect(),
             waker: None,
         };
         Arc::new(Completion {
@@ -57,11 +76,11 @@ impl Completion {
         let Some(empty) = slots
             .results
             .get_mut(slot)
-            .filter(|result| result.is_none())
+            .filter(|result| matches!(result, Slot::Pending(_)))
         else {
             return;
         };
-        *empty = Some(result);
+        *empty = Slot::Done(result);
         slots.missing -= 1;
         if slots.missing == 0
             && let Some(waker) = slots.waker.take()
@@ -71,13 +90,46 @@ impl Completion {
         }
     }
 
+    /// Completes the pending batches for which `error` returns one. Only the request's task may call
+    /// this, because it is not woken.
+    pub(crate) fn fail_pending(&self, error: impl Fn(PendingBatch) -> Option<ProduceError>) {
+        let Slots {
+            results, missing, ..
+        } = &mut *self.slots.lock();
+        for slot in results {
+            if let Slot::Pending(batch) = *slot
+                && let Some(error) = error(batch)
+            {
+                *slot = Slot::Done(Err(error));
+                *missing -= 1;
+            }
+        }
+    }
+
+    /// Is ready once every batch has a result.
+    pub(crate) fn poll_done(&self, context: &Context<'_>) -> Poll<()> {
+        let mut slots = self.slots.lock();
+        if slots.missing == 0 {
+            return Poll::Ready(());
+        }
+        slots.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Takes the results. Batches without one have timed out.
+    pub(crate) fn take(&self) -> Vec<ProduceResult> {
+        let results = std::mem::take(&mut self.slots.lock().results);
+        let result = |slot| match slot {
+            Slot::Pending(_) => Err(ProduceError::TimedOut),
+            Slot::Done(result) => result,
+        };
+        results.into_iter().map(result).collect()
+    }
+
     #[cfg(test)]
     pub(crate) fn take_if_done(&self) -> Option<Vec<ProduceResult>> {
-        let mut slots = self.slots.lock();
-        if slots.missing > 0 {
-            return None;
-        }
-        Some(slots.results.drain(..).flatten().collect())
+        let is_done = self.slots.lock().missing == 0;
+        is_done.then(|| self.take())
     }
 
     /// Marks the request as timed out or cancelled, so that shards can stop tracking it.
@@ -91,7 +143,7 @@ impl Completion {
 }
 
 /// What happens if the writer of a stored batch gets an error and sends the batch again.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Resend {
     /// Its sequence number or its append condition protects the log.
     Harmless,
@@ -109,89 +161,5 @@ pub(crate) struct Ticket {
 impl Ticket {
     pub(crate) fn complete(self, result: ProduceResult) {
         self.completion.complete(self.slot, result);
-    }
-}
-
-/// A future that yields one result per produced batch, in request order. Dropping it does not
-/// cancel the appends.
-#[must_use = "await the future to get the produce results"]
-pub struct ProduceFuture {
-    completion: Arc<Completion>,
-    clock: Clock,
-    deadline: Instant,
-    sleep: Option<Pin<Box<Sleep>>>,
-}
-
-impl ProduceFuture {
-    pub(crate) fn new(
-        completion: Arc<Completion>,
-        clock: Clock,
-        deadline: Instant,
-    ) -> ProduceFuture {
-        ProduceFuture {
-            completion,
-            clock,
-            deadline,
-            sleep: None,
-        }
-    }
-
-    fn take(&self, default_error: &ProduceError) -> Vec<ProduceResult> {
-        let results = std::mem::take(&mut self.completion.slots.lock().results);
-        results
-            .into_iter()
-            .map(|a| a.unwrap_or_else(|| Err(default_error.clone())))
-            .collect()
-    }
-}
-
-impl Future for ProduceFuture {
-    type Output = Vec<ProduceResult>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Vec<ProduceResult>> {
-        let this = &mut *self;
-        let mut slots = this.completion.slots.lock();
-        if slots.missing == 0 {
-            drop(slots);
-            return Poll::Ready(this.take(&ProduceError::TimedOut));
-        }
-        slots.waker = Some(context.waker().clone());
-        drop(slots);
-        let deadline = this.deadline;
-        let expired = if let Clock::Driven(clock) = &this.clock {
-            clock.poll_deadline(deadline, context)
-        } else {
-            let timer = || Box::pin(tokio::time::sleep_until(deadline));
-            this.sleep.get_or_insert_with(timer).as_mut().poll(context)
-        };
-        expired.map(|()| this.take(&ProduceError::TimedOut))
-    }
-}
-
-impl Drop for ProduceFuture {
-    fn drop(&mut self) {
-        self.completion.abandon();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn batches_without_a_result_time_out_at_the_deadline() {
-        let completion = Completion::new(2);
-        let deadline = Instant::now() + Duration::from_millis(20);
-        let result = ProduceFuture::new(Arc::clone(&completion), Clock::system(), deadline);
-        completion.complete(1, Err(ProduceError::NoSpace));
-        completion.complete(1, Err(ProduceError::Storage));
-        assert_eq!(
-            result.await,
-            vec![Err(ProduceError::TimedOut), Err(ProduceError::NoSpace)]
-        );
-        assert!(completion.is_abandoned());
-        completion.complete(0, Err(ProduceError::Storage));
     }
 }

@@ -42,6 +42,9 @@ impl BrokerHandle {
         leader_epoch: LeaderEpoch,
         deadline: Instant,
     ) -> bool {
+        if self.shared.bypass.check(id).is_err() {
+            return false;
+        }
         let (reply, answer) = oneshot::channel();
         self.shared.router.of(id).post(Input::Confirm {
             id,

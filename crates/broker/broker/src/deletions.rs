@@ -31,6 +31,8 @@ impl BrokerHandle {
         if self.image().mirrored.contains_key(&id.topic_id) {
             return Err(DeleteRecordsError::ReadOnly);
         }
+        let bypass = &self.shared.bypass;
+        bypass.check(id)?;
         let trimmed = self.trim_remote(id, before, deadline).await?;
         let (reply, response) = oneshot::channel();
         let input = DeleteRecordsInput {
@@ -39,7 +41,8 @@ impl BrokerHandle {
             reply,
         };
         self.shared.router.of(id).post(Input::DeleteRecords(input));
-        match self.shared.clock.timeout_at(deadline, response).await {
+        let response = self.shared.clock.timeout_at(deadline, response);
+        match bypass.wait(response, || bypass.check(id)).await? {
             Ok(Ok(Ok(low_watermark))) => Ok(trimmed.unwrap_or(low_watermark)),
             Ok(Ok(Err(error))) => Err(self.unless_removed(id, error)),
             // The shard dropped the request: it has stopped or no longer hosts the partition.
@@ -64,7 +67,12 @@ impl BrokerHandle {
             .router
             .of(id)
             .post(Input::DescribeProducers { id, reply });
-        let producers = response.await.map_err(|_| self.not_hosted(id))?;
+        let give_up = || match self.shared.router.is_blocked(id) {
+            true => Err(DescribeProducersError::Storage),
+            false => Ok(()),
+        };
+        let response = self.shared.bypass.wait(response, give_up).await?;
+        let producers = response.map_err(|_| self.not_hosted(id))?;
         producers.ok_or(DescribeProducersError::Storage)
     }
 }

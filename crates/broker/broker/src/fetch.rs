@@ -8,6 +8,7 @@
 //! The limit is taken from the view before the file is read.
 
 pub(crate) mod ranges;
+mod pool;
 mod reading;
 mod redirect;
 mod remote;
@@ -32,6 +33,7 @@ use crate::{
         FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource, FetchedPartition,
         FetchedRecords, Isolation, NotServed, Reader, ReplicaRole,
     },
+    bypass::Bypass,
     confirm::CONFIRMATION_WAIT,
     handle::BrokerHandle,
     view::{PartitionHandle, View, Waiter},
@@ -232,7 +234,7 @@ impl BrokerHandle {
             .iter()
             .zip(handles)
             .map(|(partition, handle)| match handle {
-                Some(handle) => plan(request, partition, handle),
+                Some(handle) => plan(&self.shared.bypass, request, partition, handle),
                 None => ReadPlan::Done(Err(self.not_hosted(partition.id).into())),
             })
             .collect();
@@ -248,7 +250,7 @@ impl BrokerHandle {
             )
         });
         let Read { results, has_more } = if readable {
-            self.read(request, plans).await
+            self.read(request, handles, plans).await
         } else {
             Read {
                 results: plans.into_iter().map(ReadPlan::without_records).collect(),
@@ -274,7 +276,7 @@ impl BrokerHandle {
     }
 
     /// Reads the partitions that have data, in request order, within the request's byte limit.
-    async fn read(&self, request: &FetchRequest, plans: Vec<ReadPlan>) -> Read {
+    async fn read(&self, request: &FetchRequest, handles: &[Option<Arc<PartitionHandle>>], plans: Vec<ReadPlan>) -> Read {
         let limits = ReadLimits::new(request);
         let mode = if matches!(request.reader, Reader::LocalReplica) {
             ReadMode::Copied
@@ -283,13 +285,8 @@ impl BrokerHandle {
         } else {
             ReadMode::Ranges
         };
-        let count = plans.len();
-        let job = move || reading::read_all(&plans, &limits, mode);
-        let read = self.shared.io_pool.run(job).await.flatten();
-        read.unwrap_or_else(|| Read {
-            results: (0..count).map(|_| Err(FetchError::ShuttingDown)).collect(),
-            has_more: false,
-        })
+        self.read_on_pool(request, handles, plans, limits, mode)
+            .await
     }
 }
 
@@ -304,7 +301,13 @@ impl ReadPlan {
     }
 }
 
-fn plan(request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> ReadPlan {
+fn plan(bypass: &Bypass, request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> ReadPlan {
+    // A blocked shard renews no view, so a consumer could wait here in vain, also at a follower.
+    if let Err(error) = bypass.check(partition.id)
+        && matches!(request.reader, Reader::Consumer { .. } | Reader::LeaderConsumer)
+    {
+        return ReadPlan::Done(Err(error.into()));
+    }
     let view = handle.view.load();
     match check(&view, request, partition) {
         Err(error) => ReadPlan::Done(Err(error)),
@@ -328,7 +331,7 @@ pub(crate) fn fetch_now(
     let Some(handle) = shared.registry.get(partition.id) else {
         return Err(NotServed::not_hosted(&shared.image.load(), partition.id).into());
     };
-    let mut plans = vec![plan(request, partition, &handle)];
+    let mut plans = vec![plan(&shared.bypass, request, partition, &handle)];
     if let ReadPlan::Remote { view, chunk, .. } = &mut plans[0] {
         let read = broker.read_remote(partition.id, view, partition.offset);
         *chunk = read.now_or_never().transpose()?;

@@ -13,21 +13,19 @@ use ottla_types::{BrokerId, MonotonicMs};
 use crate::disk::{Disks, PROBE_INTERVAL_MS};
 
 pub(crate) struct Gauges {
-    pub(crate) shards: Mutex<Gauge>,
+    pub(crate) shards: Vec<Mutex<Gauge>>,
     /// One for each broker that is being pinged.
     pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,
 }
 
-impl Default for Gauges {
-    fn default() -> Gauges {
+impl Gauges {
+    pub(crate) fn new(shards: usize) -> Gauges {
         Gauges {
-            shards: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
+            shards: Vec::from_iter((0..shards).map(|_| Mutex::new(Gauge::new(PROBE_INTERVAL_MS)))),
             links: Mutex::default(),
         }
     }
-}
 
-impl Gauges {
     pub(crate) fn read(&self, disks: &Disks, now: MonotonicMs) -> Vitals {
         let working = disks.iter().filter(|disk| !disk.log_dir.failed());
         let disks = working.map(|disk| DiskReading {
@@ -35,9 +33,11 @@ impl Gauges {
             path: disk.log_dir.path().display().to_string(),
             reading: disk.reading(now),
         });
+        let shards = self.shards.iter().map(|gauge| gauge.lock().read(now));
+        let slowest = shards.max_by_key(|reading| (reading.waiting_ms, reading.typical_ms()));
         let mut vitals = Vitals {
             disks: disks.collect(),
-            shards: self.shards.lock().read(now),
+            shards: slowest.unwrap_or_default(),
             links: BTreeMap::new(),
         };
         for (peer, gauge) in self.links.lock().iter() {

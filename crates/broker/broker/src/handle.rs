@@ -26,14 +26,15 @@ use crate::{
         Acks, BrokerState, ListOffsetsError, NotServed, ProduceEntry, ReplicaRole, ReplicaStatus,
     },
     append_condition::VerificationGuard,
+    bypass::Bypass,
     cleaner::Cleaner,
     clock::Clock,
-    completion::ProduceFuture,
     config::BrokerConfig,
     disk::{Disk, Disks},
     disk_choice::DiskChoice,
     mailbox::{Input, Router},
     metrics::{BrokerMetrics, MetricsSnapshot},
+    produce_future::ProduceFuture,
     rejected::{BatchSequence, BatchTarget},
     replica_fetcher::Fetchers,
     scrub_status::{DamagedReplica, ScrubStatus, Scrubbing},
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) state: AtomicU8,
     pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) router: Arc<Router>,
+    pub(crate) bypass: Arc<Bypass>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cleaner: Arc<Cleaner>,
     /// Limits concurrent timestamp lookups, so that they cannot occupy all I/O threads and starve
@@ -237,6 +239,7 @@ impl BrokerHandle {
         let Some(handle) = self.shared.registry.get(id) else {
             return Err(self.not_hosted(id).into());
         };
+        self.shared.bypass.check(id)?;
         let view = handle.view.load();
         if view.failed {
             return Err(self.unless_removed(id, ListOffsetsError::Storage));
@@ -248,6 +251,7 @@ impl BrokerHandle {
     pub fn leads(&self, id: PartitionId) -> bool {
         self.replica_status(id)
             .is_some_and(|status| status.role == crate::ReplicaRole::Leader)
+            && self.shared.bypass.check(id).is_ok()
     }
 
     /// Records a batch that the caller rejected with a retriable error, so that the producer's later
@@ -296,16 +300,14 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> ProduceFuture {
         let admission = Admission {
-            broker_id: self.broker_id(),
             closing: self.state() == BrokerState::ShuttingDown,
             registry: &self.shared.registry,
-            image: &self.shared.image,
-            router: &self.shared.router,
+            bypass: &self.shared.bypass,
             metrics: &self.shared.metrics,
         };
         ProduceFuture::new(
             admission.admit(entries, acks),
-            self.shared.clock.clone(),
+            Arc::clone(&self.shared.bypass),
             deadline,
         )
     }

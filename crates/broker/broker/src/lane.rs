@@ -75,7 +75,6 @@ impl Lane {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().closed
     }

@@ -10,10 +10,12 @@
 
 mod input;
 mod router;
+mod shed;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     future::poll_fn,
+    sync::atomic::AtomicBool,
     task::Poll,
     time::{Duration, Instant},
 };
@@ -81,6 +83,8 @@ pub(crate) struct Mailbox {
     relay: Notify,
     produce_bytes_max: usize,
     produce_entries_max: usize,
+    /// See [`Router::mark_blocked`].
+    is_blocked: AtomicBool,
 }
 
 impl Mailbox {
@@ -91,6 +95,7 @@ impl Mailbox {
             relay: Notify::new(),
             produce_bytes_max,
             produce_entries_max,
+            is_blocked: AtomicBool::new(false),
         }
     }
 
@@ -255,6 +260,12 @@ impl Mailbox {
         }
     }
 
+    /// Drops the queued messages that a blocked shard can do without.
+    pub(crate) fn shed(&self) {
+        let removed = shed::shed(&mut self.state.lock().batch.inputs);
+        drop(removed);
+    }
+
     /// Takes all queued messages without waiting.
     pub(crate) fn take(&self) -> Batch {
         self.state.lock().take()
@@ -288,7 +299,7 @@ mod tests {
     use super::*;
     use crate::{
         api::Acks,
-        completion::{Completion, Ticket},
+        completion::{Completion, PendingBatch, Ticket},
     };
 
     fn produce(bytes: usize) -> ProduceInput {
@@ -304,7 +315,7 @@ mod tests {
             ticket: Ticket {
                 resend: crate::completion::Resend::Harmless,
                 acks: Acks::All,
-                completion: Completion::new(1),
+                completion: Completion::new([PendingBatch::any()].into_iter()),
                 slot: 0,
             },
         }

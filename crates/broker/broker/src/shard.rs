@@ -251,6 +251,7 @@ impl Shard {
             Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
             Input::LinkUp { leader } => self.with_all(|p, env| p.on_link_up(env, now, leader)),
             Input::LinkDown { leader } => self.with_all(|p, _| p.on_link_down(leader)),
+            Input::FramesLost => self.with_all(|p, env| p.on_frames_lost(env, now)),
             Input::Flushed { id, done, micros } => {
                 self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
             }

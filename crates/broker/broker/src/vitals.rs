@@ -3,20 +3,6 @@
 
 mod disks;
 mod links;
+mod shards;
 
-use std::{sync::Arc, time::Duration};
-
-use crate::{disk::PROBE_INTERVAL_MS, handle::Shared};
-
-pub(crate) use {disks::watch_disk, links::watch_links};
-
-/// Measures how long the shards take to handle a message.
-pub(crate) async fn watch_shards(shared: Arc<Shared>) {
-    let (clock, gauge) = (&shared.clock, &shared.gauges.shards);
-    loop {
-        gauge.lock().begin(clock.now());
-        shared.wait_for_shards().await;
-        gauge.lock().end(clock.now());
-        clock.sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
-    }
-}
+pub(crate) use {disks::watch_disk, links::watch_links, shards::watch_shard};

@@ -92,6 +92,11 @@ impl WorkerPool {
         self.inner.queue.lock().jobs.pop_front()
     }
 
+    /// Returns whether a job waits for a thread.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.inner.queue.lock().jobs.is_empty()
+    }
+
     pub(crate) fn run_inline(&self) {
         self.inner.queue.lock().inline = true;
     }

@@ -421,6 +421,13 @@ impl Replica {
         }
     }
 
+    /// Forgets every stream, after changes of their state were missed.
+    pub fn on_all_links_down(&mut self) {
+        while let Some(leader) = self.links.pop_first() {
+            self.on_link_down(leader);
+        }
+    }
+
     /// Decides how to handle a frame from the leader. `epochs` is the local leader epoch history.
     pub fn on_frame(
         &mut self,

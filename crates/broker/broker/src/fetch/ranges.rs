@@ -65,6 +65,7 @@ impl BrokerHandle {
         if view.failed {
             return Err(self.unless_removed(id, FetchError::Storage));
         }
+        self.shared.bypass.check(handle.id)?;
         view.check_leader(None)?;
         let end = match isolation {
             Isolation::ReadUncommitted => view.high_watermark,

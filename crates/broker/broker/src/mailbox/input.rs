@@ -216,6 +216,8 @@ pub(crate) enum Input {
     LinkDown {
         leader: BrokerId,
     },
+    /// Frames and changes of links were dropped while the shard was blocked.
+    FramesLost,
     Flushed {
         id: PartitionId,
         done: Box<FlushDone>,

@@ -1,6 +1,9 @@
 //! Maps each partition to the mailbox of the shard that owns it.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use ottla_types::PartitionId;
 
@@ -8,11 +11,42 @@ use super::{Input, Mailbox};
 
 pub(crate) struct Router {
     mailboxes: Vec<Arc<Mailbox>>,
+    /// The number of blocked shards.
+    blocked: AtomicUsize,
+}
+
+/// Marks a shard as blocked until it is dropped.
+pub(crate) struct Blocked<'a>(&'a Router, &'a Mailbox);
+
+impl Drop for Blocked<'_> {
+    fn drop(&mut self) {
+        self.1.is_blocked.store(false, Ordering::SeqCst);
+        self.0.blocked.fetch_sub(1, Ordering::SeqCst);
+    }
 }
 
 impl Router {
     pub(crate) fn new(mailboxes: Vec<Arc<Mailbox>>) -> Router {
-        Router { mailboxes }
+        let blocked = AtomicUsize::new(0);
+        Router { mailboxes, blocked }
+    }
+
+    /// Records that the shard of `mailbox` has stopped handling messages.
+    pub(crate) fn mark_blocked<'a>(&'a self, mailbox: &'a Mailbox) -> Blocked<'a> {
+        mailbox.is_blocked.store(true, Ordering::SeqCst);
+        self.blocked.fetch_add(1, Ordering::SeqCst);
+        Blocked(self, mailbox)
+    }
+
+    #[inline]
+    pub(crate) fn has_blocked_shard(&self) -> bool {
+        self.blocked.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns whether the shard that owns the partition is blocked.
+    #[inline]
+    pub(crate) fn is_blocked(&self, id: PartitionId) -> bool {
+        self.has_blocked_shard() && self.of(id).is_blocked.load(Ordering::SeqCst)
     }
 
     pub(crate) fn shard_of(&self, id: PartitionId) -> usize {

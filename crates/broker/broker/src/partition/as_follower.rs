@@ -33,6 +33,17 @@ impl Partition {
         self.replica.on_link_down(leader);
     }
 
+    /// Subscribes again, as after a broken stream.
+    pub(crate) fn on_frames_lost(&mut self, env: &Env, now: Now) {
+        // A link that the replica has seen come up may have gone down since.
+        self.replica.on_all_links_down();
+        if let Some(leader) = self.follower.leader()
+            && env.peers.fetchers.is_up(leader)
+        {
+            self.on_link_up(env, now, leader);
+        }
+    }
+
     pub(super) fn subscribe(
         &mut self,
         env: &Env,

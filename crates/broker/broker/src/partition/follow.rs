@@ -32,6 +32,10 @@ pub(super) struct FollowerState {
 }
 
 impl FollowerState {
+    pub(super) fn leader(&self) -> Option<BrokerId> {
+        self.leader
+    }
+
     pub(super) fn follows(&self, leader: BrokerId) -> bool {
         self.leader == Some(leader)
     }

@@ -153,7 +153,8 @@ impl Partition {
                 info!(%topic, %partition, %leader_epoch, %start, "continuing as leader in a new epoch");
             }
             Effect::LeadershipEnded => {
-                self.produces.on_leadership_ended(now.at);
+                let is_demoted = self.metadata.is_demoted || self.disk().space.is_demoted();
+                self.produces.on_leadership_ended(now.at, is_demoted);
                 self.stop_leading(&ProduceError::OutcomeUnknown);
             }
             Effect::BecameFollower {

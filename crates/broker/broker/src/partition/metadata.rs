@@ -28,6 +28,8 @@ pub(super) struct Metadata {
     pub(super) is_electable: bool,
     /// Whether this replica may serve consumers as a follower.
     pub(super) may_serve: bool,
+    /// Whether this broker is demoted.
+    pub(super) is_demoted: bool,
     /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
     pub(super) is_internal: bool,
     pub(super) inheritance: Inheritance,
@@ -58,6 +60,7 @@ impl Metadata {
             (record.isr().len() == 1 || is_still_out) && image.level() < Level::V2;
         self.is_electable = record.is_complete_on(local);
         self.may_serve = may_serve(image, record, local);
+        self.is_demoted = (image.broker(local)).is_some_and(|own| own.demotion().is_some());
         let mirror = image.mirror_bounds(handle.id);
         self.inheritance.update(record, mirror);
     }

@@ -143,10 +143,10 @@ impl PendingProduces {
     }
 
     /// Like [`PendingProduces::abort`], but keeps the appended batches that a retry would store twice.
-    pub(super) fn on_leadership_ended(&mut self, now: MonotonicMs) {
+    pub(super) fn on_leadership_ended(&mut self, now: MonotonicMs, is_demoted: bool) {
         for batch in std::mem::take(&mut self.waiting) {
             match batch.ticket.resend {
-                Resend::Duplicates => self.undecided.push(batch, now),
+                Resend::Duplicates => self.undecided.push(batch, now, is_demoted),
                 Resend::Harmless => self.waiting.push_back(batch),
             }
         }

@@ -16,6 +16,8 @@ use crate::{
 
 /// The longest wait for an outcome. The producer's later requests wait behind this one.
 const WAIT_MS: u64 = 5_000;
+/// The same on a demoted replica, which may never hear from the new leader (P-66).
+const DEMOTED_WAIT_MS: u64 = 800;
 
 /// An appended acks=all batch that waits for the high watermark.
 pub(super) struct WaitingProduce {
@@ -30,8 +32,7 @@ pub(super) struct UndecidedBatches(Vec<Undecided>);
 
 struct Undecided {
     batch: WaitingProduce,
-
-    since: MonotonicMs,
+    until: MonotonicMs,
 }
 
 impl UndecidedBatches {
@@ -39,8 +40,9 @@ impl UndecidedBatches {
         self.0.is_empty()
     }
 
-    pub(super) fn push(&mut self, batch: WaitingProduce, since: MonotonicMs) {
-        self.0.push(Undecided { batch, since });
+    pub(super) fn push(&mut self, batch: WaitingProduce, now: MonotonicMs, is_demoted: bool) {
+        let until = now.plus_ms(if is_demoted { DEMOTED_WAIT_MS } else { WAIT_MS });
+        self.0.push(Undecided { batch, until });
     }
 
     /// Answers the batches that are committed, replaced or overdue. `epoch_at` returns the leader
@@ -57,7 +59,7 @@ impl UndecidedBatches {
                 || active(Mutant::ReplacedBatchAcknowledged);
             if is_in_log && undecided.batch.end_offset <= high_watermark {
                 undecided.batch.ticket.complete(Ok(produced));
-            } else if is_in_log && now.ms_since(undecided.since) < WAIT_MS {
+            } else if is_in_log && now < undecided.until {
                 self.0.push(undecided);
             } else {
                 undecided

@@ -1,0 +1,87 @@
+//! Keeps the mailbox of a blocked shard small, however long the shard stays blocked.
+//!
+//! # Invariant
+//! To the shard, the result is like a network that lost frames and a late metadata snapshot.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_metadata::Changed;
+use ottla_types::{BrokerId, PartitionId};
+
+use super::input::Input;
+
+/// Of the inputs with one key, only the last matters.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Subscribe(PartitionId, BrokerId),
+    Unsubscribe(PartitionId, BrokerId),
+    Credit(PartitionId, BrokerId),
+    SpaceChanged,
+}
+
+/// Merges and removes inputs. Returns those removed, which must not be dropped under a lock.
+pub(super) fn shed(inputs: &mut Vec<Input>) -> Vec<Input> {
+    let mut removed = merge_images(inputs);
+    // Frames hold flow-control credit that the partitions of other shards need.
+    let from_leaders = inputs.extract_if(.., |input| {
+        matches!(
+            input,
+            Input::Frames(_) | Input::LinkUp { .. } | Input::LinkDown { .. } | Input::FramesLost
+        )
+    });
+    let count = removed.len();
+    removed.extend(from_leaders);
+    if removed.len() > count {
+        inputs.push(Input::FramesLost);
+    }
+    let mut seen = BTreeSet::new();
+    inputs.reverse();
+    removed.extend(inputs.extract_if(.., |input| {
+        is_abandoned(input) || key(input).is_some_and(|key| !seen.insert(key))
+    }));
+    inputs.reverse();
+    removed
+}
+
+/// Puts the last image in the place of the first, so that no input is handled on an older one.
+fn merge_images(inputs: &mut Vec<Input>) -> Vec<Input> {
+    let is_image = |input: &Input| matches!(input, Input::Image { .. });
+    let Some(first) = inputs.iter().position(is_image) else {
+        return Vec::new();
+    };
+    let mut later = Vec::from_iter(inputs.extract_if(first + 1.., |input| is_image(input)));
+    if let Some(Input::Image { settings, .. }) = later.pop() {
+        let changed = Arc::new(Changed {
+            all: true,
+            brokers: true,
+            configs: true,
+            ..Changed::default()
+        });
+        let merged = Input::Image { settings, changed };
+        later.push(std::mem::replace(&mut inputs[first], merged));
+    }
+    later
+}
+
+fn key(input: &Input) -> Option<Key> {
+    match input {
+        Input::Subscribe(input) => Some(Key::Subscribe(input.id, input.report.broker_id)),
+        Input::Unsubscribe { id, follower, .. } => Some(Key::Unsubscribe(*id, *follower)),
+        Input::Credit { id, follower } => Some(Key::Credit(*id, *follower)),
+        Input::SpaceChanged => Some(Key::SpaceChanged),
+        _ => None,
+    }
+}
+
+/// Returns whether nobody waits for the response any more.
+fn is_abandoned(input: &Input) -> bool {
+    match input {
+        Input::Barrier(reply) => reply.is_closed(),
+        Input::Confirm { reply, .. } => reply.is_closed(),
+        Input::DeleteRecords(input) => input.reply.is_closed(),
+        Input::DescribeProducers { reply, .. } => reply.is_closed(),
+        Input::Download(_, _, reply) => reply.is_closed(),
+        Input::Subscribe(input) => input.lane.is_closed(),
+        _ => false,
+    }
+}
