@@ -98,8 +98,9 @@ fn exit(reason: &ExitReason) -> ExitCode {
         | ExitReason::Start(_)
         | ExitReason::Fatal(_)
         | ExitReason::ShutdownTimeout
-        | ExitReason::SecondSignal => eprintln!("ottla: {reason}"),
+        | ExitReason::SecondSignal => logging::print_last(format_args!("ottla: {reason}")),
     }
+    logging::flush();
     reason.into()
 }
 

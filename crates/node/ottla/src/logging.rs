@@ -4,15 +4,18 @@
 //! Each event is one line of bounded length, whatever its fields contain. Newlines and
 //! terminal control characters are escaped.
 
+mod queue;
+
 use std::{
     borrow::Cow,
     io::{self, IsTerminal as _, Write},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use anyhow::{Context as _, Result};
+use tracing::{Level, Metadata};
 use tracing_subscriber::{
-    EnvFilter, Layer, Registry, fmt::layer, layer::SubscriberExt as _, reload,
+    EnvFilter, Layer, Registry, fmt::{MakeWriter, layer}, layer::SubscriberExt as _, reload,
     util::SubscriberInitExt as _,
 };
 
@@ -23,14 +26,21 @@ use crate::{
     loggers::ProcessLoggers,
 };
 
+use queue::Queue;
+
+/// Set in a server. A client command writes directly, because it must lose no line.
+static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+
 /// The levels that the root level does not change: of the audit log and of verbose libraries.
 /// Levels that the user gives for these targets override them.
 const FIXED: &str = "audit=info,openraft=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Initializes server logging and the panic hook. Returns a handle for changing log levels.
 pub(crate) fn start(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
+    let queue = Queue::start(io::stderr()).context("start the logging thread")?;
+    QUEUE.get_or_init(|| queue);
     let loggers = start_at(logging, default_level)?;
-    crate::panics::abort_on_panic();
+    crate::panics::abort_on_panic(print_last);
     Ok(loggers)
 }
 
@@ -39,18 +49,73 @@ pub(crate) fn start_for_client(logging: &Logging) -> Result<()> {
     start_at(logging, "warn").map(|_| ())
 }
 
+/// Prints the last line of a process after the log lines, whatever the log level is.
+pub(crate) fn print_last(line: std::fmt::Arguments<'_>) {
+    let _ = Stderr::Flushed.write_all(format!("{line}\n").as_bytes());
+}
+
+/// Waits briefly until the log lines are written. Call this before the process exits.
+pub(crate) fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
+    }
+}
+
+/// Standard error, through the queue if there is one.
+#[derive(Clone, Copy)]
+enum Stderr {
+    Queued,
+    /// For errors, after which the process may abort.
+    Flushed,
+}
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(queue) = QUEUE.get() else {
+            return io::stderr().write_all(line).map(|()| line.len());
+        };
+        queue.push(line);
+        if let Stderr::Flushed = self {
+            queue.flush();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Makes the writer for an event from the [`Stderr`] for its level.
+struct ByLevel<W>(fn(Stderr) -> W);
+
+impl<W: Write> MakeWriter<'_> for ByLevel<W> {
+    type Writer = W;
+
+    fn make_writer(&self) -> W {
+        self.0(Stderr::Queued)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> W {
+        match *event.level() {
+            Level::ERROR => self.0(Stderr::Flushed),
+            _ => self.0(Stderr::Queued),
+        }
+    }
+}
+
 fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
     let level = logging.log_level.as_deref().unwrap_or(default_level);
     let directives = format!("{FIXED},{level}");
     let filter =
         EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = layer().with_writer(|| Lines(io::stderr()));
+    let lines = layer().with_writer(ByLevel(Lines));
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.log_format {
         // Do not escape output on a terminal, because that would break the formatter's colour
         // codes.
         LogFormat::Text if io::stderr().is_terminal() => {
-            lines.with_ansi(true).with_writer(io::stderr).boxed()
+            lines.with_ansi(true).with_writer(ByLevel(|plain| plain)).boxed()
         }
         LogFormat::Text => lines.with_ansi(false).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),

@@ -7,14 +7,14 @@ use tracing::error;
 ///
 /// A panic that something handles does not abort: that of a connection, of a background task with
 /// its own policy, or of a log read, which would panic on the next leader too.
-pub(crate) fn abort_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
+pub(crate) fn abort_on_panic(print_last: fn(std::fmt::Arguments<'_>)) {
+    std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("unnamed");
         let backtrace = std::backtrace::Backtrace::capture();
         error!(thread = name, %panic, %backtrace, "panic");
         if !ottla_server::panics_are_caught() {
-            eprintln!("ottla: panic on thread {name}: {panic}");
+            print_last(format_args!("ottla: panic on thread {name}: {panic}"));
             std::process::abort();
         }
     }));

@@ -1,0 +1,123 @@
+//! Writes a server's log lines on a thread of their own, so that a pipe that nobody reads, or a disk
+//! that hangs, blocks no other thread (P-66).
+//!
+//! # Invariants
+//! * Lines are written in order. Those that do not fit are dropped, and their number is logged.
+//! * One stuck write makes callers of [`Queue::flush`] wait at most once.
+
+use std::{
+    io::{self, Write},
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// How long a flush waits for a write that does not end.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+struct State {
+    queued: Vec<u8>,
+    /// All bytes that were ever queued, and those of them that are written.
+    accepted_bytes: usize,
+    written_bytes: usize,
+    dropped_lines: u64,
+    /// The value of `written_bytes` at which a flush last timed out.
+    stuck_at: Option<usize>,
+}
+
+/// The lines that wait for the writing thread.
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    has_lines: Condvar,
+    has_progress: Condvar,
+}
+
+impl Queue {
+    /// Starts the thread, which runs until the process ends.
+    pub(super) fn start(output: impl Write + Send + 'static) -> io::Result<Arc<Queue>> {
+        let queue = Arc::new(Queue::default());
+        let own = Arc::clone(&queue);
+        let thread = std::thread::Builder::new().name("log".to_owned());
+        thread.spawn(move || own.write_to(output))?;
+        Ok(queue)
+    }
+
+    pub(super) fn push(&self, line: &[u8]) {
+        let mut state = self.state();
+        if state.queued.len() + line.len() > QUEUED_BYTES_MAX {
+            state.dropped_lines += 1;
+            return;
+        }
+        let was_empty = state.queued.is_empty();
+        state.queued.extend_from_slice(line);
+        state.accepted_bytes += line.len();
+        drop(state);
+        if was_empty {
+            self.has_lines.notify_one();
+        }
+    }
+
+    /// Waits briefly until the earlier lines are written.
+    pub(super) fn flush(&self) {
+        let state = self.state();
+        if state.stuck_at == Some(state.written_bytes) {
+            return;
+        }
+        let end = state.accepted_bytes;
+        let waited = (self.has_progress)
+            .wait_timeout_while(state, FLUSH_TIMEOUT, |state| state.written_bytes < end);
+        let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        if wait.timed_out() {
+            state.stuck_at = Some(state.written_bytes);
+        }
+    }
+
+    fn write_to(&self, mut output: impl Write) {
+        loop {
+            let waited = (self.has_lines).wait_while(self.state(), |state| state.queued.is_empty());
+            let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+            let bytes = std::mem::take(&mut state.queued);
+            let lines = std::mem::take(&mut state.dropped_lines);
+            drop(state);
+            if lines > 0 {
+                tracing::warn!(lines, "dropped log lines, because standard error was blocked");
+            }
+            // Other processes may share the pipe, which keeps only small writes in one piece.
+            for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+                let _ = output.write_all(line);
+                self.state().written_bytes += line.len();
+                self.has_progress.notify_all();
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+
+    use super::*;
+
+    #[test]
+    fn p66_a_pipe_that_nobody_reads_costs_lines_and_blocks_nobody() {
+        let (reader, writer) = io::pipe().unwrap();
+        let queue = Queue::start(writer).unwrap();
+        let line = |number: usize| format!("{number:01023}\n");
+        for number in 0..3 * QUEUED_BYTES_MAX / 1024 {
+            queue.push(line(number).as_bytes());
+        }
+        queue.flush();
+        let accepted = queue.state().accepted_bytes / 1024;
+        assert!(queue.state().dropped_lines > 0);
+
+        let lines = BufReader::new(reader).lines().take(accepted);
+        let numbers = Vec::from_iter(lines.map(|line| line.unwrap().parse::<usize>().unwrap()));
+        assert!(numbers.len() == accepted && numbers[0] == 0 && numbers.is_sorted());
+    }
+}
