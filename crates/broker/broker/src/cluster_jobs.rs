@@ -8,10 +8,11 @@ use ottla_types::BrokerId;
 
 use crate::{api::BrokerState, handle::BrokerHandle};
 
-/// Returns the broker in service with the lowest id. To decide whether this broker should act, use
+/// Returns the broker in service with the lowest id, but a demoted one only if all are. To decide whether this broker should act, use
 /// [`BrokerHandle::runs_cluster_jobs`].
 pub fn cluster_job_broker(image: &Image) -> Option<BrokerId> {
-    let first = image.live_brokers().find(|broker| broker.in_service());
+    let in_service = image.live_brokers().filter(|broker| broker.in_service());
+    let first = in_service.min_by_key(|broker| !broker.demotions.is_empty());
     first.map(|broker| broker.broker_id)
 }
 
@@ -91,5 +92,18 @@ mod tests {
             ..running(2)
         };
         assert!(!stale.is_chosen(&image) && !stopping.is_chosen(&image));
+
+        let chosen_after_demoting = |id| {
+            let broker = image.brokers.get_mut(&BrokerId(id)).unwrap();
+            let demotions = &mut std::sync::Arc::make_mut(broker).demotions;
+            demotions.push(ottla_metadata::Demotion {
+                directory: None,
+                cause: ottla_types::DemotionCause::SlowDisk,
+                evidence: String::new(),
+                healthy_period_ms: 0,
+            });
+            cluster_job_broker(&image).map(BrokerId::get)
+        };
+        assert_eq!([2, 3].map(chosen_after_demoting), [Some(3), Some(2)]);
     }
 }

@@ -26,11 +26,15 @@ pub fn live_endpoint<'a>(
 /// Returns the broker id to advertise as the controller, or -1 if no broker is available.
 ///
 /// Every broker forwards admin requests, so the responding broker names itself: the client is known
-/// to reach it. A broker that is fenced or shutting down names a random live broker.
+/// to reach it. A broker that is fenced, demoted or shutting down names a random live broker.
 pub fn controller_id(image: &Image, local_id: BrokerId, listener: &str) -> i32 {
-    let candidates: Vec<i32> = image
-        .live_brokers()
-        .filter(|broker| !broker.in_controlled_shutdown && endpoint(broker, listener).is_some())
+    let available = || {
+        let live = image.live_brokers();
+        live.filter(|broker| !broker.in_controlled_shutdown && endpoint(broker, listener).is_some())
+    };
+    let are_all_demoted = available().all(|broker| broker.demotion().is_some());
+    let candidates: Vec<i32> = available()
+        .filter(|broker| are_all_demoted || broker.demotion().is_none())
         .map(|broker| broker.broker_id.get())
         .collect();
     if candidates.contains(&local_id.get()) {
@@ -53,6 +57,22 @@ mod tests {
         assert!(live_endpoint(&image, BrokerId(1), "CLIENTS").is_some());
         assert!(live_endpoint(&image, BrokerId(1), "OTHER").is_none());
         assert!(live_endpoint(&image, BrokerId(2), "CLIENTS").is_none());
+    }
+
+    #[test]
+    fn a_demoted_broker_is_the_controller_only_if_all_are() {
+        let mut image = image_of_brokers(2, &[]);
+        let named_after_demoting = |id| {
+            let broker = Arc::make_mut(image.brokers.get_mut(&BrokerId(id)).unwrap());
+            broker.demotions.push(ottla_metadata::Demotion {
+                directory: None,
+                cause: ottla_types::DemotionCause::SlowDisk,
+                evidence: String::new(),
+                healthy_period_ms: 0,
+            });
+            controller_id(&image, BrokerId(1), "CLIENTS")
+        };
+        assert_eq!([1, 2].map(named_after_demoting), [2, 1]);
     }
 
     #[test]
