@@ -15,7 +15,7 @@ use crate::{
     completion::{Completion, PendingBatch, Resend, Ticket},
     mailbox::ProduceInput,
     metrics::BrokerMetrics,
-    rejected::{BatchSequence, BatchTarget},
+    rejected::BatchSequence,
     view::PartitionRegistry,
 };
 
@@ -32,8 +32,8 @@ impl Admission<'_> {
     pub(crate) fn admit(&self, entries: Vec<ProduceEntry>, acks: Acks) -> Arc<Completion> {
         let completion = Completion::new(entries.iter().map(pending));
         let router = &self.bypass.router;
-        let mut by_shard: Vec<Vec<ProduceInput>> = Vec::new();
-        by_shard.resize_with(router.all().len(), Vec::new);
+        let mut by_group: Vec<Vec<ProduceInput>> = Vec::new();
+        by_group.resize_with(router.groups().len(), Vec::new);
         for (slot, entry) in entries.into_iter().enumerate() {
             let rejection = if self.closing {
                 Some(ProduceError::ShuttingDown)
@@ -46,7 +46,7 @@ impl Admission<'_> {
                 continue;
             }
             let resend = pending(&entry).resend;
-            by_shard[router.shard_of(entry.id)].push(ProduceInput {
+            by_group[router.group_of(entry.id)].push(ProduceInput {
                 id: entry.id,
                 batch: entry.batch,
                 header: entry.header,
@@ -59,11 +59,11 @@ impl Admission<'_> {
                 },
             });
         }
-        for (shard, produces) in by_shard.into_iter().enumerate() {
+        for (group, produces) in by_group.into_iter().enumerate() {
             if produces.is_empty() {
                 continue;
             }
-            if let Err(rejected) = router.mailbox(shard).admit(produces) {
+            if let Err(rejected) = router.groups()[group].admit(produces) {
                 self.metrics.throttled_produces.add_len(rejected.len());
                 for produce in rejected {
                     produce.ticket.complete(Err(ProduceError::Throttled));
@@ -82,19 +82,25 @@ impl Admission<'_> {
         }
         let image = self.bypass.image.load();
         let assigned = image.partition(id);
-        let elsewhere = assigned.is_some_and(|record| !record.replicas().contains(&self.bypass.broker_id));
+        let elsewhere =
+            assigned.is_some_and(|record| !record.replicas().contains(&self.bypass.broker_id));
         elsewhere.then(|| NotServed::not_hosted(&image, id).into())
     }
 
-    /// Returns the error that the partition's shard would, if it were not blocked.
+    /// Returns an error if the batch should not wait for its shard, which is blocked.
     fn check_shard(&self, entry: &ProduceEntry) -> Option<ProduceError> {
-        let error = self.bypass.check(entry.id).err()?;
-        if let Some(batch) = BatchSequence::new(&entry.header) {
-            let is_known = error != NotServed::UnknownPartition;
-            let mailbox = self.bypass.router.of(entry.id);
-            mailbox.post_rejected(BatchTarget::Id(entry.id), batch, is_known);
+        if !self.bypass.router.is_blocked(entry.id) {
+            return None;
         }
-        Some(error.into())
+        let moved = self.bypass.moved(entry.id);
+        if moved.is_none() && !self.bypass.holds_up_other_disks(entry.id) {
+            return None;
+        }
+        if let Some(batch) = BatchSequence::new(&entry.header) {
+            let is_known = moved != Some(NotServed::UnknownPartition);
+            (self.bypass.router.of(entry.id)).post_rejected(entry.id, batch, is_known);
+        }
+        Some(moved.map_or(ProduceError::Throttled, Into::into))
     }
 }
 
@@ -114,11 +120,11 @@ mod tests {
     use ottla_types::{BrokerId, PartitionIndex, TopicId};
 
     use super::*;
-    use crate::mailbox::{Mailbox, Router};
+    use crate::mailbox::Router;
 
     #[test]
     fn p8_batches_for_unknown_partitions_reach_the_shard() {
-        let mailbox = Arc::new(Mailbox::new(1 << 20, 100));
+        let router = Arc::new(Router::for_tests());
         let admission = Admission {
             closing: false,
             registry: &PartitionRegistry::default(),
@@ -126,7 +132,8 @@ mod tests {
                 broker_id: BrokerId(1),
                 clock: crate::clock::Clock::system(),
                 image: Default::default(),
-                router: Arc::new(Router::new(vec![Arc::clone(&mailbox)])),
+                disks: Default::default(),
+                router: Arc::clone(&router),
             },
             metrics: &BrokerMetrics::default(),
         };
@@ -145,6 +152,6 @@ mod tests {
             completion.take_if_done().is_none(),
             "the batch is still pending"
         );
-        assert_eq!(mailbox.take().produces.len(), 1);
+        assert_eq!(router.mailbox(0).take().produces.len(), 1);
     }
 }

@@ -190,7 +190,7 @@ pub enum ProduceError {
     /// The topic was deleted after the local append. The batch may have been committed before that.
     #[error("the topic was deleted before the append was acknowledged")]
     DeletedAfterAppend,
-    /// Nothing was written: the shard's queue is full, or too many files are open.
+    /// Nothing was written: the shard's queue is full, its disk hangs, or too many files are open.
     #[error("the broker is overloaded")]
     Throttled,
     /// Nothing was written: the batch is larger than `segment.bytes`.

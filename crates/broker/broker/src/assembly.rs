@@ -41,7 +41,7 @@ use crate::{
     scrub_status::Scrubbing,
     scrubber,
     settings::Settings,
-    shard::Shard,
+    shard::{Shard, Siblings},
     vitals,
     worker_pool::WorkerPool,
 };
@@ -94,9 +94,9 @@ impl Parts {
         let settings = Arc::new(ArcSwap::from_pointee(Settings::new(&config)));
         let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
-        let mailboxes = (0..config.shard_count()).map(|_| Arc::new(mailbox()));
-        let router = Arc::new(Router::new(mailboxes.collect()));
-        let flush_threads = config.server.threads.flush_threads + config.shard_count();
+        let router = Arc::new(Router::new(config.shard_count(), log_dirs.len(), &mailbox));
+        // Each shard of a disk can have a sync and a probe in flight.
+        let flush_threads = config.server.threads.flush_threads + 2 * config.shard_count();
         let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
         let disks = disks.map(|(number, ((log_dir, opened), [flush_pool, io_pool]))| {
             let router = Arc::clone(&router);
@@ -146,6 +146,7 @@ impl Parts {
             broker_id: config.broker_id,
             clock: platform.clock.clone(),
             image: link.metadata().clone(),
+            disks: Arc::downgrade(&disks),
             router: Arc::clone(&router),
         });
         let shared = Arc::new(Shared {
@@ -198,8 +199,7 @@ impl Parts {
     /// earlier incarnations, so that their delayed frames are ignored.
     pub(crate) fn shards(&self, first_subscription: u64) -> Vec<Shard> {
         let shared = &self.shared;
-        let count = shared.router.all().len();
-        let shard = |number| {
+        let shard = |number, siblings, member| {
             let env = Env {
                 config: Arc::clone(&shared.config),
                 clock: shared.clock.clone(),
@@ -211,17 +211,19 @@ impl Parts {
                 link: shared.link.clone(),
             };
             let registry = Arc::clone(&shared.registry);
-            Shard::new(
-                number,
-                count,
-                env,
-                Arc::clone(&self.disks),
-                registry,
-                shared.settings.load_full(),
-                first_subscription,
-            )
+            let (disks, settings) = (Arc::clone(&self.disks), shared.settings.load_full());
+            Shard::new(number, siblings, member, env, disks, registry, settings)
         };
-        (0..count).map(shard).collect()
+        let (groups, mut shards) = (shared.router.groups(), Vec::new());
+        for (number, group) in groups.iter().enumerate() {
+            let siblings =
+                Siblings::new(number, groups.len(), Arc::clone(group), first_subscription);
+            let siblings = Arc::new(siblings);
+            for member in group.members() {
+                shards.push(shard(shards.len(), Arc::clone(&siblings), member));
+            }
+        }
+        shards
     }
 
     /// Returns the broker's background tasks. `recovery` yields the result of
@@ -255,9 +257,11 @@ impl Parts {
             ]);
         }
         let disks = || Arc::clone(&self.disks);
-        for shard in 0..self.shared.router.all().len() {
-            let probe = vitals::watch_shard(shared(), shard);
-            tasks.push(Task::vital("shard_probe", probe));
+        for (number, group) in self.shared.router.groups().iter().enumerate() {
+            for member in group.members() {
+                let probe = vitals::watch_shard(shared(), number, member);
+                tasks.push(Task::vital("shard_probe", probe));
+            }
         }
         let pings = vitals::watch_links(shared(), Arc::clone(&self.peers.fetchers));
         tasks.push(Task::vital("peer_pings", pings));

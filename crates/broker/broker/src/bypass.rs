@@ -5,14 +5,22 @@
 //!
 //! # Invariants
 //! * While no shard is blocked, a check costs one load.
-//! * No check succeeds for a partition that this broker still leads.
+//! * Nothing here makes a request succeed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use ottla_link::MetadataCache;
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::{api::NotServed, clock::Clock, mailbox::Router};
+use crate::{
+    api::NotServed,
+    clock::Clock,
+    disk::Disks,
+    mailbox::{Member, Router},
+};
 
 /// How often a waiting request checks whether it waits in vain.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,6 +30,7 @@ pub(crate) struct Bypass {
     pub(crate) broker_id: BrokerId,
     pub(crate) clock: Clock,
     pub(crate) image: MetadataCache,
+    pub(crate) disks: Weak<Disks>,
     pub(crate) router: Arc<Router>,
 }
 
@@ -40,6 +49,16 @@ impl Bypass {
             return self.moved(id).map_or(Ok(()), Err);
         }
         Ok(())
+    }
+
+    /// Returns whether the partition waits for one of several disks that has stalled. Its requests
+    /// would then hold up those for the other disks on the same connection (P-60).
+    pub(crate) fn holds_up_other_disks(&self, id: PartitionId) -> bool {
+        let Member::Disk(disk) = self.router.of(id).owner(id) else {
+            return false;
+        };
+        self.router.is_blocked(id)
+            && (self.disks.upgrade()).is_some_and(|disks| disks[disk].space.stalled())
     }
 
     /// Waits for `future`, unless `give_up` returns an error first.

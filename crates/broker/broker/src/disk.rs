@@ -40,7 +40,7 @@ pub(crate) struct Disk {
     /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) space: Space,
-    /// The flushes that acknowledgements wait for.
+    /// The flushes that acknowledgements wait for, and the probes of this disk's own shards.
     pub(crate) flushes: Arc<Flushes>,
     /// The durations of [`LogDir::probe`].
     pub(crate) gauge: Mutex<Gauge>,

@@ -76,6 +76,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         let index = link.metadata().load().index;
         if !report(&shared, &disks, &mut left_out).await {
             clock.sleep(RETRY_DELAY).await;
+            if shared.router.has_blocked_shard() {
+                let deadline = clock.instant() + SHARDS_TIMEOUT;
+                let _ = (clock.timeout_at(deadline, shared.disk_changed.notified())).await;
+            }
             continue;
         }
         let is_troubled = is_marked
@@ -120,7 +124,8 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
     let deadline = shared.clock.instant() + SHARDS_TIMEOUT;
     let shards = shared.clock.timeout_at(deadline, shared.wait_for_shards());
-    let mut is_settled = failure.is_none() && shards.await.is_ok();
+    let mut is_settled =
+        failure.is_none() && !shared.router.has_blocked_shard() && shards.await.is_ok();
     let mut reports: BTreeMap<_, ReportedReplicas> = failure
         .map(|condition| (condition, BTreeMap::new()))
         .into_iter()

@@ -196,14 +196,15 @@ impl DrivenBroker {
     pub fn stop(self) -> Result<(), LogDirError> {
         (self.parts.disks.iter()).for_each(|disk| disk.flush_pool.run_inline());
         self.parts.shared.io_pool.run_inline();
-        let closed = self.parts.close_shards();
+        let mut closed = std::pin::pin!(self.parts.close_shards());
+        let mut marks = None;
         for (mut shard, mailbox) in self.shards.into_iter().zip(self.parts.shared.router.all()) {
             if let Some(end) = shard.step(mailbox.take()) {
                 shard.end(end);
             }
+            marks = closed.as_mut().now_or_never();
         }
-        self.parts
-            .close_log_dirs(&closed.now_or_never().unwrap_or_default())
+        self.parts.close_log_dirs(&marks.unwrap_or_default())
     }
 }
 

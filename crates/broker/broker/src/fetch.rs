@@ -7,8 +7,8 @@
 //! A fetch never returns records at or above the client's limit, such as the high watermark (P-41,
 //! The limit is taken from the view before the file is read.
 
-pub(crate) mod ranges;
 mod pool;
+pub(crate) mod ranges;
 mod reading;
 mod redirect;
 mod remote;
@@ -276,7 +276,12 @@ impl BrokerHandle {
     }
 
     /// Reads the partitions that have data, in request order, within the request's byte limit.
-    async fn read(&self, request: &FetchRequest, handles: &[Option<Arc<PartitionHandle>>], plans: Vec<ReadPlan>) -> Read {
+    async fn read(
+        &self,
+        request: &FetchRequest,
+        handles: &[Option<Arc<PartitionHandle>>],
+        plans: Vec<ReadPlan>,
+    ) -> Read {
         let limits = ReadLimits::new(request);
         let mode = if matches!(request.reader, Reader::LocalReplica) {
             ReadMode::Copied
@@ -301,10 +306,18 @@ impl ReadPlan {
     }
 }
 
-fn plan(bypass: &Bypass, request: &FetchRequest, partition: &FetchPartition, handle: &PartitionHandle) -> ReadPlan {
+fn plan(
+    bypass: &Bypass,
+    request: &FetchRequest,
+    partition: &FetchPartition,
+    handle: &PartitionHandle,
+) -> ReadPlan {
     // A blocked shard renews no view, so a consumer could wait here in vain, also at a follower.
     if let Err(error) = bypass.check(partition.id)
-        && matches!(request.reader, Reader::Consumer { .. } | Reader::LeaderConsumer)
+        && matches!(
+            request.reader,
+            Reader::Consumer { .. } | Reader::LeaderConsumer
+        )
     {
         return ReadPlan::Done(Err(error.into()));
     }

@@ -13,6 +13,7 @@ use ottla_types::{BrokerId, MonotonicMs};
 use crate::disk::{Disks, PROBE_INTERVAL_MS};
 
 pub(crate) struct Gauges {
+    /// One for the home shard of each group.
     pub(crate) shards: Vec<Mutex<Gauge>>,
     /// One for each broker that is being pinged.
     pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,

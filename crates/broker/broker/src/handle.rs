@@ -87,9 +87,13 @@ impl Shared {
 
     /// Waits until every shard has handled its earlier inputs.
     pub(crate) async fn wait_for_shards(&self) {
-        for mailbox in self.router.all() {
+        let mut all = Vec::new();
+        self.router.post_all(|| {
             let (reply, done) = oneshot::channel();
-            mailbox.post(Input::Barrier(reply));
+            all.push(done);
+            Input::Barrier(reply)
+        });
+        for done in all {
             let _ = done.await;
         }
     }
@@ -264,9 +268,7 @@ impl BrokerHandle {
         match target {
             BatchTarget::Id(id) => {
                 let is_known = self.image().partition(*id).is_some();
-                router
-                    .of(*id)
-                    .post_rejected(target.clone(), batch, is_known);
+                router.of(*id).post_rejected(*id, batch, is_known);
             }
             // The owning shard depends on the topic id, so every shard is notified.
             BatchTarget::Name(..) => {

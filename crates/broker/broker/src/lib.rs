@@ -79,7 +79,6 @@ pub use assembly::StartError;
 pub use clock::{Clock, Elapsed};
 pub use cluster_configs::ClusterConfigs;
 pub use cluster_jobs::cluster_job_broker;
-pub use produce_future::ProduceFuture;
 pub use config::{BrokerConfig, LogDirConfig, TuneLog, default_threads};
 pub use confirm::{CONFIRMATION_WAIT, Leadership};
 pub use fetch::ranges::{LeaderLog, LogWatch, RangeRead};
@@ -97,6 +96,7 @@ pub use ottla_link::{
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,
 };
+pub use produce_future::ProduceFuture;
 pub use rejected::BatchTarget;
 pub use remote::{ChangeRemoteError, LedLog};
 pub use scrub_status::{DamagedReplica, ScrubStatus};

@@ -8,12 +8,13 @@
 //! * Only the latest acknowledgement of the newest subscription is kept per partition and follower,
 //!   because an old and a new stream may briefly overlap.
 
+mod group;
 mod input;
 mod router;
 mod shed;
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     future::poll_fn,
     sync::atomic::AtomicBool,
     task::Poll,
@@ -25,9 +26,13 @@ use tokio::sync::Notify;
 
 use ottla_types::{BrokerId, PartitionId};
 
-use crate::rejected::{BatchSequence, BatchTarget};
+use crate::{
+    api::ProduceError,
+    rejected::{BatchSequence, BatchTarget},
+};
+pub(crate) use group::{Member, ShardGroup};
 pub(crate) use input::*;
-pub(crate) use router::{Router, shard_of};
+pub(crate) use router::{Router, group_of};
 
 /// Maximum number of rejected batches reported to a shard in one round.
 const REJECTED_MAX: usize = 16_384;
@@ -51,6 +56,10 @@ impl Batch {
     pub(crate) fn is_empty(&self) -> bool {
         self.inputs.is_empty() && self.acks.is_empty() && self.produces.is_empty()
     }
+}
+
+fn size_of_all(produces: &[ProduceInput]) -> usize {
+    produces.iter().map(|produce| produce.batch.len()).sum()
 }
 
 #[derive(Default)]
@@ -102,7 +111,7 @@ impl Mailbox {
     /// Enqueues all of a request's batches for this shard, or returns them if the mailbox is full
     /// or closed.
     pub(crate) fn admit(&self, produces: Vec<ProduceInput>) -> Result<(), Vec<ProduceInput>> {
-        let bytes: usize = produces.iter().map(|produce| produce.batch.len()).sum();
+        let bytes = size_of_all(&produces);
         let mut state = self.state.lock();
         let queued = state.batch.produces.len();
         // One request always fits an empty queue, whatever its size.
@@ -123,15 +132,10 @@ impl Mailbox {
 
     /// Returns work that a round has left for the next one to the front of the queue. Only the thread
     /// that has the turn may call this, and it sees the work when it begins its next turn.
-    pub(crate) fn put_back(&self, frames: Vec<FrameInput>, produces: Vec<ProduceInput>) {
+    pub(crate) fn put_back(&self, inputs: Vec<Input>, produces: Vec<ProduceInput>) {
         let mut state = self.state.lock();
-        if !frames.is_empty() {
-            state.batch.inputs.insert(0, Input::Frames(frames));
-        }
-        state.produce_bytes += produces
-            .iter()
-            .map(|produce| produce.batch.len())
-            .sum::<usize>();
+        state.batch.inputs.splice(..0, inputs);
+        state.produce_bytes += size_of_all(&produces);
         state.batch.produces.splice(..0, produces);
     }
 
@@ -258,6 +262,48 @@ impl Mailbox {
         if will_block {
             self.notify(state);
         }
+    }
+
+    fn has_input_for_all(&self) -> bool {
+        (self.state.lock().batch.inputs.iter()).any(Input::is_for_all)
+    }
+
+    /// Takes the queued messages of these partitions.
+    fn extract(&self, ids: &BTreeSet<PartitionId>) -> Batch {
+        let mut state = self.state.lock();
+        let (queued, mut taken) = (std::mem::take(&mut state.batch), Batch::default());
+        let kept = &mut state.batch;
+        for input in queued.inputs {
+            let [theirs, others] = input.split(ids);
+            taken.inputs.extend(theirs);
+            kept.inputs.extend(others);
+        }
+        (taken.acks, kept.acks) =
+            (queued.acks.into_iter()).partition(|(_, ack)| ids.contains(&ack.id));
+        (taken.produces, kept.produces) =
+            (queued.produces.into_iter()).partition(|produce| ids.contains(&produce.id));
+        (taken.rejected, kept.rejected) = (queued.rejected.into_iter())
+            .partition(|(target, _)| matches!(target, BatchTarget::Id(id) if ids.contains(id)));
+        state.produce_bytes -= size_of_all(&taken.produces);
+        taken
+    }
+
+    /// Enqueues messages that another mailbox has admitted.
+    fn append(&self, mut batch: Batch) {
+        let mut state = self.state.lock();
+        if state.closed {
+            drop(state);
+            for produce in batch.produces {
+                produce.ticket.complete(Err(ProduceError::ShuttingDown));
+            }
+            return;
+        }
+        state.produce_bytes += size_of_all(&batch.produces);
+        state.batch.inputs.append(&mut batch.inputs);
+        state.batch.acks.append(&mut batch.acks);
+        state.batch.produces.append(&mut batch.produces);
+        state.batch.rejected.append(&mut batch.rejected);
+        self.notify(state);
     }
 
     /// Drops the queued messages that a blocked shard can do without.

@@ -17,7 +17,7 @@ use crate::{
     api::ProduceError,
     bypass::{Bypass, RECHECK_INTERVAL},
     clock::Clock,
-    completion::{Completion, ProduceResult},
+    completion::{Completion, ProduceResult, Resend},
 };
 
 /// A future that yields one result per produced batch, in request order. Dropping it does not
@@ -68,8 +68,13 @@ impl Future for ProduceFuture {
         loop {
             if self.bypass.router.has_blocked_shard() {
                 self.completion.fail_pending(|batch| {
-                    let has_moved = self.bypass.check(batch.id).is_err();
-                    has_moved.then_some(ProduceError::OutcomeUnknown)
+                    if self.bypass.check(batch.id).is_err() {
+                        return Some(ProduceError::OutcomeUnknown);
+                    }
+                    // Without another leader, the batch is likely to be appended in the end.
+                    let may_resend = matches!(batch.resend, Resend::Harmless);
+                    (may_resend && self.bypass.holds_up_other_disks(batch.id))
+                        .then_some(ProduceError::TimedOut)
                 });
             }
             if self.completion.poll_done(context).is_ready() || ready!(self.poll_timer(context)) {
@@ -102,7 +107,8 @@ mod tests {
             broker_id: BrokerId(1),
             clock: Clock::system(),
             image: Default::default(),
-            router: Arc::new(Router::new(Vec::new())),
+            disks: Default::default(),
+            router: Arc::new(Router::for_tests()),
         };
         let result = ProduceFuture::new(Arc::clone(&completion), Arc::new(bypass), deadline);
         completion.complete(1, Err(ProduceError::NoSpace));

@@ -130,13 +130,13 @@ pub(crate) fn hand_to_shards(
 ) {
     let mut ahead = Vec::new();
     log_dir.with_retained(|logs| recovered.found.extend(logs.keys()));
-    let mut by_shard: Vec<Vec<RecoveredLog>> = router.all().iter().map(|_| Vec::new()).collect();
+    let mut by_group: Vec<Vec<RecoveredLog>> = router.groups().iter().map(|_| Vec::new()).collect();
     for (topic, id, result) in opened {
         recovered.found.insert(id);
         let (log, recovery) = match result {
             Ok(Some(opened)) => opened,
             Ok(None) => {
-                by_shard[router.shard_of(id)].push(RecoveredLog::new(id, topic, None));
+                by_group[router.group_of(id)].push(RecoveredLog::new(id, topic, None));
                 continue;
             }
             // The replica stays offline. Its shard retries or removes the log once metadata arrives.
@@ -166,7 +166,7 @@ pub(crate) fn hand_to_shards(
             });
         }
         recovered.counters.add(&log);
-        by_shard[router.shard_of(id)].push(RecoveredLog::new(id, topic, Some((log, recovery))));
+        by_group[router.group_of(id)].push(RecoveredLog::new(id, topic, Some((log, recovery))));
     }
     // Lower checkpoints that exceed the log end before any new append. Otherwise the next startup
     // would treat the new records as flushed or committed.
@@ -175,8 +175,8 @@ pub(crate) fn hand_to_shards(
     {
         warn!(%error, "lower checkpoints to the log end offsets");
     }
-    for (shard, logs) in by_shard.into_iter().enumerate() {
-        router.mailbox(shard).post(Input::Adopt { disk, logs });
+    for (group, logs) in by_group.into_iter().enumerate() {
+        router.groups()[group].post(Input::Adopt { disk, logs });
     }
 }
 
@@ -232,7 +232,6 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::mailbox::Mailbox;
 
     const TOPIC: &str = "t";
 
@@ -282,7 +281,7 @@ mod tests {
 
     /// Runs recovery without registering the broker. Returns the number of damaged logs.
     fn start(config: &BrokerConfig) -> usize {
-        let router = Router::new(vec![Arc::new(Mailbox::new(1 << 20, 100))]);
+        let router = Router::for_tests();
         let stop = CancellationToken::new();
         let (log_dir, mut found) = (open(config), Recovered::default());
         recover(

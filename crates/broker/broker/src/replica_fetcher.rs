@@ -354,8 +354,8 @@ impl Fetchers {
     }
 
     fn receive(&self, leader: BrokerId, out: &Arc<SendQueue>, message: LeaderMessage) {
-        let mut by_shard: Vec<Vec<FrameInput>> = Vec::new();
-        by_shard.resize_with(self.router.all().len(), Vec::new);
+        let mut by_group: Vec<Vec<FrameInput>> = Vec::new();
+        by_group.resize_with(self.router.groups().len(), Vec::new);
         for frame in message.frames {
             let bytes: usize = frame.records.iter().map(Bytes::len).sum();
             let credit = CreditGuard {
@@ -368,7 +368,7 @@ impl Fetchers {
             let Some(header) = frame_header(&frame) else {
                 continue;
             };
-            by_shard[self.router.shard_of(id)].push(FrameInput {
+            by_group[self.router.group_of(id)].push(FrameInput {
                 id,
                 leader,
                 header,
@@ -380,9 +380,9 @@ impl Fetchers {
                 credit,
             });
         }
-        for (shard, frames) in by_shard.into_iter().enumerate() {
+        for (group, frames) in by_group.into_iter().enumerate() {
             if !frames.is_empty() {
-                self.router.mailbox(shard).post(Input::Frames(frames));
+                self.router.groups()[group].post(Input::Frames(frames));
             }
         }
     }

@@ -165,15 +165,15 @@ impl FollowerStreams {
         if message.acks.is_empty() {
             return;
         }
-        let mut by_shard: Vec<Vec<AckInput>> = vec![Vec::new(); self.router.all().len()];
+        let mut by_group: Vec<Vec<AckInput>> = vec![Vec::new(); self.router.groups().len()];
         for ack in &message.acks {
             if let Some(input) = ack_input(lane, ack) {
-                by_shard[self.router.shard_of(input.id)].push(input);
+                by_group[self.router.group_of(input.id)].push(input);
             }
         }
-        for (shard, acks) in by_shard.into_iter().enumerate() {
+        for (group, acks) in by_group.into_iter().enumerate() {
             if !acks.is_empty() {
-                self.router.mailbox(shard).post_acks(acks.into_iter());
+                self.router.groups()[group].post_acks(acks);
             }
         }
     }
@@ -314,7 +314,7 @@ mod tests {
         for first in [0, 1] {
             let streams = FollowerStreams::new(
                 BrokerId(1),
-                Arc::new(Router::new(Vec::new())),
+                Arc::new(Router::for_tests()),
                 1,
                 1,
                 MetadataCache::new(image()),

@@ -2,7 +2,8 @@
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
 //! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
-//! for its mailbox, for writes and, with a single disk, for creating or removing a few logs.
+//! for its mailbox, for writes and, with a single disk, for creating or removing a few logs. With
+//! several disks, a shard writes to only one of them (`handover.rs`).
 
 mod assignment;
 mod cleaning;
@@ -10,6 +11,7 @@ mod deleting;
 mod directories;
 mod disks;
 mod end;
+mod handover;
 mod journals;
 mod new_segments;
 mod opening;
@@ -20,7 +22,10 @@ mod tests;
 mod threads;
 mod ticks;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_metadata::Image;
 use ottla_replication::slot::{Retry, Slots};
@@ -30,7 +35,7 @@ use crate::{
     api::{NotServed, ProduceError},
     disk::{Disk, Disks},
     env::Env,
-    mailbox::{Batch, FrameInput, Input, SubscribeInput},
+    mailbox::{Batch, FrameInput, Input, Member, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     settings::Settings,
@@ -39,6 +44,7 @@ use crate::{
 
 pub(crate) use end::End;
 use end::reject_all;
+pub(crate) use handover::Siblings;
 
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
@@ -57,13 +63,13 @@ struct Location {
 /// The owner of a set of partitions. [`Slots`] has the state of each.
 pub(crate) struct Shard {
     number: usize,
-    shards: usize,
+    siblings: Arc<Siblings>,
+    member: Member,
+    /// Partitions that go to another shard of the group at the end of this round.
+    leaving: BTreeMap<PartitionId, handover::Departure>,
     env: Env,
     disks: Arc<Disks>,
     registry: Arc<PartitionRegistry>,
-    /// First subscription id for a new replica. It exceeds every id used by an earlier process or by
-    /// a deleted replica, so that their late frames are ignored.
-    first_subscription: u64,
     /// Partitions are boxed, because partly filled B-tree nodes would otherwise waste memory.
     slots: Slots<Box<Partition>, Location, deleting::Closed>,
     /// Partitions that received input in this round and must publish their changes at its end.
@@ -86,19 +92,20 @@ pub(crate) struct Shard {
 impl Shard {
     pub(crate) fn new(
         number: usize,
-        shards: usize,
+        siblings: Arc<Siblings>,
+        member: Member,
         env: Env,
         disks: Arc<Disks>,
         registry: Arc<PartitionRegistry>,
         settings: Arc<Settings>,
-        first_subscription: u64,
     ) -> Shard {
         let now = env.clock.now();
         Shard {
             number,
-            shards,
+            siblings,
+            member,
+            leaving: BTreeMap::new(),
             registry,
-            first_subscription,
             next_tick: now,
             ticks: ticks::Ticks::default(),
             next_maintenance: now
@@ -131,6 +138,9 @@ impl Shard {
             self.tick(now);
         }
         self.finish_round(now);
+        if !self.leaving.is_empty() {
+            self.hand_over();
+        }
         None
     }
 
@@ -198,6 +208,10 @@ impl Shard {
             && let Some(partition) = self.slots.hosted_mut(*id)
         {
             partition.record_rejected(now, batch);
+        } else if let BatchTarget::Id(id) = target
+            && self.is_diskless()
+        {
+            self.siblings.group.share_rejected(id, batch);
         } else {
             self.unclaimed.record(now.at, target, batch);
         }
@@ -220,6 +234,9 @@ impl Shard {
     }
 
     fn handle(&mut self, now: Now, input: Input) {
+        let Some(input) = self.forward(input) else {
+            return;
+        };
         match input {
             Input::Adopt { disk, logs } => {
                 logs.into_iter().for_each(|log| self.adopt(disk, log));
@@ -258,7 +275,12 @@ impl Shard {
             Input::Journaled { disk, done, micros } => {
                 self.journals.on_synced(disk);
                 for (id, done) in done {
-                    self.with(id, |p, env| p.on_flushed(env, now, done, micros));
+                    if self.member == Member::Home || self.slots.hosted(id).is_some() {
+                        self.with(id, |p, env| p.on_flushed(env, now, done, micros));
+                    } else {
+                        let done = Box::new(done);
+                        self.handle(now, Input::Flushed { id, done, micros });
+                    }
                 }
             }
             Input::IsrResponse {
@@ -297,6 +319,7 @@ impl Shard {
             Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),
             Input::DirectoryFailed { disk } => self.on_disk_failed(disk),
             Input::Switch(switch) => self.on_switch(now, *switch),
+            Input::Arrived(ids) => self.on_arrived(now, ids),
             Input::Barrier(reply) => drop(reply.send(())),
             Input::Close { .. } | Input::Kill => {}
         }

@@ -26,6 +26,8 @@ pub struct Faults {
     pub fail_syncs: bool,
     /// Blocks file syncs until cleared. A blocked sync also covers writes made while it waits.
     pub hold_syncs: bool,
+    /// Blocks file writes until cleared, like a frozen file system.
+    pub hold_writes: bool,
     /// Every write fails with `EIO`.
     pub fail_writes: bool,
     /// Some files cannot be read.

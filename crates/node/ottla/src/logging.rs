@@ -15,7 +15,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use tracing::{Level, Metadata};
 use tracing_subscriber::{
-    EnvFilter, Layer, Registry, fmt::{MakeWriter, layer}, layer::SubscriberExt as _, reload,
+    EnvFilter, Layer, Registry,
+    fmt::{MakeWriter, layer},
+    layer::SubscriberExt as _,
+    reload,
     util::SubscriberInitExt as _,
 };
 
@@ -114,9 +117,10 @@ fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.log_format {
         // Do not escape output on a terminal, because that would break the formatter's colour
         // codes.
-        LogFormat::Text if io::stderr().is_terminal() => {
-            lines.with_ansi(true).with_writer(ByLevel(|plain| plain)).boxed()
-        }
+        LogFormat::Text if io::stderr().is_terminal() => lines
+            .with_ansi(true)
+            .with_writer(ByLevel(|plain| plain))
+            .boxed(),
         LogFormat::Text => lines.with_ansi(false).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };

@@ -1,7 +1,10 @@
 //! The steps of a graceful shutdown: hand over leaderships while still serving, close the
 //! logs, stop the background work, and write the clean-shutdown marker.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use tokio::sync::oneshot;
@@ -15,7 +18,7 @@ use super::Parts;
 use crate::{
     api::BrokerState,
     disk::Disk,
-    mailbox::{ClosedMarks, Input},
+    mailbox::{ClosedMarks, Input, Member, ShardGroup},
 };
 
 const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -95,12 +98,26 @@ impl Parts {
     /// future yields the final offsets of the logs that closed cleanly.
     pub(crate) fn close_shards(&self) -> impl Future<Output = Vec<ClosedMarks>> + use<> {
         self.advance_state(BrokerState::ShuttingDown);
-        let closed = join_all(self.shared.router.all().iter().map(|mailbox| {
-            let (done, closed) = oneshot::channel();
-            mailbox.post(Input::Close { done });
-            closed
-        }));
-        async { closed.await.into_iter().flatten().flatten().collect() }
+        let close = |group: &Arc<ShardGroup>| {
+            // The home shard goes first, so that it hands no partition to a shard that has closed.
+            let (done, home) = oneshot::channel();
+            group.mailbox(Member::Home).post(Input::Close { done });
+            let group = Arc::clone(group);
+            async move {
+                let (mut marks, mut others) = (home.await.unwrap_or_default(), Vec::new());
+                group.post_all(&mut || {
+                    let (done, closed) = oneshot::channel();
+                    others.push(closed);
+                    Input::Close { done }
+                });
+                for closed in others {
+                    marks.extend(closed.await.unwrap_or_default());
+                }
+                marks
+            }
+        };
+        let closed = join_all(self.shared.router.groups().iter().map(close));
+        async { closed.await.into_iter().flatten().collect() }
     }
 
     /// Writes the final checkpoints and, if the broker is registered and its disk is healthy, the

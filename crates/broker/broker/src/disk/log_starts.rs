@@ -76,20 +76,18 @@ impl LogStarts {
                 }
                 None => false,
             };
-            let mut by_shard: Vec<Vec<LogStartPersisted>> = Vec::new();
-            by_shard.resize_with(self.router.all().len(), Vec::new);
+            let mut by_group: Vec<Vec<LogStartPersisted>> = Vec::new();
+            by_group.resize_with(self.router.groups().len(), Vec::new);
             for (id, (generation, start)) in pending {
-                by_shard[self.router.shard_of(id)].push(LogStartPersisted {
+                by_group[self.router.group_of(id)].push(LogStartPersisted {
                     id,
                     generation,
                     persisted: written.then_some(start),
                 });
             }
-            for (shard, persisted) in by_shard.into_iter().enumerate() {
+            for (group, persisted) in by_group.into_iter().enumerate() {
                 if !persisted.is_empty() {
-                    self.router
-                        .mailbox(shard)
-                        .post(Input::LogStartsPersisted(persisted));
+                    self.router.groups()[group].post(Input::LogStartsPersisted(persisted));
                 }
             }
         }

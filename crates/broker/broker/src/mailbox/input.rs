@@ -1,6 +1,6 @@
 //! The messages that a shard receives. Their order matters only within one partition.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
@@ -266,6 +266,8 @@ pub(crate) enum Input {
         disk: usize,
     },
     Switch(Box<Switch>),
+    /// Another shard of the group has handed over these partitions.
+    Arrived(Vec<PartitionId>),
     /// Reply once all earlier inputs are handled.
     Barrier(oneshot::Sender<()>),
     /// Fail pending requests, close the logs and stop the shard.
@@ -274,4 +276,78 @@ pub(crate) enum Input {
     },
     /// Stop the shard without flushing, to simulate a crash.
     Kill,
+}
+
+/// Whom an [`Input`] concerns.
+enum Scope {
+    Partition(PartitionId),
+    /// Every partition of every shard.
+    All,
+    /// One shard, or the partitions that it lists.
+    Other,
+}
+
+impl Input {
+    fn scope(&self) -> Scope {
+        match self {
+            Input::Unopened { id, .. }
+            | Input::Subscribe(SubscribeInput { id, .. })
+            | Input::Unsubscribe { id, .. }
+            | Input::Credit { id, .. }
+            | Input::ChunkRead(ChunkRead { id, .. })
+            | Input::Flushed { id, .. }
+            | Input::IsrResponse { id, .. }
+            | Input::Confirm { id, .. }
+            | Input::Download(id, ..)
+            | Input::DeleteRecords(DeleteRecordsInput { id, .. })
+            | Input::DescribeProducers { id, .. }
+            | Input::CleanAdmitted(id) => Scope::Partition(*id),
+            Input::CleanStep(running, _) => Scope::Partition(running.id),
+            Input::Switch(switch) => Scope::Partition(switch.id),
+            Input::Image { .. }
+            | Input::StreamClosed { .. }
+            | Input::LinkUp { .. }
+            | Input::LinkDown { .. }
+            | Input::FramesLost
+            | Input::SpaceChanged
+            | Input::DirectoryFailed { .. }
+            | Input::Barrier(_)
+            | Input::Close { .. }
+            | Input::Kill => Scope::All,
+            Input::Adopt { .. }
+            | Input::Frames(_)
+            | Input::Journaled { .. }
+            | Input::LogStartsPersisted(_)
+            | Input::DirectoriesChanged { .. }
+            | Input::Arrived(_) => Scope::Other,
+        }
+    }
+
+    /// Returns the partition, if the message is about exactly one.
+    pub(crate) fn partition(&self) -> Option<PartitionId> {
+        match self.scope() {
+            Scope::Partition(id) => Some(id),
+            Scope::All | Scope::Other => None,
+        }
+    }
+
+    pub(super) fn is_for_all(&self) -> bool {
+        matches!(self.scope(), Scope::All)
+    }
+
+    /// Returns the part of the message that is for these partitions alone, and the rest.
+    pub(super) fn split(self, ids: &BTreeSet<PartitionId>) -> [Option<Input>; 2] {
+        match self {
+            Input::Frames(all) => {
+                let (theirs, others) = all.into_iter().partition(|frame| ids.contains(&frame.id));
+                [theirs, others].map(|part: Vec<_>| (!part.is_empty()).then(|| Input::Frames(part)))
+            }
+            Input::LogStartsPersisted(all) => {
+                let (theirs, others) = all.into_iter().partition(|done| ids.contains(&done.id));
+                [theirs, others].map(|part| Some(Input::LogStartsPersisted(part)))
+            }
+            input if input.partition().is_some_and(|id| ids.contains(&id)) => [Some(input), None],
+            input => [None, Some(input)],
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Maps each partition to the mailbox of the shard that owns it.
+//! Maps each partition to the group of shards that owns it.
 
 use std::sync::{
     Arc,
@@ -7,9 +7,11 @@ use std::sync::{
 
 use ottla_types::PartitionId;
 
-use super::{Input, Mailbox};
+use super::{Input, Mailbox, ShardGroup};
 
 pub(crate) struct Router {
+    groups: Vec<Arc<ShardGroup>>,
+    /// Of every shard, by its number: group by group, in the order of their members.
     mailboxes: Vec<Arc<Mailbox>>,
     /// The number of blocked shards.
     blocked: AtomicUsize,
@@ -26,9 +28,23 @@ impl Drop for Blocked<'_> {
 }
 
 impl Router {
-    pub(crate) fn new(mailboxes: Vec<Arc<Mailbox>>) -> Router {
-        let blocked = AtomicUsize::new(0);
-        Router { mailboxes, blocked }
+    /// Creates `groups` groups of shards for a broker with this many disks.
+    pub(crate) fn new(groups: usize, disks: usize, mailbox: &dyn Fn() -> Mailbox) -> Router {
+        let groups = Vec::from_iter((0..groups).map(|_| Arc::new(ShardGroup::new(disks, mailbox))));
+        let mut mailboxes = Vec::new();
+        for group in &groups {
+            mailboxes.extend(group.members().map(|at| Arc::clone(group.mailbox(at))));
+        }
+        Router {
+            groups,
+            mailboxes,
+            blocked: AtomicUsize::new(0),
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_tests() -> Router {
+        Router::new(1, 1, &|| Mailbox::new(1 << 20, 100))
     }
 
     /// Records that the shard of `mailbox` has stopped handling messages.
@@ -46,38 +62,46 @@ impl Router {
     /// Returns whether the shard that owns the partition is blocked.
     #[inline]
     pub(crate) fn is_blocked(&self, id: PartitionId) -> bool {
-        self.has_blocked_shard() && self.of(id).is_blocked.load(Ordering::SeqCst)
+        self.has_blocked_shard() && {
+            let group = self.of(id);
+            (group.mailbox(group.owner(id)).is_blocked).load(Ordering::SeqCst)
+        }
     }
 
-    pub(crate) fn shard_of(&self, id: PartitionId) -> usize {
-        shard_of(id, self.mailboxes.len())
+    /// Returns the position of the partition's group in [`Router::groups`].
+    pub(crate) fn group_of(&self, id: PartitionId) -> usize {
+        group_of(id, self.groups.len())
+    }
+
+    pub(crate) fn groups(&self) -> &[Arc<ShardGroup>] {
+        &self.groups
+    }
+
+    pub(crate) fn of(&self, id: PartitionId) -> &ShardGroup {
+        &self.groups[self.group_of(id)]
     }
 
     pub(crate) fn mailbox(&self, shard: usize) -> &Arc<Mailbox> {
         &self.mailboxes[shard]
     }
 
-    pub(crate) fn of(&self, id: PartitionId) -> &Arc<Mailbox> {
-        self.mailbox(self.shard_of(id))
-    }
-
     pub(crate) fn all(&self) -> &[Arc<Mailbox>] {
         &self.mailboxes
     }
 
-    pub(crate) fn post_all(&self, make: impl Fn() -> Input) {
-        for mailbox in &self.mailboxes {
-            mailbox.post(make());
+    pub(crate) fn post_all(&self, mut make: impl FnMut() -> Input) {
+        for group in &self.groups {
+            group.post_all(&mut make);
         }
     }
 }
 
-/// Returns the shard that owns a partition. Partitions are assigned round-robin, starting at a hash
+/// Returns the group that owns a partition. Partitions are assigned round-robin, starting at a hash
 /// of the topic id.
-pub(crate) fn shard_of(id: PartitionId, shards: usize) -> usize {
+pub(crate) fn group_of(id: PartitionId, groups: usize) -> usize {
     let (high, low) = id.topic_id.uuid().as_u64_pair();
     let start = (high ^ low).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
     let number = u64::from(id.partition.get().unsigned_abs());
-    let shards_u64 = u64::try_from(shards.max(1)).unwrap_or(1);
-    usize::try_from((start + number) % shards_u64).unwrap_or(0)
+    let groups = u64::try_from(groups.max(1)).unwrap_or(1);
+    usize::try_from((start + number) % groups).unwrap_or(0)
 }

@@ -76,3 +76,45 @@ impl UndecidedBatches {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        api::Acks,
+        completion::{Completion, PendingBatch, Resend},
+    };
+
+    #[test]
+    fn p66_only_a_demoted_leader_gives_up_within_a_second() {
+        let result_after_a_second = |is_demoted| {
+            let completion = Completion::new([PendingBatch::any()].into_iter());
+            let batch = WaitingProduce {
+                end_offset: Offset::saturating(1),
+                produced: Produced {
+                    base_offset: Offset::ZERO,
+                    leader_epoch: LeaderEpoch::ZERO,
+                    log_append_time: None,
+                    log_start_offset: Offset::ZERO,
+                },
+                ticket: Ticket {
+                    acks: Acks::All,
+                    resend: Resend::Duplicates,
+                    completion: completion.clone(),
+                    slot: 0,
+                },
+            };
+            let mut all = UndecidedBatches::default();
+            all.push(batch, MonotonicMs(0), is_demoted);
+            all.decide(MonotonicMs(1_000), Offset::ZERO, |_| {
+                Some(LeaderEpoch::ZERO)
+            });
+            completion.take_if_done()
+        };
+        let unknown = vec![Err(ProduceError::OutcomeUnknown)];
+        assert_eq!(
+            [false, true].map(result_after_a_second),
+            [None, Some(unknown)]
+        );
+    }
+}

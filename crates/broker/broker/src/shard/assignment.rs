@@ -1,6 +1,9 @@
 //! Applies metadata updates to the set of partitions that a shard hosts.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 use ottla_metadata::{Changed, Image};
 use ottla_replication::slot::{Expectations, Placement};
@@ -8,7 +11,7 @@ use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::{Shard, opening::must_be_complete};
 use crate::{
-    mailbox::{RecoveredLog, shard_of},
+    mailbox::{Member, RecoveredLog, group_of},
     partition::{Now, Partition},
     settings::Settings,
 };
@@ -79,6 +82,7 @@ impl Shard {
                     partition.on_image(env, now, image, settings);
                 });
             }
+            self.check_owner(*id);
         }
     }
 
@@ -92,7 +96,7 @@ impl Shard {
             Arc::clone(&self.disks[disk]),
             recovered,
             settings,
-            self.first_subscription,
+            self.siblings.first_subscription.load(Ordering::Relaxed),
             metrics,
         );
         partition.claim_rejected(self.now(), &mut self.unclaimed);
@@ -140,7 +144,15 @@ impl Shard {
         self.slots.hosted_ids(id(0)..=id(i32::MAX))
     }
 
-    fn owns(&self, id: PartitionId) -> bool {
-        shard_of(id, self.shards) == self.number
+    pub(super) fn owns(&self, id: PartitionId) -> bool {
+        let siblings = &self.siblings;
+        match self.member {
+            Member::Home => {
+                group_of(id, siblings.count) == siblings.number
+                    && siblings.group.owner(id) == Member::Home
+            }
+            // One that has yet to arrive or to be opened gets the metadata then.
+            Member::Disk(_) => self.slots.get(id).is_some(),
+        }
     }
 }

@@ -31,7 +31,8 @@ impl Shard {
     /// Resumes throttled passes, and looks for dirty logs every `log.cleaner.backoff.ms`.
     pub(super) fn tick_cleaner(&mut self, now: Now) {
         for running in std::mem::take(&mut self.cleaning.throttled) {
-            self.on_clean_step(now, Box::new(running), Ok(CleanStep::Continue));
+            let step = Input::CleanStep(Box::new(running), Ok(CleanStep::Continue));
+            self.handle(now, step);
         }
         if now.at.ms_since(self.cleaning.last_scan) < self.env.cleaner.settings().backoff_ms {
             return;

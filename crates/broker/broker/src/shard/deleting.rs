@@ -1,7 +1,7 @@
 //! Removes partitions that are no longer assigned to this broker.
 //! [`ottla_replication::slot`] decides what happens to their directories.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_replication::slot::{self, Remains, Removing};
 use ottla_storage::{Disposal, FinalState, Log, LogDir, LogDirError};
@@ -109,7 +109,8 @@ impl Shard {
             .replace(counts, LogCounts::default());
         // If the partition returns, its subscription ids must not match late frames for the old
         // replica.
-        self.first_subscription = self.first_subscription.max(partition.last_subscription());
+        (self.siblings.first_subscription)
+            .fetch_max(partition.last_subscription(), Ordering::Relaxed);
         // Appended records survive on other replicas, unless the topic is deleted.
         let error = match self.image.partition(id) {
             Some(_) => ProduceError::OutcomeUnknown,

@@ -1,6 +1,6 @@
 //! Creates and removes partition directories: a few during a round, and many on the flush pool, so
 //! that a large topic does not stall the other partitions of the shard. With several disks
-//! the pool changes all, so that a disk that hangs does not stall the replicas of the others (P-60).
+//! the pool changes all.
 //!
 //! # Invariants
 //! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
@@ -21,6 +21,7 @@ use ottla_types::{PartitionId, TopicId};
 use super::{
     Shard,
     deleting::Removal,
+    handover::Departure,
     opening::{Opened, Opening, open_all},
 };
 use crate::{
@@ -115,6 +116,17 @@ impl Directories {
         }
     }
 
+    /// Queues the opening of a log for the disk's next job.
+    pub(super) fn enqueue(&mut self, disk: usize, opening: Opening) {
+        self.by_disk[disk].waiting.insert(opening.id, Some(opening));
+    }
+
+    pub(super) fn take_held_of(&mut self, ids: &BTreeSet<PartitionId>) -> Vec<ProduceInput> {
+        let taken = Vec::from_iter(self.held.extract_if(.., |held| ids.contains(&held.id)));
+        self.held_bytes -= taken.iter().map(|held| held.batch.len()).sum::<usize>();
+        taken
+    }
+
     pub(super) fn take_held(&mut self) -> Vec<ProduceInput> {
         self.held_bytes = 0;
         std::mem::take(&mut self.held)
@@ -134,7 +146,18 @@ impl Shard {
             if opening.is_none() && self.slots.removing(id).is_none() {
                 continue;
             }
-            let disk = self.disk_for(id);
+            let Some(disk) = self.known_disk(id) else {
+                self.slots.on_gone(id);
+                // Only the home shard chooses disks. Any other returns the partition to it.
+                if self.is_diskless()
+                    && !self.leaving.contains_key(&id)
+                    && let Some(opening) = opening
+                {
+                    let departure = Departure::New(self.choose_disk(id), opening);
+                    self.leaving.insert(id, departure);
+                }
+                continue;
+            };
             let names = names_in_use.get_or_insert_with(|| self.names_being_removed());
             if (opening.as_ref()).is_some_and(|opening| names.contains(&opening.topic)) {
                 self.directories.by_disk[disk].waiting.insert(id, opening);
@@ -190,7 +213,7 @@ impl Shard {
         }
     }
 
-    fn start_job(&mut self, now: Now, disk: usize) {
+    pub(super) fn start_job(&mut self, now: Now, disk: usize) {
         let queue = &mut self.directories.by_disk[disk];
         if queue.job.is_some() || queue.waiting.is_empty() {
             return;
@@ -277,8 +300,9 @@ impl Shard {
 
     /// Keeps a batch whose log is about to be opened. Returns it if there is no such log, or no room.
     pub(super) fn hold_until_open(&mut self, produce: ProduceInput) -> Option<ProduceInput> {
-        let is_coming =
-            self.directories.has(produce.id) && self.is_assigned(&self.image, produce.id);
+        let is_coming = (self.directories.has(produce.id)
+            || self.leaving.contains_key(&produce.id))
+            && self.is_assigned(&self.image, produce.id);
         let (all, config) = (&mut self.directories, &self.env.config);
         let bytes = all.held_bytes + produce.batch.len();
         if !is_coming

@@ -68,6 +68,9 @@ impl Shard {
         self.with(id, |partition, env| {
             result = partition.move_to(env, now, target, &mut copy)
         });
+        if self.slots.hosted(id).is_some() {
+            self.check_owner(id);
+        }
         let _ = reply.send((copy, result));
     }
 }

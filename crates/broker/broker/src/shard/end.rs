@@ -30,6 +30,9 @@ impl Shard {
     ///
     /// The logs are closed concurrently on the flush pools.
     fn close(mut self, done: oneshot::Sender<Vec<ClosedMarks>>) {
+        if self.is_diskless() {
+            self.hand_over();
+        }
         self.reject_queued(&ProduceError::ShuttingDown);
         self.settle_directories();
         let (closed, all_closed) = std::sync::mpsc::channel();

@@ -93,7 +93,9 @@ impl Shard {
             }
         }
         if !later.is_empty() {
-            self.env.mailbox.put_back(later, Vec::new());
+            self.env
+                .mailbox
+                .put_back(vec![Input::Frames(later)], Vec::new());
         }
     }
 

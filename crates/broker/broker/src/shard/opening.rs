@@ -114,11 +114,22 @@ impl Shard {
         })
     }
 
-    /// Returns the disk that has files of the partition. Otherwise chooses one.
-    pub(super) fn disk_for(&self, id: PartitionId) -> usize {
+    /// Returns the disk of the partition's directory, unless that disk has failed and the replica
+    /// needs a new one.
+    pub(super) fn known_disk(&self, id: PartitionId) -> Option<usize> {
         if self.disks.len() == 1 {
-            return 0;
+            return Some(0);
         }
+        let is_usable =
+            |at: &&Location| !at.disk.log_dir.failed() || !self.is_assigned(&self.image, id);
+        let left = self.slots.removing(id).map(|removing| &removing.place);
+        let unopened = self.slots.unopened(id).map(|unopened| &unopened.place);
+        let known = unopened.or(left.filter(is_usable));
+        known.map(|location| location.disk.number)
+    }
+
+    /// Returns the disk that has parked files of the partition. Otherwise chooses one.
+    pub(super) fn choose_disk(&self, id: PartitionId) -> usize {
         let stray = (self.image.partition(id)).and_then(|record| record.inherited().imported_from);
         let has_files = |Disk { log_dir, .. }: &Disk| {
             let has_stray = |id| {
@@ -128,18 +139,8 @@ impl Shard {
             };
             log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
         };
-        let is_usable =
-            |at: &&Location| !at.disk.log_dir.failed() || !self.is_assigned(&self.image, id);
-        let left = self.slots.removing(id).map(|removing| &removing.place);
-        let unopened = self.slots.unopened(id).map(|unopened| &unopened.place);
-        let known = unopened.or(left.filter(is_usable));
-        let works = |disk: &Disk| !disk.log_dir.failed();
-        (known.map(|location| location.disk.number))
-            .or_else(|| {
-                self.disks
-                    .iter()
-                    .position(|disk| works(disk) && has_files(disk))
-            })
+        (self.disks.iter())
+            .position(|disk| !disk.log_dir.failed() && has_files(disk))
             .unwrap_or_else(|| {
                 (self.env.disk_choice).for_new(&self.env.config, &self.image, &self.disks, id)
             })

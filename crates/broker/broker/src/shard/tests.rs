@@ -200,3 +200,24 @@ fn p65_a_promoted_leader_cuts_its_log_before_it_serves() {
     let records = topic(1, "t", 1, &later.try_into().unwrap());
     assert_eq!(next_offset_after_a_stall(&mut rig, &records), [1]);
 }
+
+#[test]
+fn p66_the_mailbox_of_a_blocked_shard_does_not_grow() {
+    let mut rig = Rig::new(|_| {});
+    let mailbox = std::sync::Arc::clone(&rig.shard.env.mailbox);
+    rig.apply(&topic(1, "old", 1, &on(1)));
+    let topic_id = id(1, 0).topic_id;
+    rig.post(&[ottla_metadata::Record::RemoveTopic { topic_id }]);
+    for number in 2..20 {
+        rig.post(&topic(number, &format!("t{number}"), 1, &on(1)));
+        mailbox.post(Input::Frames(Vec::new()));
+        mailbox.post(Input::SpaceChanged);
+        mailbox.post(Input::Barrier(tokio::sync::oneshot::channel().0));
+        mailbox.shed();
+    }
+    let batch = mailbox.take();
+    assert_eq!(batch.inputs.len(), 3);
+    assert!(rig.shard.step(batch).is_none());
+    let hosted = Vec::from_iter(rig.shard.slots.hosted_ids(..));
+    assert_eq!(hosted, Vec::from_iter((2..20).map(|number| id(number, 0))));
+}

@@ -5,26 +5,43 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use crate::{disk::PROBE_INTERVAL_MS, handle::Shared, mailbox::Input};
+use crate::{
+    disk::PROBE_INTERVAL_MS,
+    handle::Shared,
+    mailbox::{Input, Member},
+};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A shard is blocked once a probe has been unanswered at this many checks. They are counted, so
 /// that a pause of the whole process blocks no shard.
 const CHECKS_MAX: u32 = 10;
 
-/// Measures how long a shard takes to handle a message.
-pub(crate) async fn watch_shard(shared: Arc<Shared>, shard: usize) {
-    let (clock, gauge) = (&shared.clock, &shared.gauges.shards[shard]);
+/// Measures how long a shard takes to handle a message. The wait for a disk's shard counts against
+/// that disk alone (P-60).
+pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Member) {
+    let clock = &shared.clock;
     loop {
-        gauge.lock().begin(clock.now());
-        probe(&shared, shard).await;
-        gauge.lock().end(clock.now());
+        let probe = probe(&shared, group, member);
+        match member {
+            Member::Home => {
+                let gauge = &shared.gauges.shards[group];
+                gauge.lock().begin(clock.now());
+                probe.await;
+                gauge.lock().end(clock.now());
+            }
+            Member::Disk(disk) => {
+                let flushes = Arc::clone(&shared.disks()[disk].flushes);
+                let slot = flushes.begin(clock.now());
+                probe.await;
+                flushes.end(slot);
+            }
+        }
         clock.sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
     }
 }
 
-async fn probe(shared: &Shared, shard: usize) {
-    let (clock, mailbox) = (&shared.clock, shared.router.mailbox(shard));
+async fn probe(shared: &Shared, group: usize, member: Member) {
+    let (clock, mailbox) = (&shared.clock, shared.router.groups()[group].mailbox(member));
     let (reply, mut done) = oneshot::channel();
     mailbox.post(Input::Barrier(reply));
     let mut responds = async || {
@@ -36,7 +53,7 @@ async fn probe(shared: &Shared, shard: usize) {
             return;
         }
     }
-    warn!(shard, "shard is blocked");
+    warn!(group, ?member, "shard is blocked");
     let _blocked = shared.router.mark_blocked(mailbox);
     let mut seen_index = None;
     loop {
@@ -46,7 +63,7 @@ async fn probe(shared: &Shared, shard: usize) {
             wake_fetches(shared);
         }
         if responds().await {
-            return info!(shard, "shard is no longer blocked");
+            return info!(group, ?member, "shard is no longer blocked");
         }
     }
 }

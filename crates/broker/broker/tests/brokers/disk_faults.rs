@@ -313,8 +313,8 @@ async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
     });
     rig.cluster.produce_all(shared, "second").await;
     let is_marked = || rig.record(only).disk_fault(ONE).is_some();
-    wait_for("the stall", is_marked).await;
     let broker = rig.cluster.handle(1);
+    wait_for("the stall", || is_marked() && broker.log_dirs()[1].stalled).await;
     assert!(!broker.log_dirs()[1].failed);
     broker.move_replica("only", 0, "/a").unwrap();
     let has_ended = || (broker.replica_location(only)).is_some_and(|(_, future)| future.is_none());

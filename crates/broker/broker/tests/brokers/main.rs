@@ -9,6 +9,7 @@ mod support {
     pub(crate) mod controller;
 }
 
+mod blocked;
 mod chaos;
 mod cluster;
 mod controlled_shutdown;

@@ -234,6 +234,8 @@ impl File for MemFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
         let mut inner = self.inner.lock();
+        self.faults_changed
+            .wait_while(&mut inner, |inner| inner.faults.hold_writes);
         inner.begin()?;
         if inner.faults.fail_writes {
             inner.failed = true;

@@ -82,7 +82,10 @@ impl Queue {
             let lines = std::mem::take(&mut state.dropped_lines);
             drop(state);
             if lines > 0 {
-                tracing::warn!(lines, "dropped log lines, because standard error was blocked");
+                tracing::warn!(
+                    lines,
+                    "dropped log lines, because standard error was blocked"
+                );
             }
             // Other processes may share the pipe, which keeps only small writes in one piece.
             for line in bytes.split_inclusive(|byte| *byte == b'\n') {

@@ -14,7 +14,10 @@ use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use ottla_metadata::{BrokerRecord, ClusterState, Command, Image, Outcome, Record, balancer};
+use ottla_metadata::{
+    BrokerRecord, ClusterState, Command, Demotion, Image, Outcome, Record, balancer,
+    detector::Vitals,
+};
 use ottla_rpc::controller::{
     Applied, BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest,
     ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatAccepted, HeartbeatReply, MetadataUpdate,
@@ -22,7 +25,7 @@ use ottla_rpc::controller::{
     controller_server::{Controller, ControllerServer},
     execute_reply, heartbeat_reply,
 };
-use ottla_types::{BrokerEpoch, BrokerId};
+use ottla_types::{BrokerEpoch, BrokerId, DemotionCause};
 
 #[derive(Default)]
 struct State {
@@ -130,6 +133,7 @@ impl FakeController {
             return HeartbeatReply { result };
         };
         self.apply_disk_status(beat, &broker);
+        self.demote_hung(beat, &broker);
         let mut may_shut_down = false;
         if beat.want_shutdown {
             if !broker.in_controlled_shutdown {
@@ -185,6 +189,36 @@ impl FakeController {
                 broker_id,
                 broker_epoch,
                 no_space: beat.no_space,
+            });
+        }
+    }
+
+    /// Stands in for the detector, but only for hangs: on a busy machine, anything can be slow.
+    fn demote_hung(&self, beat: &Heartbeat, broker: &BrokerRecord) {
+        let Some(settings) = self.image().detector_settings(Duration::from_millis(2_500)) else {
+            return;
+        };
+        let vitals = Vitals::try_from(beat.vitals.clone().unwrap_or_default()).unwrap();
+        let has_several = vitals.disks.len() > 1;
+        let disks = vitals.disks.iter().map(|disk| {
+            let directory = has_several.then_some(disk.directory_id);
+            (directory, DemotionCause::HungDisk, disk.reading)
+        });
+        let hung = disks
+            .chain([(None, DemotionCause::Blocked, vitals.shards)])
+            .filter(|(.., reading)| reading.waiting_ms >= settings.disks.hang_ms);
+        let mut demotions = Vec::from_iter(hung.map(|(directory, cause, _)| Demotion {
+            directory,
+            cause,
+            evidence: "it hangs".to_owned(),
+            healthy_period_ms: 0,
+        }));
+        demotions.dedup_by_key(|demotion| demotion.directory);
+        if demotions != broker.demotions {
+            self.apply(Command::SetDemotions {
+                broker_id: broker.broker_id,
+                broker_epoch: broker.epoch,
+                demotions,
             });
         }
     }
