@@ -27,7 +27,7 @@ pub(super) struct FollowerState {
     ack_due: bool,
     /// Whether replication is paused because an append found the disk full.
     no_space: bool,
-    /// Whether the disk was demoted at the last tick. A change is reported to the leader.
+    /// Whether the disk was demoted at the last tick or report. A change is reported to the leader.
     is_demoted: bool,
 }
 
@@ -92,7 +92,7 @@ impl FollowerState {
             log_start_offset: Some(persisted_start.get()),
             unsubscribe: false,
             no_space: self.no_space,
-            stalled: cx.log.disk().space.is_demoted(),
+            stalled: self.note_demotion(cx),
             needs_producers: cx.log.get().is_some_and(Log::needs_producers),
         };
         cx.env.peers.fetchers.subscribe(leader, message);
@@ -161,7 +161,7 @@ impl FollowerState {
                 marks.flushed_offset.get()
             },
             no_space: self.no_space,
-            stalled: cx.log.disk().space.is_demoted(),
+            stalled: self.note_demotion(cx),
             confirm: self.confirm_seen,
             serves_from: serves_from.map(Offset::get),
             log_start_offset: Some(persisted_start.get()),
@@ -228,7 +228,14 @@ impl FollowerState {
         self.no_space = false;
     }
 
-    /// Returns whether the disk was demoted at the last tick.
+    /// Returns whether the disk is demoted, for a message to the leader. The next tick must compare
+    /// with this, or a demotion that ends before it would never be withdrawn.
+    fn note_demotion(&mut self, cx: Context<'_>) -> bool {
+        self.is_demoted = cx.log.disk().space.is_demoted();
+        self.is_demoted
+    }
+
+    /// Returns whether the disk was demoted at the last tick or report.
     pub(super) fn was_demoted(&self) -> bool {
         self.is_demoted
     }
