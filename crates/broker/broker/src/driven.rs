@@ -10,7 +10,7 @@
 mod snapshot;
 mod streams;
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
@@ -55,6 +55,13 @@ pub struct DrivenBroker {
     tasks: Vec<BoxFuture<'static, ()>>,
     /// Passes the result of log recovery to the startup task.
     recovered: Option<oneshot::Sender<Recovered>>,
+}
+
+/// Work that a thread of a pool would do.
+pub struct DiskJob {
+    pub run: Job,
+    /// The log directory that a flush waits for; `None` for all other jobs.
+    pub syncs: Option<PathBuf>,
 }
 
 impl DrivenBroker {
@@ -164,21 +171,25 @@ impl DrivenBroker {
 
     /// Takes the next queued disk job. The heartbeats show a flush as in flight until it has run.
     #[must_use]
-    pub fn take_job(&self) -> Option<Job> {
+    pub fn take_job(&self) -> Option<DiskJob> {
         let sync = self.syncs.lock().pop().map(|sync| {
-            let flushes = Arc::clone(&sync.disk.flushes);
-            (Box::new(|| sync.run_and_post()) as Job, flushes)
+            let disk = Arc::clone(&sync.disk);
+            (Box::new(|| sync.run_and_post()) as Job, disk)
         });
-        let queued = |disk: &Arc<Disk>| Some((disk.flush_pool.take()?, Arc::clone(&disk.flushes)));
-        let Some((flush, flushes)) = sync.or_else(|| self.parts.disks.iter().find_map(queued))
-        else {
-            return self.parts.shared.io_pool.take();
+        let queued = |disk: &Arc<Disk>| Some((disk.flush_pool.take()?, Arc::clone(disk)));
+        let Some((flush, disk)) = sync.or_else(|| self.parts.disks.iter().find_map(queued)) else {
+            let run = self.parts.shared.io_pool.take()?;
+            return Some(DiskJob { run, syncs: None });
         };
+        let flushes = Arc::clone(&disk.flushes);
         let slot = flushes.begin(self.parts.shared.clock.now());
-        Some(Box::new(move || {
-            flush();
-            flushes.end(slot);
-        }))
+        Some(DiskJob {
+            run: Box::new(move || {
+                flush();
+                flushes.end(slot);
+            }),
+            syncs: Some(disk.log_dir.path().to_owned()),
+        })
     }
 
     /// Starts a controlled shutdown, like [`crate::Broker::controlled_shutdown`].

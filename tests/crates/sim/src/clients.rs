@@ -43,9 +43,15 @@ impl World {
     /// Refreshes the cached leader of a partition from a random reachable broker. Ignores older
     /// leader epochs.
     pub(crate) fn refresh(&mut self, id: PartitionId) {
+        self.refresh_avoiding(id, None);
+    }
+
+    /// The same without a broker whose connection has just timed out, from which a client backs off.
+    fn refresh_avoiding(&mut self, id: PartitionId, silent: Option<usize>) {
         let reachable: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
-                self.nodes[*node].broker.is_some()
+                Some(*node) != silent
+                    && self.nodes[*node].broker.is_some()
                     && !self.nodes[*node].paused
                     && self.net.is_connected(Place::Clients, Place::Broker(*node))
             })
@@ -151,6 +157,10 @@ impl World {
                 result,
             } => {
                 if self.net.can_send(Place::Broker(node), Place::Clients) {
+                    let producer = &self.clients.producers[client];
+                    if producer.all && result.is_ok() {
+                        self.note_acknowledgement(producer.id);
+                    }
                     self.produced(client, token, result);
                 }
             }

@@ -14,20 +14,20 @@ use ottla_link::SessionState;
 use ottla_metadata::{
     Command, Outcome,
     balancer::Balancer,
-    sessions::{Action, Beat, Dial, FenceReason, Limits, Probe, Sessions},
+    sessions::{Action, Dial, FenceReason, Limits, Probe, Sessions},
     violations_between,
 };
-use ottla_types::{BrokerEpoch, ClockReading, MonotonicMs};
+use ottla_types::MonotonicMs;
 
 use crate::{
-    event::{Event, NodeEvent, Request, Response},
+    event::{Event, Heartbeat, NodeEvent, Proposal, Request, Response},
+    mix::Feature,
     net::Place,
     params::{MS, Micros, true_time},
     world::World,
 };
 
-/// Broker session timeout. This and `GRACE` are near the defaults of `ControllerConfig`.
-const SESSION: Duration = Duration::from_micros(crate::params::SESSION_TIMEOUT);
+/// `ottla.broker.fencing.grace.ms`.
 const GRACE: Duration = Duration::from_millis(250);
 
 impl World {
@@ -102,6 +102,7 @@ impl World {
         self.track_retained(&before);
         self.check_remote_logs();
         self.check_decision(&before, &after);
+        self.check_demotions(&command, &before, &after);
         self.controllers.sync(self.instant());
         for node in 0..self.nodes.len() {
             self.metadata_soon(node);
@@ -110,7 +111,7 @@ impl World {
     }
 
     fn metadata_soon(&mut self, node: usize) {
-        let delay = self.net.delay(&mut self.rng, &self.params) + self.rng.below(2 * MS);
+        let delay = self.delay(Place::Controllers, Place::Broker(node)) + self.rng.below(2 * MS);
         let at = &mut self.nodes[node];
         if at.broker.is_none() || std::mem::replace(&mut at.link.metadata_scheduled, true) {
             return;
@@ -129,7 +130,8 @@ impl World {
     /// Delivers metadata to a broker, sometimes holding back the newest entries.
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
-        let can_send = self.net.can_send(Place::Controllers, Place::Broker(node));
+        let can_send = !self.is_controller_stopped()
+            && (self.net).carries_response(Place::Broker(node), Place::Controllers);
         if can_send && self.exit_if_ahead(node) {
             return;
         }
@@ -190,20 +192,27 @@ impl World {
     }
 
     /// Handles a broker's request at the controller.
-    pub(crate) fn requested(&mut self, from: usize, incarnation: u32, request: Request) {
-        if !self.net.can_send(Place::Broker(from), Place::Controllers) {
+    pub(crate) fn requested(
+        &mut self,
+        from: usize,
+        incarnation: u32,
+        to: Option<usize>,
+        request: Request,
+    ) {
+        if !(self.net).carries_request(Place::Broker(from), Place::Controllers) {
             return;
         }
-        let active = self.controllers.active.is_some();
+        let active = self.controllers.active.is_some() && to == self.net.controller_node;
         match request {
             Request::Execute { token, command } if active => {
-                let event = Event::Commit {
+                let event = Event::Commit(Proposal {
                     from,
                     incarnation,
                     token,
                     term: self.controllers.term,
+                    at: self.now,
                     command,
-                };
+                });
                 let slow = !self.faults_ended && self.rng.chance(self.params.slow_commands);
                 let takes = if slow {
                     self.trace.reach("a command took seconds to commit");
@@ -217,41 +226,32 @@ impl World {
                 let decided = None;
                 self.respond(from, incarnation, Response::Executed { token, decided });
             }
-            Request::Beat { epoch, beat, clock } if active => {
-                self.beat(from, incarnation, epoch, beat, clock)
-            }
-            Request::Beat { .. } => self.respond(from, incarnation, Response::NotActive),
+            Request::Beat(heartbeat) if active => self.beat(from, incarnation, *heartbeat),
+            Request::Beat(_) => self.respond(from, incarnation, Response::NotActive),
         }
     }
 
     /// Commits a proposed command after its replication delay, unless a failover has lost it.
-    pub(crate) fn on_commit_due(
-        &mut self,
-        from: usize,
-        incarnation: u32,
-        token: u64,
-        term: u64,
-        command: Command,
-    ) {
-        if self.controllers.active.is_none() {
-            // The next active controller may have the entry in its log.
-            let event = Event::Commit {
-                from,
-                incarnation,
-                token,
-                term,
-                command: Box::new(command),
-            };
-            self.queue.put(self.now + 100 * MS, event);
+    pub(crate) fn on_commit_due(&mut self, proposal: Proposal) {
+        let Proposal {
+            from,
+            incarnation,
+            token,
+            term,
+            ..
+        } = proposal;
+        let same = self.controllers.term == term;
+        // The next active controller may have the entry in its log.
+        if self.controllers.active.is_none() || (same && !self.is_replicated(proposal.at)) {
+            self.queue.put(self.now + 50 * MS, Event::Commit(proposal));
             return;
         }
         // After a failover the entry may or may not survive. The response is lost either way.
-        let same = self.controllers.term == term;
         if !same && (term < self.controllers.recovered_term || self.rng.chance(500)) {
             self.trace.reach("a command was lost with its controller");
             return;
         }
-        let decided = self.commit(command);
+        let decided = self.commit(*proposal.command);
         if same {
             let decided = Some(decided);
             self.respond(from, incarnation, Response::Executed { token, decided });
@@ -262,7 +262,7 @@ impl World {
     }
 
     fn respond(&mut self, to: usize, incarnation: u32, response: Response) {
-        let delay = self.net.delay(&mut self.rng, &self.params);
+        let delay = self.delay(Place::Controllers, Place::Broker(to));
         let event = Event::Response {
             to,
             incarnation,
@@ -276,14 +276,13 @@ impl World {
         self.base + Duration::from_micros(self.now)
     }
 
-    fn beat(
-        &mut self,
-        from: usize,
-        incarnation: u32,
-        epoch: BrokerEpoch,
-        beat: Beat,
-        clock: ClockReading,
-    ) {
+    fn beat(&mut self, from: usize, incarnation: u32, heartbeat: Heartbeat) {
+        let Heartbeat {
+            epoch,
+            beat,
+            vitals,
+            clock,
+        } = heartbeat;
         let (id, now) = (self.nodes[from].id, self.instant());
         self.controllers.sync(now);
         let image = self.controllers.state.image();
@@ -301,6 +300,7 @@ impl World {
         if !sessions.has_stream(id) {
             sessions.opened(id, epoch, wanted, now);
         }
+        sessions.report(id, epoch, vitals);
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
         let (at, wall) = (MonotonicMs(self.now / MS), true_time(self.now));
@@ -320,7 +320,7 @@ impl World {
     /// Closes a broker's heartbeat stream immediately, as when its process exits but the host stays
     /// up.
     pub(crate) fn session_broke(&mut self, node: usize) {
-        if !self.net.can_send(Place::Broker(node), Place::Controllers) {
+        if !(self.net).carries_request(Place::Broker(node), Place::Controllers) {
             return;
         }
         let (id, now) = (self.nodes[node].id, self.instant());
@@ -339,7 +339,7 @@ impl World {
     /// Simulates the controller's TCP probes of brokers that have no heartbeat stream.
     pub(crate) fn probe_brokers(&mut self) {
         let now = self.instant();
-        let Some(sessions) = &mut self.controllers.sessions else {
+        let Some(sessions) = &self.controllers.sessions else {
             return;
         };
         for (id, epoch, _) in sessions.to_probe() {
@@ -348,7 +348,7 @@ impl World {
             };
             let joined = self
                 .net
-                .is_connected(Place::Broker(node), Place::Controllers);
+                .is_connected(Place::Controllers, Place::Broker(node));
             let at = &self.nodes[node];
             let dial = match (joined, &at.broker) {
                 (false, _) => Dial::Unknown,
@@ -360,9 +360,11 @@ impl World {
             let probe = Probe {
                 answer: dial,
                 began: now,
-                node_lost: false,
+                node_lost: dial == Dial::Refused && self.is_voter(node),
             };
-            sessions.probed(id, epoch, probe, now);
+            if let Some(sessions) = &mut self.controllers.sessions {
+                sessions.probed(id, epoch, probe, now);
+            }
         }
     }
 
@@ -370,6 +372,7 @@ impl World {
     pub(crate) fn check_sessions(&mut self) {
         let now = self.instant();
         self.controllers.sync(now);
+        self.resign_if_due();
         // Loop, because one committed command can make another due.
         for _ in 0..16 {
             let sessions = self.controllers.sessions.as_mut();
@@ -383,10 +386,13 @@ impl World {
                     return;
                 };
                 let command = sessions.command(due);
-                self.commit(command);
-                if let Some(sessions) = &mut self.controllers.sessions {
-                    sessions.proposed(due, true, now);
-                }
+                self.when_replicated(self.now, move |world| {
+                    world.commit(command);
+                    let now = world.instant();
+                    if let Some(sessions) = &mut world.controllers.sessions {
+                        sessions.proposed(due, true, now);
+                    }
+                });
             }
         }
     }
@@ -404,7 +410,7 @@ impl World {
         self.trace.reach(reached);
         let since = self.controllers.active.unwrap_or(self.now);
         let led = Duration::from_micros(self.now - since);
-        if silent && led < SESSION {
+        if silent && led < Duration::from_micros(self.params.session_timeout) {
             let message = format!("session expired {led:?} after a controller change");
             self.violated("C-9", message);
         }
@@ -421,14 +427,23 @@ impl World {
     }
 
     pub(crate) fn controllers_elected(&mut self, term: u64) {
-        if self.controllers.term == term {
-            self.controllers.active = Some(self.now);
-            let now = self.instant();
-            self.controllers.sessions = Some(Sessions::new(Limits::new(SESSION, GRACE), now));
-            self.controllers.balancer = Balancer::default();
-            let id = Uuid::from_u64_pair(self.rng.draw(), term);
-            self.commit(Command::Activate { id });
+        if self.controllers.term != term || self.controllers.active.is_some() {
+            return;
         }
+        let session = Duration::from_micros(self.params.session_timeout);
+        let mut sessions = Sessions::new(Limits::new(session, GRACE), self.instant());
+        if self.params.mix.has(Feature::Combined) {
+            let Some(node) = self.elect_voter() else {
+                return self.queue.put(self.now + 100 * MS, Event::Elected { term });
+            };
+            sessions.set_node(node);
+        }
+        self.controllers.active = Some(self.now);
+        self.controllers.sessions = Some(sessions);
+        self.controllers.resign_after = self.now;
+        self.controllers.balancer = Balancer::default();
+        let id = Uuid::from_u64_pair(self.rng.draw(), term);
+        self.commit(Command::Activate { id });
     }
 }
 

@@ -25,7 +25,7 @@ impl World {
         self.recover_quorum();
         self.plan.clear();
         self.armed.clear();
-        self.net.unblock_all();
+        self.net.repair_all();
         self.active_faults.clear();
         self.remount();
         for node in 0..self.nodes.len() {
@@ -33,7 +33,8 @@ impl World {
             // Let a controlled shutdown in progress finish, because the controller may already have
             // received the request. That broker restarts afterwards.
             let failing = self.nodes[node].has_failing_disk();
-            self.nodes[node].stalled_until = self.now;
+            self.nodes[node].sync_delays.fill(0);
+            self.nodes[node].blocked_shard = None;
             for disk in &mut self.nodes[node].disks {
                 disk.change_faults(|faults| *faults = Faults::default());
             }
@@ -41,10 +42,7 @@ impl World {
                 self.end(node, End::Kill, 100 * MS);
             }
         }
-        if self.controllers.active.is_none() {
-            let term = self.controllers.term;
-            self.controllers_elected(term);
-        }
+        self.controllers_elected(self.controllers.term);
         self.queue
             .put(self.now + 2 * SECOND, Event::CheckConvergence);
     }
@@ -55,7 +53,8 @@ impl World {
         self.end_maintenance();
         self.elect_as_operator();
         let missing = self
-            .missing()
+            .remaining_demotion()
+            .or_else(|| self.missing())
             .or_else(|| self.unfinished_move())
             .or_else(|| self.unfinished_transaction())
             .or_else(|| self.unfinished_share_record())

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_storage::testing::{Faults, MemFiles};
+use ottla_storage::{
+    Files as _,
+    testing::{Faults, MemFiles},
+};
 
-use crate::rng::Rng;
+use crate::{params::Micros, rng::Rng};
 
 /// One disk. Clones share its files.
 #[derive(Clone)]
@@ -15,6 +18,8 @@ pub(crate) struct Disk {
     pub(crate) faults: Faults,
     /// Whether the disk becomes full when its broker next rolls a segment, before the flush.
     pub(crate) fills_at_roll: bool,
+    /// When a fault last made the disk fail or hang.
+    pub(crate) failed_at: Option<Micros>,
     /// Number of writes and syncs attempted on the failed disk before the broker detected the
     /// failure.
     pub(crate) calls_before_detection: Option<u64>,
@@ -27,6 +32,7 @@ impl Disk {
             files: MemFiles::with_seed(rng.draw()),
             faults: Faults::default(),
             fills_at_roll: false,
+            failed_at: None,
             calls_before_detection: None,
         }
     }
@@ -62,6 +68,13 @@ impl Disk {
     /// Lists all files, recursively.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
         self.files.paths(&self.path)
+    }
+
+    /// Durably removes a directory and its files, while no broker runs.
+    pub(crate) fn remove_directory(&self, dir: &Path) {
+        if self.files.remove_dir_all(dir).is_ok() {
+            let _ = self.files.sync_dir(&self.path);
+        }
     }
 
     /// Lists the segment files in a partition's directory, oldest first.

@@ -6,7 +6,7 @@ mod group;
 use std::collections::BTreeMap;
 
 use ottla_link::SessionState;
-use ottla_metadata::{Command, Outcome, sessions::Beat};
+use ottla_metadata::{Command, Outcome, detector::Vitals, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
 use crate::{net::Place, params::Micros};
@@ -54,6 +54,8 @@ pub(crate) enum Event<W> {
     Request {
         from: usize,
         incarnation: u32,
+        /// The node to which it was sent, if controllers are combined with brokers.
+        to: Option<usize>,
         request: Request,
     },
     /// A controller response arrives at a broker.
@@ -67,13 +69,7 @@ pub(crate) enum Event<W> {
     /// A new active controller is elected.
     Elected { term: u64 },
     /// A proposed metadata command finishes replicating in the quorum.
-    Commit {
-        from: usize,
-        incarnation: u32,
-        token: u64,
-        term: u64,
-        command: Box<Command>,
-    },
+    Commit(Proposal),
     /// A producer or consumer timer fires, or a message arrives.
     Client(ClientMessage),
     /// A group member's timer fires, or a group request or response arrives.
@@ -92,18 +88,28 @@ pub(crate) enum Event<W> {
     CheckConvergence,
 }
 
+/// A broker's command that the active controller has appended to its log.
+pub(crate) struct Proposal {
+    pub(crate) from: usize,
+    pub(crate) incarnation: u32,
+    pub(crate) token: u64,
+    pub(crate) term: u64,
+    pub(crate) at: Micros,
+    pub(crate) command: Box<Command>,
+}
+
 /// A request from a broker to the controller.
 pub(crate) enum Request {
-    Execute {
-        token: u64,
-        command: Box<Command>,
-    },
-    /// A broker heartbeat for the given broker epoch.
-    Beat {
-        epoch: BrokerEpoch,
-        beat: Beat,
-        clock: ottla_types::ClockReading,
-    },
+    Execute { token: u64, command: Box<Command> },
+    Beat(Box<Heartbeat>),
+}
+
+/// A broker heartbeat for the given broker epoch.
+pub(crate) struct Heartbeat {
+    pub(crate) epoch: BrokerEpoch,
+    pub(crate) beat: Beat,
+    pub(crate) vitals: Vitals,
+    pub(crate) clock: ottla_types::ClockReading,
 }
 
 /// A response from the controller to a broker.

@@ -1,6 +1,6 @@
 //! The event loop: takes the next event, passes it to its actor, and checks the result.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use ottla_metadata::Command;
 use ottla_types::{Level, Levels};
@@ -9,12 +9,14 @@ use crate::{
     event::{ClientMessage, Event, GroupMessage, NodeEvent},
     mix::FaultKind,
     net::Place,
-    params::MS,
+    params::{MS, Micros},
     world::World,
 };
 
 /// Event limit per run. Exceeding it indicates a livelock.
 const STEPS_MAX: u64 = 2_000_000;
+/// The interval at which the active controller checks its timers.
+const TICK: Micros = 20 * MS;
 
 impl World {
     /// Processes events until the cluster converges or an invariant is violated.
@@ -95,8 +97,9 @@ impl World {
             Event::Request {
                 from,
                 incarnation,
+                to,
                 request,
-            } => self.requested(from, incarnation, request),
+            } => self.requested(from, incarnation, to, request),
             Event::Response {
                 to,
                 incarnation,
@@ -108,13 +111,7 @@ impl World {
             }
             Event::Controller => self.controller_tick(),
             Event::Elected { term } => self.controllers_elected(term),
-            Event::Commit {
-                from,
-                incarnation,
-                token,
-                term,
-                command,
-            } => self.on_commit_due(from, incarnation, token, term, *command),
+            Event::Commit(proposal) => self.on_commit_due(proposal),
             Event::Client(message) => self.client_event(message),
             Event::Group(message) => self.group_event(message),
             Event::Action(_, action) => action(self),
@@ -135,12 +132,18 @@ impl World {
     }
 
     fn controller_tick(&mut self) {
-        self.probe_brokers();
-        self.check_sessions();
-        self.run_balancer();
-        self.create_topic_if_due();
+        self.check_lease();
+        if !self.is_controller_stopped() {
+            self.probe_brokers();
+            self.check_sessions();
+            self.run_balancer();
+            self.create_topic_if_due();
+        } else if let Some(sessions) = &mut self.controllers.sessions {
+            sessions.paused(Duration::from_micros(TICK));
+        }
         self.mark_repaired_nodes();
-        self.queue.put(self.now + 20 * MS, Event::Controller);
+        self.check_progress();
+        self.queue.put(self.now + TICK, Event::Controller);
     }
 
     /// Returns the node that handles an event. The event waits while that node is paused.
@@ -148,6 +151,7 @@ impl World {
         match event {
             Event::Node { node, .. } | Event::Action(Place::Broker(node), _) => Some(*node),
             Event::Arrive { conn, to_leader } => self.receiver(*conn, *to_leader),
+            Event::Request { to, .. } => *to,
             Event::Response { to, .. } => Some(*to),
             Event::Client(
                 ClientMessage::Produce { node, .. } | ClientMessage::Fetch { node, .. },

@@ -10,13 +10,14 @@ use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_types::MonotonicMs;
 
 use crate::{
-    event::{Event, Request, Response},
+    event::{Event, Heartbeat, Request, Response},
     net::Place,
-    params::{MS, Micros, SECOND, SESSION_TIMEOUT},
+    params::{MS, Micros, SECOND},
     world::World,
 };
 
-const HEARTBEAT: Micros = 500 * MS;
+/// `broker.heartbeat.interval.ms`.
+const HEARTBEAT: Micros = 200 * MS;
 const COMMAND_TIMEOUT: Micros = 2 * SECOND;
 const REGISTRATION_TIMEOUT: Micros = SECOND;
 const PROPOSAL_LOST: &str = "an isr proposal had an unknown outcome";
@@ -53,10 +54,11 @@ impl World {
         if self.nodes[node].is_off() {
             return;
         }
-        let delay = self.net.delay(&mut self.rng, &self.params);
+        let delay = self.delay(Place::Broker(node), Place::Controllers);
         let event = Event::Request {
             from: node,
             incarnation: self.nodes[node].incarnation,
+            to: self.net.controller_node,
             request,
         };
         self.queue.put(self.now + delay, event);
@@ -64,8 +66,8 @@ impl World {
 
     /// Sends the broker's registration or heartbeat if one is due.
     pub(crate) fn poll_link(&mut self, node: usize) {
-        let now = self.now;
-        let is_overdue = |accepted_at: &mut Micros| now > *accepted_at + SESSION_TIMEOUT;
+        let (now, timeout) = (self.now, self.params.session_timeout);
+        let is_overdue = |accepted_at: &mut Micros| now > *accepted_at + timeout;
         let has_timed_out = self.nodes[node]
             .link
             .accepted_at
@@ -105,7 +107,6 @@ impl World {
             return;
         };
         let beat = broker.link().heartbeat();
-        let clock = broker.link().clock_reading();
         let due = self.now >= at.link.last_beat + HEARTBEAT;
         let changed = at.link.last_status.as_ref() != Some(&beat);
         let controller_changed = at.link.term != self.controllers.term
@@ -116,10 +117,16 @@ impl World {
         if !(due || changed || controller_changed) {
             return;
         }
+        let heartbeat = Heartbeat {
+            epoch,
+            beat: beat.clone(),
+            vitals: broker.link().vitals(),
+            clock: broker.link().clock_reading(),
+        };
         let link = &mut self.nodes[node].link;
         link.last_beat = self.now;
-        link.last_status = Some(beat.clone());
-        self.send_to_controller(node, Request::Beat { epoch, beat, clock });
+        link.last_status = Some(beat);
+        self.send_to_controller(node, Request::Beat(Box::new(heartbeat)));
     }
 
     /// Sends the commands in a broker's outbox to the controller, and times out earlier ones.
@@ -140,7 +147,7 @@ impl World {
 
     /// Handles a controller response at a broker.
     pub(crate) fn on_controller_response(&mut self, node: usize, response: Response) {
-        if !self.net.can_send(Place::Controllers, Place::Broker(node)) {
+        if !(self.net).carries_response(Place::Broker(node), Place::Controllers) {
             return;
         }
         let Some(link) = self.nodes[node]

@@ -22,8 +22,12 @@ impl Mix {
         let features = Feature::ALL.iter().copied();
         let features = features.filter(|feature| rng.chance(feature.per_thousand()));
         let mut drawn = Vec::from_iter(features.map(Factor::Feature));
-        for _ in 0..rng.between(2, 8) {
-            drawn.extend(rng.pick(FaultKind::ALL).map(Factor::Fault));
+        let (kinds, count) = match drawn.contains(&Feature::LoneFault.into()) {
+            true => (FaultKind::LONE, 1),
+            false => (FaultKind::ALL, rng.between(2, 8)),
+        };
+        for _ in 0..count {
+            drawn.extend(rng.pick(kinds).map(Factor::Fault));
         }
         // In random order, so that either side of a conflict wins in some seeds.
         let mut mix = Mix::default();
@@ -76,10 +80,18 @@ impl Mix {
                 .any(|kind| kind.damages_disk() || kind.rewinds_log())
     }
 
+    pub(crate) fn recovers_quorum(&self) -> bool {
+        self.faults().any(FaultKind::recovers_quorum)
+    }
+
     fn has_conflict(&self) -> bool {
         let damages_disk = self.faults().any(FaultKind::damages_disk);
         let rewinds_log = self.faults().any(FaultKind::rewinds_log);
-        let recovers_quorum = self.faults().any(FaultKind::recovers_quorum);
+        let recovers_quorum = self.recovers_quorum();
+        let has_other_faults = self.has(Feature::SlowCommands)
+            || self.has(Feature::SwapCrashes)
+            || self.faults().count() > 1
+            || self.faults().any(|kind| !FaultKind::LONE.contains(&kind));
         let has_groups = self.has(Feature::Groups);
         let needs_level_2 = [
             Feature::Bucket,
@@ -98,6 +110,8 @@ impl Mix {
             // The bucket takes a recovered quorum for a copy of the controllers, until an operator
             // decides (P-64).
             recovers_quorum && self.has(Feature::Bucket),
+            // Progress is promised only while the other nodes are healthy (P-66).
+            self.has(Feature::LoneFault) && has_other_faults,
             // The history names a record by its producer id and sequence.
             self.has(Feature::NoIdempotence) && self.has(Feature::History),
             // The checks of coordinators have no model of lost records.
@@ -128,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_pair_without_a_conflict_is_drawn() {
-        let mixes = Vec::from_iter((0..5_000).map(Mix::of));
+        let mixes = Vec::from_iter((0..20_000).map(Mix::of));
         for one in Factor::all() {
             let alone = Mix::default().with(one).unwrap();
             let with_one = Vec::from_iter(mixes.iter().filter(|mix| mix.has(one)));

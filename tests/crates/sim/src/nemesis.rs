@@ -2,6 +2,7 @@
 
 mod crashes;
 mod disks;
+mod sickness;
 
 use ottla_metadata::{BrokerFlag, Command, ElectLeaders, ElectionKind, Reassignment};
 use ottla_types::{BrokerId, Level, Levels};
@@ -9,9 +10,9 @@ use ottla_types::{BrokerId, Level, Levels};
 use crate::{
     event::Event,
     mix::FaultKind,
-    net::Place,
     params::{Fault, MS, SECOND},
     rng::Rng,
+    sickness::Sickness,
     topics::TOPIC,
     world::World,
 };
@@ -24,7 +25,7 @@ impl World {
             return;
         };
         let mut rng = Rng::new(fault.choice);
-        let node = self.target(&mut rng);
+        let node = self.target(fault.kind, &mut rng);
         let id = self.nodes[node].id;
         self.trace.mix(&[6, number as u64, node as u64]);
         let (kind, lasts) = (fault.kind, fault.lasts);
@@ -32,7 +33,15 @@ impl World {
             let ms = lasts / MS;
             format!("FAULT {number} {} at broker {id} for {ms} ms", kind.name())
         });
-        if self.inject(fault, node, &mut rng).is_some() {
+        let injected = match Sickness::of(fault, node, &self.params) {
+            Some(sickness) => {
+                self.trace.line(self.now, || format!("{sickness:?}"));
+                self.begin_episode(&sickness);
+                self.sicken(number, &sickness)
+            }
+            None => self.inject(fault, node, &mut rng),
+        };
+        if injected.is_some() {
             self.trace.reach(kind.name());
             self.active_faults.insert(number, node);
             self.queue.put(self.now + lasts, Event::Heal { number });
@@ -69,10 +78,6 @@ impl World {
                 at.hand_over
                     .get_or_insert_with(|| broker.controlled_shutdown());
             }
-            FaultKind::Pause => {
-                self.nodes[node].broker.as_ref()?;
-                self.nodes[node].paused = true;
-            }
             FaultKind::ControllerChange => self.controllers_change(lasts.min(3_000 * MS)),
             FaultKind::DiskFull => {
                 let left = rng.chance(400).then(|| rng.below(2) * rng.below(30_000));
@@ -82,7 +87,6 @@ impl World {
                     disk.change_faults(|faults| faults.space_left = left);
                 }
             }
-            FaultKind::SyncStall => self.nodes[node].stalled_until = self.now + lasts,
             FaultKind::SyncError
             | FaultKind::CorruptIndex
             | FaultKind::CorruptRecords
@@ -111,11 +115,18 @@ impl World {
             | FaultKind::CutPair
             | FaultKind::CutOneWay
             | FaultKind::CutClients
-            | FaultKind::CutBucket => {
-                for (from, to) in self.cuts_of(fault, node) {
-                    self.net.cut(from, to);
-                }
-            }
+            | FaultKind::CutBucket
+            | FaultKind::CutThree
+            | FaultKind::BlockCalls
+            | FaultKind::SlowLinks
+            | FaultKind::SlowSyncs
+            | FaultKind::SyncStall
+            | FaultKind::StallTwo
+            | FaultKind::BlockShard
+            | FaultKind::Pause
+            | FaultKind::Stutter
+            | FaultKind::AllSlow
+            | FaultKind::Relapse => unreachable!("{kind:?} is a sickness"),
             // The remaining kinds are an operator's requests to the active controller.
             _ if self.controllers.active.is_none() || self.partitions.is_empty() => return None,
             FaultKind::Reassign => self.reassign(rng),
@@ -162,54 +173,6 @@ impl World {
         }
     }
 
-    /// Returns the network directions that a fault blocks. Deterministic, so healing unblocks the
-    /// same ones.
-    fn cuts_of(&self, fault: Fault, node: usize) -> Vec<(Place, Place)> {
-        let mut rng = Rng::new(fault.choice ^ 0x63_7574);
-        let me = Place::Broker(node);
-        let others: Vec<Place> = (0..self.nodes.len())
-            .filter(|other| *other != node)
-            .map(Place::Broker)
-            .collect();
-        let both = |other: Place| [(me, other), (other, me)];
-        let one = rng.pick(&others).unwrap_or(Place::Controllers);
-        match fault.kind {
-            FaultKind::Isolate => {
-                let mut all: Vec<_> = others.into_iter().flat_map(both).collect();
-                all.extend(both(Place::Controllers));
-                // Half of the time, clients can still reach the isolated broker.
-                if rng.chance(500) {
-                    all.extend(both(Place::Clients));
-                }
-                all
-            }
-            FaultKind::IsolateFromController => both(Place::Controllers).to_vec(),
-            FaultKind::CutBucket => {
-                let cut = others
-                    .into_iter()
-                    .filter(|_| fault.choice.is_multiple_of(2));
-                cut.chain([me])
-                    .map(|place| (place, Place::Bucket))
-                    .collect()
-            }
-            FaultKind::CutPair => both(one).to_vec(),
-            FaultKind::CutOneWay => {
-                let with = if rng.chance(300) {
-                    Place::Controllers
-                } else {
-                    one
-                };
-                vec![if rng.chance(500) {
-                    (me, with)
-                } else {
-                    (with, me)
-                }]
-            }
-            FaultKind::CutClients => both(Place::Clients).to_vec(),
-            _ => Vec::new(),
-        }
-    }
-
     pub(crate) fn heal(&mut self, number: usize) {
         let Some(node) = self.active_faults.remove(&number) else {
             return;
@@ -220,8 +183,11 @@ impl World {
         self.trace.line(self.now, || {
             format!("HEALED {number} {}", fault.kind.name())
         });
+        if let Some(sickness) = Sickness::of(fault, node, &self.params) {
+            self.end_episode();
+            self.cure(&sickness);
+        }
         match fault.kind {
-            FaultKind::Pause => self.resume(node),
             FaultKind::Unmount => self.remount(),
             FaultKind::RestoreBackup => self.restore_backup(fault.lasts),
             FaultKind::RestoreSnapshot => self.restore_snapshot(fault),
@@ -249,11 +215,7 @@ impl World {
                 };
                 self.end(node, how, 500 * MS);
             }
-            _ => {
-                for (from, to) in self.cuts_of(fault, node) {
-                    self.net.unblock(from, to);
-                }
-            }
+            _ => {}
         }
     }
 
@@ -264,8 +226,15 @@ impl World {
         }
     }
 
-    /// Picks the node to inject a fault into, favoring partition leaders and replicas.
-    fn target(&self, rng: &mut Rng) -> usize {
+    /// Picks the node to inject a fault into, favoring the active controller, partition leaders and
+    /// replicas. A relapse hits the same node each time.
+    fn target(&self, kind: FaultKind, rng: &mut Rng) -> usize {
+        if kind == FaultKind::Relapse {
+            return rng.index(self.nodes.len());
+        }
+        if let Some(node) = self.net.controller_node.filter(|_| rng.chance(300)) {
+            return node;
+        }
         let partitions: Vec<_> = self.controllers.image().partitions().collect();
         if rng.chance(700) && !partitions.is_empty() {
             let (_, record) = partitions[rng.index(partitions.len())];

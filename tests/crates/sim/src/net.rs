@@ -16,36 +16,64 @@ pub(crate) enum Place {
     Bucket,
 }
 
+/// One direction of a link: from the first place to the second.
+pub(crate) type Path = (Place, Place);
+
+/// What a fault does to a [`Path`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// Drops all packets.
+    Cut,
+    /// Drops the packets of the connections that are opened in this direction, as a firewall does.
+    NoCalls,
+    /// Delays all packets.
+    Lag(Micros),
+}
+
 /// Connectivity of the simulated network.
 #[derive(Default)]
 pub(crate) struct Net {
-    /// Number of active faults blocking each (from, to) direction.
-    cuts: BTreeMap<(Place, Place), u32>,
+    /// The defects of all active faults.
+    defects: BTreeMap<Path, Vec<Defect>>,
+    /// The node of the latest active controller, if controllers are combined with brokers.
+    pub(crate) controller_node: Option<usize>,
 }
 
 impl Net {
-    pub(crate) fn cut(&mut self, from: Place, to: Place) {
-        *self.cuts.entry((from, to)).or_default() += 1;
+    pub(crate) fn impair(&mut self, path: Path, defect: Defect) {
+        self.defects.entry(path).or_default().push(defect);
     }
 
-    pub(crate) fn unblock(&mut self, from: Place, to: Place) {
-        if let Some(cuts) = self.cuts.get_mut(&(from, to)) {
-            *cuts = cuts.saturating_sub(1);
+    pub(crate) fn repair(&mut self, path: Path, defect: Defect) {
+        if let Some(defects) = self.defects.get_mut(&path)
+            && let Some(at) = defects.iter().position(|known| *known == defect)
+        {
+            defects.remove(at);
         }
     }
 
-    pub(crate) fn unblock_all(&mut self) {
-        self.cuts.clear();
+    pub(crate) fn repair_all(&mut self) {
+        self.defects.clear();
     }
 
-    /// Returns whether messages from `from` reach `to`.
+    /// Returns whether packets from `from` reach `to`.
     pub(crate) fn can_send(&self, from: Place, to: Place) -> bool {
-        self.cuts.get(&(from, to)).is_none_or(|cuts| *cuts == 0)
+        !self.has(from, to, Defect::Cut)
     }
 
-    /// Returns whether two endpoints can reach each other in both directions.
-    pub(crate) fn is_connected(&self, one: Place, other: Place) -> bool {
-        self.can_send(one, other) && self.can_send(other, one)
+    /// Returns whether a message of `caller` arrives, on a connection that it has opened.
+    pub(crate) fn carries_request(&self, caller: Place, callee: Place) -> bool {
+        self.can_send(caller, callee) && !self.has(caller, callee, Defect::NoCalls)
+    }
+
+    /// Returns whether a message to `caller` arrives, on a connection that it has opened.
+    pub(crate) fn carries_response(&self, caller: Place, callee: Place) -> bool {
+        self.can_send(callee, caller) && !self.has(caller, callee, Defect::NoCalls)
+    }
+
+    /// Returns whether a connection that `caller` opens works in both directions.
+    pub(crate) fn is_connected(&self, caller: Place, callee: Place) -> bool {
+        self.carries_request(caller, callee) && self.can_send(callee, caller)
     }
 
     /// Draws a random network delay for one message.
@@ -53,5 +81,32 @@ impl Net {
         let (low, high) = params.delay;
         let delay = rng.between(low, high);
         if rng.chance(10) { delay * 10 } else { delay }
+    }
+
+    /// Returns the time that faults add to the delay of a message.
+    pub(crate) fn lag(&self, from: Place, to: Place) -> Micros {
+        let lags = self.defects_of(from, to).map(|defect| match defect {
+            Defect::Lag(lag) => lag,
+            Defect::Cut | Defect::NoCalls => 0,
+        });
+        lags.max().unwrap_or(0)
+    }
+
+    fn has(&self, from: Place, to: Place, defect: Defect) -> bool {
+        !self.defects.is_empty() && self.defects_of(from, to).any(|known| known == defect)
+    }
+
+    /// A combined controller has the defects of its node too, and none towards that node's broker.
+    fn defects_of(&self, from: Place, to: Place) -> impl Iterator<Item = Defect> {
+        let machine = |place| match (place, self.controller_node) {
+            (Place::Controllers, Some(node)) => Place::Broker(node),
+            _ => place,
+        };
+        let machines = (machine(from), machine(to));
+        let of = |path| {
+            let defects = self.defects.get(&path).filter(|_| machines.0 != machines.1);
+            defects.map_or(&[][..], Vec::as_slice)
+        };
+        of((from, to)).iter().chain(of(machines)).copied()
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use ottla_broker::{
     BrokerConfig, LogConfig, LogDirConfig,
-    driven::{DrivenBroker, DrivenClock, Job},
+    driven::{DiskJob, DrivenBroker, DrivenClock},
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
@@ -25,7 +25,7 @@ use crate::{
     coordinator::DrivenCoordinator,
     disks::Disk,
     mix::Feature,
-    params::{MS, Micros, Params, true_time},
+    params::{HUNG, MS, Micros, Params, true_time},
     state::{
         bucket::{Client, SimRemote},
         clients::PendingRequest,
@@ -80,8 +80,14 @@ pub(crate) struct Node {
     /// Scheduled steps of each shard: one for its timers, one for new input.
     pub(crate) step_at: Vec<[Option<Micros>; 2]>,
     pub(crate) pump_at: Option<Micros>,
-    pub(crate) jobs: BTreeMap<u64, Job>,
-    pub(crate) stalled_until: Micros,
+    /// The disk jobs in progress, each with the time at which it began.
+    pub(crate) jobs: BTreeMap<u64, (DiskJob, Micros)>,
+    /// How much longer than usual a sync of each disk takes.
+    pub(crate) sync_delays: Vec<Micros>,
+    /// The shard that is stuck in a call, until that returns or the process ends.
+    pub(crate) blocked_shard: Option<usize>,
+    /// When the controller in this process last handed over its role.
+    pub(crate) resigned_at: Option<std::time::Instant>,
     pub(crate) link: Link,
     /// Connection ids of this node's streams to leaders, by leader and lane.
     pub(crate) calls: BTreeMap<(usize, u32), u64>,
@@ -114,6 +120,7 @@ impl Node {
     pub(crate) fn new(id: i32, disks: Vec<Disk>, drift: i64) -> Node {
         Node {
             id: BrokerId(id),
+            sync_delays: vec![0; disks.len()],
             disks,
             incarnation: 0,
             broker: None,
@@ -130,7 +137,8 @@ impl Node {
             step_at: Vec::new(),
             pump_at: None,
             jobs: BTreeMap::new(),
-            stalled_until: 0,
+            blocked_shard: None,
+            resigned_at: None,
             link: Link::default(),
             calls: BTreeMap::new(),
             streams: BTreeSet::new(),
@@ -178,6 +186,7 @@ impl Node {
         self.set_clock(now);
         self.link = Link::default();
         self.jobs.clear();
+        (self.blocked_shard, self.resigned_at) = (None, None);
         self.calls.clear();
         self.call_not_before.clear();
         self.requests.clear();
@@ -272,10 +281,22 @@ impl Node {
     }
 
     /// Takes the next disk job that the broker or a coordinator has queued.
-    pub(crate) fn take_job(&mut self) -> Option<Job> {
-        let job = self.broker.as_ref()?.take_job();
-        job.or_else(|| self.groups.as_mut()?.jobs.pop_front())
-            .or_else(|| self.transactions.as_mut()?.jobs.pop_front())
+    pub(crate) fn take_job(&mut self) -> Option<DiskJob> {
+        self.broker.as_ref()?.take_job().or_else(|| {
+            let of_groups = (self.groups.as_mut()).and_then(|groups| groups.jobs.pop_front());
+            let run = of_groups.or_else(|| self.transactions.as_mut()?.jobs.pop_front())?;
+            Some(DiskJob { run, syncs: None })
+        })
+    }
+
+    /// Returns for how long faults hold up a job. One that is no flush waits only if all disks hang.
+    pub(crate) fn delay_of(&self, job: &DiskJob) -> Micros {
+        let is_synced = |disk: &Disk| job.syncs.as_ref() == Some(&disk.path);
+        match self.disks.iter().position(is_synced) {
+            Some(disk) => self.sync_delays[disk],
+            None if self.sync_delays.iter().all(|delay| *delay == HUNG) => HUNG,
+            None => 0,
+        }
     }
 }
 

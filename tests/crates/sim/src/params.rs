@@ -25,8 +25,10 @@ pub(crate) use self::{
 pub(crate) type Micros = u64;
 
 pub(crate) const SECOND: Micros = 1_000_000;
-/// `broker.session.timeout.ms`.
-pub(crate) const SESSION_TIMEOUT: Micros = 2 * SECOND;
+/// The delay of a call that returns only when its fault ends.
+pub(crate) const HUNG: Micros = 1_000_000 * SECOND;
+/// For how long the fault of [`Feature::LoneFault`] lasts.
+const LONE_FAULT: Micros = 13 * SECOND;
 /// One millisecond.
 pub(crate) const MS: Micros = 1_000;
 
@@ -58,6 +60,8 @@ pub struct Params {
     pub(crate) page: bool,
     pub(crate) segment_bytes: u64,
     pub(crate) lag_ms_max: u64,
+    /// The controller's `broker.session.timeout.ms`.
+    pub(crate) session_timeout: Micros,
     pub(crate) window_bytes: usize,
     pub(crate) producers: usize,
     /// Number of producers that use acks=1.
@@ -97,8 +101,9 @@ impl Params {
         let has = |feature: Feature| mix.has(feature);
         let low = rng.between(20, 400);
         let acks_one_producers = usize::from(has(Feature::AcksOne));
-        Params {
+        let mut params = Params {
             seed,
+            session_timeout: 2 * SECOND,
             brokers: rng.index(3) + 3,
             disks: if has(Feature::SeveralDisks) {
                 rng.index(2) + 2
@@ -138,7 +143,22 @@ impl Params {
             compaction: has(Feature::Compaction).then(|| CompactionParams::draw(rng, &mix)),
             bucket: has(Feature::Bucket).then(|| BucketParams::draw(rng, &mix)),
             mix,
+        };
+        if params.mix.has(Feature::LoneFault) {
+            params.fit_lone_fault(rng);
         }
+        params
+    }
+
+    /// Makes time for one long fault, and leaves it to the detector to restore progress.
+    fn fit_lone_fault(&mut self, rng: &mut Rng) {
+        let earlier = u64::from(self.mix.has(FaultKind::Relapse)) * rng.between(6, 16) * SECOND;
+        self.faults_until = rng.between(3_000, 5_000) * MS + earlier + LONE_FAULT;
+        self.lag_ms_max = 30_000;
+        self.session_timeout = 2_500 * MS;
+        // Each partition has a producer with acks=all.
+        self.producers = self.acks_one_producers + usize::try_from(self.partitions).unwrap_or(1);
+        self.pause_between_sends = self.pause_between_sends.max(48 * MS);
     }
 
     pub(crate) fn has_bucket(&self) -> bool {

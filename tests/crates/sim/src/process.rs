@@ -23,6 +23,9 @@ impl World {
                     return;
                 };
                 *planned = None;
+                if self.nodes[node].blocked_shard == Some(shard) {
+                    return;
+                }
                 if let Some(broker) = &mut self.nodes[node].broker {
                     broker.step(shard);
                 }
@@ -40,6 +43,9 @@ impl World {
                 if hand_over.is_some_and(|future| future.now_or_never().is_some()) {
                     return self.stop_now(node);
                 }
+                if self.exit_on_start_error(node) {
+                    return;
+                }
                 self.poll_link(node);
                 self.poll_streams(node);
                 self.node_later(node, POLL_INTERVAL, NodeEvent::Poll);
@@ -52,13 +58,15 @@ impl World {
     }
 
     fn disk_done(&mut self, node: usize, job: u64) {
-        let until = self.nodes[node].stalled_until;
+        let at = &mut self.nodes[node];
+        let until = (at.jobs.get(&job)).map_or(0, |(job, began)| began + at.delay_of(job));
         if self.now < until {
-            self.node_later(node, until - self.now, NodeEvent::Disk { job });
-            return;
+            // The fault may end earlier.
+            let wait = (until - self.now).min(100 * MS);
+            return self.node_later(node, wait, NodeEvent::Disk { job });
         }
-        if let Some(job) = self.nodes[node].jobs.remove(&job) {
-            job();
+        if let Some((job, _)) = at.jobs.remove(&job) {
+            (job.run)();
         }
         self.pump(node);
     }
@@ -80,12 +88,16 @@ impl World {
         self.answer_size_queries(node);
         self.take_jobs(node);
         self.send_streams(node);
+        self.send_pings(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
         for shard in 0..broker.shard_count() {
             let at = &self.nodes[node];
             let Some(broker) = &at.broker else { return };
+            if at.blocked_shard == Some(shard) {
+                continue;
+            }
             let next = broker.next_step(shard);
             // Each shard has one step scheduled for new input and one for its next timer.
             let arrived = next <= at.clock.now();
@@ -122,7 +134,7 @@ impl World {
                 0 => self.rng.between(10, 80) * MS,
                 _ => self.rng.between(60, 3_000),
             };
-            self.nodes[node].jobs.insert(number, job);
+            self.nodes[node].jobs.insert(number, (job, self.now));
             self.node_later(node, took, NodeEvent::Disk { job: number });
         }
     }

@@ -103,6 +103,8 @@ impl World {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
+        let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
+        let delay = delay + self.net.lag(follower, leader);
         stream.to_leader.push_back(packet);
         stream.last.0 = (self.now + delay).max(stream.last.0);
         let event = Event::Arrive {
@@ -117,6 +119,8 @@ impl World {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
+        let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
+        let delay = delay + self.net.lag(leader, follower);
         stream.to_follower.push_back(packet);
         stream.last.1 = (self.now + delay).max(stream.last.1);
         let event = Event::Arrive {
@@ -143,9 +147,9 @@ impl World {
         };
         let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
         let can_send = if to_leader {
-            self.net.can_send(follower, leader)
+            self.net.carries_request(follower, leader)
         } else {
-            self.net.can_send(leader, follower)
+            self.net.carries_response(follower, leader)
         };
         if !can_send {
             let later = self.now + self.rng.between(20, 60) * MS;

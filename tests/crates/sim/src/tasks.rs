@@ -82,8 +82,8 @@ impl Sim {
         let serve = async move |sim: Sim| {
             let result = handler(sim.clone()).await;
             let respond = move |world: &mut World| {
-                if world.net.can_send(to, from) {
-                    let delay = world.net.delay(&mut world.rng, &world.params);
+                if world.net.carries_response(from, to) {
+                    let delay = world.delay(to, from);
                     caller.wake(world, delay, response, Some(result));
                 }
             };
@@ -93,11 +93,11 @@ impl Sim {
         let send = move |world: &mut World| {
             let (delay, timeout) = world.request_timing(node, delivery);
             caller.wake(world, timeout, timer, None);
-            world.after(to, delay, move |world| {
+            world.after(to, delay + world.net.lag(from, to), move |world| {
                 let is_delivered = awaited.get() || delivery != Delivery::WhileAwaited;
                 if is_delivered
                     && world.nodes[node].broker.is_some()
-                    && world.net.can_send(from, to)
+                    && world.net.carries_request(from, to)
                 {
                     world.spawn(to, serve);
                 }

@@ -1,6 +1,10 @@
 //! Tests that inject a single kind of fault into clusters configured to survive it.
 
-use crate::{Factor, Fault, FaultKind, Feature, Mix, Params, params::SECOND, run_plan};
+use std::collections::BTreeMap;
+
+use crate::{
+    Factor, Fault, FaultKind, Feature, Mix, Params, params::SECOND, run_plan, sickness::Sickness,
+};
 
 /// Returns clusters that have only these factors, and what they require.
 fn clusters(factors: impl IntoIterator<Item = Factor>) -> impl Iterator<Item = Params> {
@@ -146,4 +150,80 @@ fn p62_uploads_and_backups_catch_up_after_an_outage_and_the_run_is_repeatable() 
         assert!(outcome.reached.contains_key(point), "{point}");
     }
     assert_eq!(run_plan(params, vec![outage], false).hash, outcome.hash);
+}
+
+/// Returns three combined nodes with a lone fault of this kind.
+fn with_lone_fault(kind: FaultKind) -> Params {
+    let factors = [
+        Feature::LoneFault.into(),
+        Feature::Combined.into(),
+        kind.into(),
+    ];
+    let mut all = clusters(factors);
+    all.find(|params| params.brokers == 3).unwrap()
+}
+
+#[test]
+fn p66_a_node_with_slow_syncs_costs_nothing_and_the_run_is_repeatable() {
+    let params = with_lone_fault(FaultKind::SlowSyncs);
+    let outcome = run_plan(params.clone(), params.plan(), false);
+    assert_eq!(outcome.violations, []);
+    for point in [
+        "a broker was demoted",
+        "the latency was checked beside a sick node",
+        "a demotion ended",
+    ] {
+        assert!(outcome.reached.contains_key(point), "{point}");
+    }
+    let plan = params.plan();
+    assert_eq!(run_plan(params, plan, false).hash, outcome.hash);
+}
+
+#[test]
+#[ignore = "128 runs take minutes"]
+fn p66_holds_for_every_set_of_one_way_cuts_between_three_nodes() {
+    for kind in [FaultKind::CutThree, FaultKind::BlockCalls] {
+        let params = with_lone_fault(kind);
+        let mut faults = BTreeMap::new();
+        for choice in 0..1_000 {
+            let fault = Fault {
+                choice,
+                ..params.plan()[0]
+            };
+            if let Some(Sickness::Links { paths, .. }) = Sickness::of(fault, 0, &params) {
+                faults.insert(paths, fault);
+            }
+        }
+        assert_eq!(faults.len(), 64);
+        for (paths, fault) in faults {
+            let outcome = run_plan(params.clone(), vec![fault], false);
+            assert_eq!(outcome.violations, [], "{kind:?} of {paths:?}");
+        }
+    }
+}
+
+#[test]
+fn r19_an_operator_removes_a_copy_that_a_recovered_quorum_cannot_judge() {
+    let fault = |kind, at, lasts| Fault {
+        at: at * SECOND,
+        kind,
+        lasts: lasts * SECOND,
+        choice: 1,
+    };
+    let plan = vec![
+        fault(FaultKind::RecoverQuorum, 1, 5),
+        fault(FaultKind::SyncError, 2, 4),
+    ];
+    let features = [Feature::SeveralDisks, Feature::EagerBalancer].map(Factor::from);
+    let kinds = plan.iter().map(|fault| fault.kind.into());
+    for mut params in clusters(kinds.chain(features)).take(10) {
+        params.faults_until = 7 * SECOND;
+        let seed = params.seed;
+        let outcome = run_plan(params, plan.clone(), false);
+        assert_eq!(outcome.violations, [], "seed {seed}");
+        if (outcome.reached).contains_key("an operator removed an outdated copy") {
+            return;
+        }
+    }
+    panic!("no broker found two copies");
 }

@@ -23,6 +23,7 @@ use crate::{
         controllers::Controllers,
         faults::{Backup, Losses},
         groups::Groups,
+        progress::Progress,
         replicas::ReplicaStates,
         streams::Conn,
         transactions::Transactions,
@@ -62,6 +63,7 @@ pub(crate) struct World {
     pub(crate) watch: Watch,
     pub(crate) committed: Committed,
     pub(crate) losses: Losses,
+    pub(crate) progress: Progress,
     pub(crate) backup: Option<Backup>,
     /// The real disks of each node, while the brokers run on empty directories.
     pub(crate) unmounted: Vec<Vec<Disk>>,
@@ -113,6 +115,7 @@ impl World {
             watch: Watch::default(),
             committed: Committed::default(),
             losses: Losses::default(),
+            progress: Progress::default(),
             backup: None,
             unmounted: Vec::new(),
             violations: Vec::new(),
@@ -136,6 +139,11 @@ impl World {
     pub(crate) fn new_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
+    }
+
+    /// Draws the time that a message takes between two nodes.
+    pub(crate) fn delay(&mut self, from: Place, to: Place) -> Micros {
+        self.net.delay(&mut self.rng, &self.params) + self.net.lag(from, to)
     }
 
     pub(crate) fn node_later(&mut self, node: usize, after: Micros, kind: NodeEvent) {

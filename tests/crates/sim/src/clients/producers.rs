@@ -96,12 +96,12 @@ impl World {
         });
         if late {
             self.trace.reach("a produce request timed out");
-            producer.connection = None;
+            let silent = producer.connection.take().map(|(node, _)| node);
             let id = producer.id;
             for batch in &mut producer.in_flight {
                 batch.sent = None;
             }
-            self.refresh(id);
+            self.refresh_avoiding(id, silent);
         }
         let producer = &self.clients.producers[client];
         let old = producer.in_flight.front().map(|batch| batch.created_at);
@@ -256,6 +256,7 @@ impl World {
                 let bytes = std::mem::take(&mut batch.bytes);
                 batch.sent = None;
                 let (operation, count) = (batch.operation.take(), batch.count);
+                let created_at = batch.created_at;
                 while producer.in_flight.front().is_some_and(|batch| batch.acked) {
                     producer.in_flight.pop_front();
                 }
@@ -282,6 +283,7 @@ impl World {
                     let promises = &mut self.clients.promises;
                     promises.acked(id, value, offset, &mut found);
                     self.found(found);
+                    self.note_latency(id, created_at);
                     self.keep_for_retry(id, sequence, bytes);
                 }
                 self.send_batches(client);

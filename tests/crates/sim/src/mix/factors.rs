@@ -79,6 +79,10 @@ catalogue! {
     SlowCommands = "slow-commands",
     /// The clients record a history for the verifier.
     History = "history",
+    /// The controllers run on the nodes of three brokers.
+    Combined = "combined",
+    /// The run has one long fault, during which the simulator checks progress (P-66).
+    LoneFault = "lone-fault",
 }
 
 catalogue! {
@@ -112,6 +116,12 @@ catalogue! {
     CutPair = "cut-pair",
     /// Cuts one direction of a link.
     CutOneWay = "cut-one-way",
+    /// Cuts any of the 64 sets of directions between three nodes.
+    CutThree = "cut-three",
+    /// The same for the connections that are opened in those directions, as a firewall does.
+    BlockCalls = "block-calls",
+    /// Delays one link, or all links of a node.
+    SlowLinks = "slow-links",
     /// Cuts a broker off from the clients.
     CutClients = "cut-clients",
     /// Makes the object store unreachable for one broker, or for all.
@@ -122,8 +132,20 @@ catalogue! {
     DiskFull = "disk-full",
     /// Fails the syncs of a disk.
     SyncError = "sync-error",
-    /// Holds up a broker's disk jobs.
+    /// Makes one disk of a broker hang, or all.
     SyncStall = "sync-stall",
+    /// Makes the disks of two brokers hang.
+    StallTwo = "stall-two",
+    /// Adds 50 ms to 2 s to the syncs of one disk of a broker, or of all.
+    SlowSyncs = "slow-syncs",
+    /// Makes a disk slow or hang, and again soon after it has recovered.
+    Relapse = "relapse",
+    /// Slows down all disks, or all links, alike.
+    AllSlow = "all-slow",
+    /// Blocks a shard, sometimes on one hung disk of several.
+    BlockShard = "block-shard",
+    /// Stops a process for a part of every second.
+    Stutter = "stutter",
     /// Flips a bit in an index, snapshot or leader epoch checkpoint.
     CorruptIndex = "corrupt-index",
     /// Flips a bit in a record batch below the recovery point.
@@ -178,17 +200,37 @@ impl Feature {
         match self {
             Feature::Transactions | Feature::ShareGroup | Feature::Bucket => 70,
             Feature::Backups
+            | Feature::LoneFault
             | Feature::SwapCrashes
             | Feature::ProducerLimit
             | Feature::ProducerMemory => 110,
             Feature::Groups | Feature::Compaction => 180,
-            Feature::LateRetries | Feature::TimeRetention => 500,
+            Feature::LateRetries | Feature::TimeRetention | Feature::Combined => 500,
             _ => 270,
         }
     }
 }
 
 impl FaultKind {
+    /// The kinds that can be the fault of [`Feature::LoneFault`].
+    pub(super) const LONE: &[FaultKind] = &[
+        FaultKind::Pause,
+        FaultKind::Isolate,
+        FaultKind::IsolateFromController,
+        FaultKind::CutPair,
+        FaultKind::CutOneWay,
+        FaultKind::CutThree,
+        FaultKind::BlockCalls,
+        FaultKind::SlowLinks,
+        FaultKind::SyncStall,
+        FaultKind::StallTwo,
+        FaultKind::SlowSyncs,
+        FaultKind::Relapse,
+        FaultKind::AllSlow,
+        FaultKind::BlockShard,
+        FaultKind::Stutter,
+    ];
+
     /// Returns whether this fault loses durable data in a way that the broker or the controller
     /// can detect. Surviving it requires `min.insync.replicas` of at least 2 (P-14, R-14).
     pub(super) fn damages_disk(self) -> bool {

@@ -75,6 +75,7 @@ impl World {
         self.check_marker(node);
         let host_is_up = how == End::Kill;
         self.end_streams(node, host_is_up);
+        self.end_voter(node, host_is_up);
         if host_is_up {
             self.session_broke(node);
         }
@@ -120,6 +121,7 @@ impl World {
         let id = self.nodes[node].id;
         self.trace.line(self.now, || format!("broker {id} stops"));
         self.end_streams(node, true);
+        self.end_voter(node, true);
         self.session_broke(node);
         self.drain_mailboxes(node);
         self.drop_tasks(node);

@@ -47,8 +47,10 @@ impl World {
             FaultKind::SyncError => {
                 self.nodes[node].degraded = true;
                 self.may_have_strays |= self.params.disks > 1;
-                self.disk_of(fault, node)
-                    .change_faults(|faults| faults.fail_syncs = true);
+                let now = self.now;
+                let disk = self.disk_of(fault, node);
+                disk.failed_at = Some(now);
+                disk.change_faults(|faults| faults.fail_syncs = true);
             }
             FaultKind::CorruptRecords => {
                 self.corrupt_records(node, rng);

@@ -1,7 +1,10 @@
 //! The fault plan: when each fault of a run begins, and how long it lasts.
 
-use super::{MS, Micros, Params, SECOND};
-use crate::{mix::FaultKind, rng::Rng};
+use super::{LONE_FAULT, MS, Micros, Params, SECOND};
+use crate::{
+    mix::{FaultKind, Feature},
+    rng::Rng,
+};
 
 /// One planned fault.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +22,9 @@ impl Params {
     pub fn plan(&self) -> Vec<Fault> {
         let mut rng = Rng::new(self.seed ^ 0x6661_756c_7473);
         let kinds = Vec::from_iter(self.mix.faults());
+        if self.mix.has(Feature::LoneFault) {
+            return self.lone_plan(kinds[0], &mut rng);
+        }
         let count = self.faults_until / (rng.between(150, 2_000) * MS);
         let more = (kinds.len() as u64..count).filter_map(|_| rng.pick(&kinds));
         let all = Vec::from_iter(kinds.iter().copied().chain(more));
@@ -37,9 +43,8 @@ impl Params {
                 fault.at = other.at + rng.between(1, window);
                 fault.choice = other.choice;
             }
-            // A disk counts as stalled only after 5 s (P-24).
-            if kind == FaultKind::SyncStall && rng.chance(400) {
-                fault.lasts += 5 * SECOND;
+            if rng.chance(400) {
+                fault.lasts += time_to_demote(kind);
             }
             plan.push(fault);
             match kind {
@@ -65,11 +70,44 @@ impl Params {
                         ..fault
                     },
                 ]),
+                FaultKind::Relapse => plan.push(Fault {
+                    at: fault.at + fault.lasts + rng.between(100, 9_000) * MS,
+                    ..fault
+                }),
                 _ => {}
             }
         }
         plan.sort_by_key(|fault| fault.at);
         plan
+    }
+
+    /// Returns a fault that lasts until the faults end, and before a relapse its first occurrence.
+    fn lone_plan(&self, kind: FaultKind, rng: &mut Rng) -> Vec<Fault> {
+        let last = Fault {
+            at: self.faults_until - LONE_FAULT - MS,
+            kind,
+            lasts: LONE_FAULT,
+            choice: rng.draw(),
+        };
+        let first = (kind == FaultKind::Relapse).then_some(Fault {
+            at: 3 * SECOND,
+            lasts: 4 * SECOND,
+            ..last
+        });
+        first.into_iter().chain([last]).collect()
+    }
+}
+
+/// Returns for how long a fault that no session timeout ends must last for a demotion (P-24).
+fn time_to_demote(kind: FaultKind) -> Micros {
+    match kind {
+        FaultKind::SyncStall
+        | FaultKind::StallTwo
+        | FaultKind::SlowSyncs
+        | FaultKind::Relapse
+        | FaultKind::BlockShard => 4 * SECOND,
+        FaultKind::SlowLinks | FaultKind::Stutter | FaultKind::AllSlow => 8 * SECOND,
+        _ => 0,
     }
 }
 

@@ -35,6 +35,14 @@ pub(crate) struct Controllers {
     pub(crate) survivor: Option<ClusterState>,
     /// The first term after the last quorum recovery. Earlier proposals are lost.
     pub(crate) recovered_term: u64,
+    /// When a combined controller last reached another voter.
+    pub(crate) heard_at: Micros,
+    /// When its disk last worked.
+    pub(crate) synced_at: Micros,
+    /// The time of its next attempt to resign.
+    pub(crate) resign_after: Micros,
+    /// The voter to which it is handing over.
+    pub(crate) successor: Option<usize>,
 }
 
 impl Default for Controllers {
@@ -44,12 +52,16 @@ impl Default for Controllers {
             standby: Standby::default(),
             log: Vec::new(),
             term: 1,
-            active: Some(0),
+            active: None,
             sessions: None,
             balancer: Balancer::default(),
             balanced_at: 0,
             survivor: None,
             recovered_term: 0,
+            heard_at: 0,
+            synced_at: 0,
+            resign_after: 0,
+            successor: None,
             clocks: ClockPoll::new(
                 BrokerId(100),
                 NodeClock::new(MonotonicMs(0), true_time(0), 2_000),

@@ -1,0 +1,165 @@
+//! What each fault does that makes nodes slow or half-connected, and loses nothing.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    mix::FaultKind,
+    net::{Defect, Path, Place},
+    params::{Fault, HUNG, MS, Micros, Params},
+    rng::Rng,
+};
+
+/// The effect of a fault. It follows from the fault and its target, so that healing can undo it.
+#[derive(Debug)]
+pub(crate) enum Sickness {
+    /// Syncs take longer, or hang. Without a `disk`, those of all disks do.
+    Disks {
+        nodes: Vec<usize>,
+        disk: Option<usize>,
+        delay: Micros,
+    },
+    /// A shard is not stepped. With a `disk`, the cause is that this disk hangs.
+    Shard {
+        node: usize,
+        shard: usize,
+        disk: Option<usize>,
+    },
+    /// The process stops for this long in every second.
+    Stops {
+        node: usize,
+        stop: Micros,
+    },
+    /// The process stops altogether.
+    Pause {
+        node: usize,
+    },
+    Links {
+        paths: Vec<Path>,
+        defect: Defect,
+    },
+}
+
+impl Sickness {
+    /// Returns `None` for all other kinds of faults.
+    pub(crate) fn of(fault: Fault, node: usize, params: &Params) -> Option<Sickness> {
+        let rng = &mut Rng::new(fault.choice ^ 0x63_7574);
+        let disk = rng.chance(600).then(|| rng.index(params.disks));
+        let disk = disk.filter(|_| params.disks > 1);
+        let slow = (rng.between(50, 63) * MS) << rng.below(6);
+        let other = (node + 1 + rng.index(params.brokers - 1)) % params.brokers;
+        let disks = |nodes, disk, delay| Sickness::Disks { nodes, disk, delay };
+        Some(match fault.kind {
+            FaultKind::SlowSyncs => disks(vec![node], disk, slow),
+            FaultKind::SyncStall => disks(vec![node], disk, HUNG),
+            FaultKind::StallTwo => disks(vec![node, other], None, HUNG),
+            FaultKind::Relapse => disks(vec![node], disk, rng.pick(&[slow, HUNG])?),
+            FaultKind::AllSlow if rng.chance(500) => {
+                disks((0..params.brokers).collect(), None, slow)
+            }
+            FaultKind::BlockShard => Sickness::Shard {
+                node,
+                shard: rng.index(params.shards),
+                disk,
+            },
+            FaultKind::Stutter => Sickness::Stops {
+                node,
+                stop: rng.between(300, 800) * MS,
+            },
+            FaultKind::Pause => Sickness::Pause { node },
+            kind => Sickness::of_links(kind, node, other, params, rng)?,
+        })
+    }
+
+    fn of_links(
+        kind: FaultKind,
+        node: usize,
+        other: usize,
+        params: &Params,
+        rng: &mut Rng,
+    ) -> Option<Sickness> {
+        let (me, other) = (Place::Broker(node), Place::Broker(other));
+        let brokers = || (0..params.brokers).map(Place::Broker);
+        let both = |peer| vec![(me, peer), (peer, me)];
+        let peers = brokers().filter(|peer| *peer != me);
+        let all = Vec::from_iter(peers.chain([Place::Controllers]).flat_map(both));
+        let lag = Defect::Lag(rng.between(100, 1_000) * MS);
+        let (paths, defect) = match kind {
+            // Half of the time, clients can still reach the isolated broker.
+            FaultKind::Isolate if rng.chance(500) => (all, Defect::Cut),
+            FaultKind::Isolate => ([all, both(Place::Clients)].concat(), Defect::Cut),
+            FaultKind::IsolateFromController => (both(Place::Controllers), Defect::Cut),
+            FaultKind::CutPair => (both(other), Defect::Cut),
+            FaultKind::CutOneWay => {
+                let peer = if rng.chance(300) {
+                    Place::Controllers
+                } else {
+                    other
+                };
+                (vec![rng.pick(&both(peer))?], Defect::Cut)
+            }
+            FaultKind::CutClients => (both(Place::Clients), Defect::Cut),
+            FaultKind::CutBucket => {
+                let is_cut_for_all = rng.chance(500);
+                let cut = brokers().filter(|broker| is_cut_for_all || *broker == me);
+                let paths = cut.map(|broker| (broker, Place::Bucket));
+                (paths.collect(), Defect::Cut)
+            }
+            FaultKind::CutThree => (paths_of_three(rng.draw()), Defect::Cut),
+            FaultKind::BlockCalls => (paths_of_three(rng.draw()), Defect::NoCalls),
+            FaultKind::SlowLinks if rng.chance(500) => (all, lag),
+            FaultKind::SlowLinks => (both(other), lag),
+            FaultKind::AllSlow => {
+                let places = || brokers().chain([Place::Controllers]);
+                let paths = places().flat_map(|from| places().map(move |to| (from, to)));
+                (paths.collect(), Defect::Lag(rng.between(50, 300) * MS))
+            }
+            _ => return None,
+        };
+        Some(Sickness::Links { paths, defect })
+    }
+
+    /// Returns the nodes without any one of which the cluster would be healthy.
+    pub(crate) fn culprits(&self, brokers: usize) -> BTreeSet<usize> {
+        match self {
+            Sickness::Disks { nodes, .. } if nodes.len() > 1 => BTreeSet::new(),
+            Sickness::Disks { nodes, .. } => nodes.iter().copied().collect(),
+            Sickness::Shard { node, .. }
+            | Sickness::Stops { node, .. }
+            | Sickness::Pause { node } => [*node].into(),
+            Sickness::Links { paths, .. } => (0..brokers)
+                .filter(|node| paths.iter().all(|path| touches(*path, *node)))
+                .collect(),
+        }
+    }
+
+    /// Returns the nodes that do worse than the others, and so may be demoted.
+    pub(crate) fn suspects(&self, brokers: usize) -> BTreeSet<usize> {
+        let culprits = self.culprits(brokers);
+        match self {
+            Sickness::Links { paths, .. } if paths.is_empty() => BTreeSet::new(),
+            _ if !culprits.is_empty() => culprits,
+            Sickness::Disks { nodes, .. } if nodes.len() < brokers => {
+                nodes.iter().copied().collect()
+            }
+            Sickness::Links {
+                paths,
+                defect: Defect::Cut | Defect::NoCalls,
+            } => (0..brokers)
+                .filter(|node| paths.iter().any(|path| touches(*path, *node)))
+                .collect(),
+            _ => BTreeSet::new(),
+        }
+    }
+}
+
+/// Returns one of the 64 subsets of the paths between the first three nodes.
+fn paths_of_three(choice: u64) -> Vec<Path> {
+    let all = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)].into_iter();
+    let chosen = all.enumerate().filter(|(bit, _)| choice >> bit & 1 == 1);
+    let path = |(_, (from, to))| (Place::Broker(from), Place::Broker(to));
+    chosen.map(path).collect()
+}
+
+fn touches((from, to): Path, node: usize) -> bool {
+    [from, to].contains(&Place::Broker(node))
+}
