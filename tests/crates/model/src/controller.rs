@@ -6,11 +6,13 @@ use std::{
 };
 
 use ottla_metadata::{
-    AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Outcome,
+    AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Demotion, Outcome,
     PartitionRecord, Record, Registration,
 };
 use ottla_replication::{Assignment, IsrProposal, IsrResponse, Registered};
-use ottla_types::{BrokerEpoch, BrokerId, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{
+    BrokerEpoch, BrokerId, DemotionCause, Level, PartitionId, PartitionIndex, TopicId,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -29,6 +31,10 @@ pub(crate) enum Event {
     Fence(BrokerId),
     /// A broker reports that it is ready to serve.
     Unfence(BrokerId),
+    /// The detector finds that a broker makes no progress.
+    Demote(BrokerId),
+    /// A demoted broker has been healthy for long enough.
+    Reinstate(BrokerId),
     /// A broker registers after a restart.
     Register(BrokerId, Loss),
     /// A leader proposes an ISR change.
@@ -74,6 +80,13 @@ impl Controller {
             live: BTreeSet::new(),
             contents: Vec::new(),
         };
+        if rules.bounds.demotions > 0 {
+            controller.apply(Command::Bootstrap {
+                cluster_id: "model".to_owned(),
+                features: BTreeMap::from([(Level::FEATURE.to_owned(), Level::V2.0)]),
+                formation_id: Uuid::from_u128(1),
+            });
+        }
         for broker in BROKERS {
             controller.handle(rules, &Event::Register(broker, Loss::Nothing));
             controller.handle(rules, &Event::Unfence(broker));
@@ -113,6 +126,16 @@ impl Controller {
                     broker_epoch: self.incarnation(*broker),
                 });
             }
+            Event::Demote(broker) => {
+                let demotion = Demotion {
+                    directory: None,
+                    cause: DemotionCause::HungDisk,
+                    evidence: String::new(),
+                    healthy_period_ms: 0,
+                };
+                self.set_demotions(*broker, vec![demotion]);
+            }
+            Event::Reinstate(broker) => self.set_demotions(*broker, Vec::new()),
             Event::Register(broker, loss) => {
                 self.live.remove(broker);
                 self.apply(Command::RegisterBroker(
@@ -124,6 +147,15 @@ impl Controller {
             }
         }
         None
+    }
+
+    fn set_demotions(&mut self, broker_id: BrokerId, demotions: Vec<Demotion>) {
+        let outcome = self.apply(Command::SetDemotions {
+            broker_id,
+            broker_epoch: self.incarnation(broker_id),
+            demotions,
+        });
+        assert_eq!(outcome, Outcome::Done);
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
@@ -217,6 +249,11 @@ impl Controller {
     pub(crate) fn is_fenced(&self, broker: BrokerId) -> bool {
         let broker = self.state.image().broker(broker);
         broker.is_none_or(|broker| broker.fenced)
+    }
+
+    pub(crate) fn is_demoted(&self, broker: BrokerId) -> bool {
+        let broker = self.state.image().broker(broker);
+        broker.is_some_and(|broker| broker.demotion().is_some())
     }
 
     /// Converts the partition's metadata into a replica's assignment, as the real broker does.

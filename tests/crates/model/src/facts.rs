@@ -75,12 +75,14 @@ pub(crate) struct RecordFacts {
     pub(crate) isr: Members,
     pub(crate) elr: Members,
     pub(crate) fenced: Members,
+    pub(crate) demoted: Members,
 }
 
 impl From<&Controller> for RecordFacts {
     fn from(controller: &Controller) -> RecordFacts {
         let record = controller.record();
         let fenced = BROKERS.iter().filter(|id| controller.is_fenced(**id));
+        let demoted = BROKERS.iter().filter(|id| controller.is_demoted(**id));
         RecordFacts {
             leader_epoch: record.leader_epoch(),
             partition_epoch: record.partition_epoch(),
@@ -88,6 +90,7 @@ impl From<&Controller> for RecordFacts {
             isr: Members::of(record.isr().iter()),
             elr: Members::of(record.elr().iter()),
             fenced: Members::of(fenced),
+            demoted: Members::of(demoted),
         }
     }
 }

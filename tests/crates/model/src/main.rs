@@ -27,6 +27,9 @@ struct Arguments {
     /// Maximum number of delayed messages, flushes and ISR proposals
     #[arg(long, default_value_t = 0)]
     late: u8,
+    /// Maximum number of demotions of a broker that keeps running
+    #[arg(long, default_value_t = 0)]
+    demotions: u8,
     /// Stop after this many states (100 million need about 8 GiB)
     #[arg(long, default_value_t = 50_000_000)]
     states_max: usize,
@@ -61,6 +64,7 @@ fn main() -> ExitCode {
         arguments.late,
     ];
     let requested = Bounds {
+        demotions: arguments.demotions,
         states_max: arguments.states_max,
         ..Bounds::new(mode, counts)
     };

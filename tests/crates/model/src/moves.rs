@@ -16,6 +16,8 @@ pub(crate) enum Move {
     Start(usize),
     Fence(usize),
     Unfence(usize),
+    Demote(usize),
+    Reinstate(usize),
     Decide(usize),
     GiveUp(usize),
     DecideLate,
@@ -50,6 +52,8 @@ impl fmt::Display for Move {
             Move::Start(at) => write!(f, "broker {} starts and is registered", name(at)),
             Move::Fence(at) => write!(f, "the controller fences broker {}", name(at)),
             Move::Unfence(at) => write!(f, "the controller unfences broker {}", name(at)),
+            Move::Demote(at) => write!(f, "the controller demotes broker {}", name(at)),
+            Move::Reinstate(at) => write!(f, "the controller reinstates broker {}", name(at)),
             Move::Decide(at) => write!(
                 f,
                 "the controller processes the ISR proposal of broker {}",

@@ -19,12 +19,14 @@ pub struct Bounds {
     pub crashes: u8,
     /// Maximum number of delayed messages, flushes and ISR proposals.
     pub late: u8,
+    /// Maximum number of times that a broker is demoted as stuck, although it keeps running.
+    pub demotions: u8,
     /// Number of states after which the search stops.
     pub states_max: usize,
 }
 
 impl Bounds {
-    /// Creates bounds without a state limit from `[records, leader_changes, versions, crashes,
+    /// Creates bounds without demotions or a state limit from `[records, leader_changes, versions, crashes,
     /// late]`.
     #[must_use]
     pub const fn new(mode: FlushMode, counts: [u8; 5]) -> Bounds {
@@ -36,6 +38,7 @@ impl Bounds {
             versions,
             crashes,
             late,
+            demotions: 0,
             states_max: usize::MAX,
         }
     }
@@ -51,7 +54,8 @@ impl fmt::Display for Bounds {
             f,
             "mode {mode}, {} records, {} leader changes, {} versions, {} crashes, {} late",
             self.records, self.leader_changes, self.versions, self.crashes, self.late
-        )
+        )?;
+        write!(f, ", {} demotions", self.demotions)
     }
 }
 

@@ -42,6 +42,7 @@ pub(crate) struct State {
     produced: u8,
     stopped: u8,
     delayed_count: u8,
+    demotions: u8,
 }
 
 /// A delayed message and its recipient.
@@ -75,6 +76,8 @@ enum Step {
 enum ControllerAction {
     Fence(usize),
     Unfence(usize),
+    Demote(usize),
+    Reinstate(usize),
     Register(usize),
     Alter(usize),
     AlterLate,
@@ -137,6 +140,7 @@ impl World {
             produced: 0,
             stopped: 0,
             delayed_count: 0,
+            demotions: 0,
         };
         (world, state)
     }
@@ -285,6 +289,8 @@ impl World {
         let event = match controller_action {
             ControllerAction::Fence(at) => Event::Fence(BROKERS[at]),
             ControllerAction::Unfence(at) => Event::Unfence(BROKERS[at]),
+            ControllerAction::Demote(at) => Event::Demote(BROKERS[at]),
+            ControllerAction::Reinstate(at) => Event::Reinstate(BROKERS[at]),
             ControllerAction::Register(at) => {
                 Event::Register(BROKERS[at], self.nodes.get(about).loss)
             }

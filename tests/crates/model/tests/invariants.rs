@@ -33,6 +33,15 @@ fn r3_r11_r12_hold_with_a_delayed_message() {
     assert_invariants(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
 }
 
+/// Two ISR changes leave the leader alone with an ELR member, which then replaces it.
+#[test]
+fn p24_a_stuck_leader_is_replaced_safely_while_it_still_runs() {
+    assert_invariants(Bounds {
+        demotions: 1,
+        ..Bounds::new(FlushMode::Ack, [1, 1, 3, 0, 0])
+    });
+}
+
 /// Returns the id of the invariant that is violated when `guard` is disabled.
 fn violated_without(guard: Guard) -> &'static str {
     let report = search(Rules {

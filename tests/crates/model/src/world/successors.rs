@@ -30,6 +30,7 @@ impl World {
                 self.start(from, at, moves)?;
             }
             self.fencing_moves(from, at, moves)?;
+            self.demotion_moves(from, at, moves)?;
             self.proposals(from, at, moves)?;
             self.exchanges(from, at, moves)?;
         }
@@ -124,6 +125,26 @@ impl World {
             self.push_move(next, Move::Unfence(at), moves)?;
         }
         Ok(())
+    }
+
+    /// Adds the demotion of a broker in service, or the end of its demotion.
+    fn demotion_moves(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
+        let record = self.controllers.facts(from.controller);
+        let mut next = *from;
+        let (action, transition) = if record.fenced.contains(at) {
+            return Ok(());
+        } else if record.demoted.contains(at) {
+            (ControllerAction::Reinstate(at), Move::Reinstate(at))
+        } else if from.demotions < self.rules.bounds.demotions {
+            next.demotions += 1;
+            (ControllerAction::Demote(at), Move::Demote(at))
+        } else {
+            return Ok(());
+        };
+        match self.controller_action(&next, action, 0) {
+            Some((next, _)) => self.push_move(next, transition, moves),
+            None => Ok(()),
+        }
     }
 
     fn proposals(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
