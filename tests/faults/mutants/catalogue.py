@@ -57,6 +57,10 @@ MUTANTS = (
     Mutant("MU-43", "the empty replicas of an imported partition start in the ISR"),
     Mutant("MU-44", "an older copy of one of several log directories counts as current"),
     Mutant("MU-45", "a deposed leader acknowledges a pending batch although its successor has replaced it"),
+    Mutant("MU-46", "demoted followers leave the ISR even if too few members remain"),
+    Mutant("MU-47", "the detector demotes a slow broker although the others are as slow"),
+    Mutant("MU-48", "a controller that has lost most brokers fences them instead of resigning"),
+    Mutant("MU-49", "a stuck leader gives way to a replica outside the ELR"),
 )
 
 

@@ -98,6 +98,14 @@ pub enum Mutant {
     OutdatedDiskTrusted,
     /// MU-45: a deposed leader acknowledges a pending batch although its successor has replaced it.
     ReplacedBatchAcknowledged,
+    /// MU-46: demoted followers leave the ISR even if too few members remain.
+    DemotionIgnoresMinIsr,
+    /// MU-47: the detector demotes a slow broker although the others are as slow.
+    SlowWithoutComparison,
+    /// MU-48: a controller that has lost most brokers fences them instead of resigning.
+    ControllerNeverResigns,
+    /// MU-49: a stuck leader gives way to a replica outside the ELR.
+    StuckLeaderYieldsToAny,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 39] = [
+    pub const ALL: [Mutant; 43] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -60,6 +60,10 @@ impl Mutant {
         Mutant::ImportKeepsFullIsr,
         Mutant::OutdatedDiskTrusted,
         Mutant::ReplacedBatchAcknowledged,
+        Mutant::DemotionIgnoresMinIsr,
+        Mutant::SlowWithoutComparison,
+        Mutant::ControllerNeverResigns,
+        Mutant::StuckLeaderYieldsToAny,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -104,6 +108,10 @@ impl Mutant {
             Mutant::ImportKeepsFullIsr => 43,
             Mutant::OutdatedDiskTrusted => 44,
             Mutant::ReplacedBatchAcknowledged => 45,
+            Mutant::DemotionIgnoresMinIsr => 46,
+            Mutant::SlowWithoutComparison => 47,
+            Mutant::ControllerNeverResigns => 48,
+            Mutant::StuckLeaderYieldsToAny => 49,
         }
     }
 }

@@ -101,6 +101,14 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::ImportKeepsFullIsr, &["R-4", "R-5"]).with(&["import-strays"]),
     caught(Mutant::OutdatedDiskTrusted, &["R-4", "R-5"]).with(&["restore-backup", "several-disks"]),
     caught(Mutant::ReplacedBatchAcknowledged, &["P-2"]).with(&["no-idempotence", "isolate"]),
+    caught(Mutant::DemotionIgnoresMinIsr, &["P-24"]).with(&["lone-fault", "stall-two"]),
+    caught(Mutant::SlowWithoutComparison, &["P-24"]).with(&["lone-fault", "all-slow"]),
+    caught(Mutant::ControllerNeverResigns, &["P-66"]).with(&[
+        "lone-fault",
+        "combined",
+        "block-calls",
+    ]),
+    caught(Mutant::StuckLeaderYieldsToAny, &["R-4", "R-5"]).with(&["stall-two", "kill"]),
 ];
 
 #[derive(Parser)]

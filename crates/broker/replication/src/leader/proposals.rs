@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, MonotonicMs};
 
 use super::Leader;
@@ -44,7 +45,7 @@ impl Leader {
 
     /// Removes demoted followers, the furthest behind first, as long as enough members remain (P-24).
     fn remove_slow(&self, members: &mut BTreeSet<BrokerId>) {
-        while members.len() > self.members_needed() {
+        while members.len() > self.members_needed() || active(Mutant::DemotionIgnoresMinIsr) {
             let slow = members.iter().filter(|member| self.is_slow(**member));
             let Some(slowest) = slow.copied().min_by_key(|member| self.stored(*member)) else {
                 return;

@@ -3,6 +3,8 @@
 //! # Invariant
 //! Nothing is found on absolute figures alone: if all are slow, none is (P-24).
 
+use ottla_mutants::{Mutant, active};
+
 use super::gauge::{Reading, Recent};
 
 /// How many times slower than the others something must be.
@@ -60,7 +62,9 @@ impl Thresholds {
                 Standing::Demoted => median_ms,
             }));
         }
-        let others_ms = others_ms.filter(|others_ms| *others_ms <= own_ms / FACTOR)?;
+        let others_ms = others_ms.filter(|others_ms| {
+            *others_ms <= own_ms / FACTOR || active(Mutant::SlowWithoutComparison)
+        })?;
         Some(Finding::Slow { own_ms, others_ms })
     }
 

@@ -162,8 +162,12 @@ pub(super) fn replace_stuck_leader(record: &mut PartitionRecord, cx: Context<'_>
     move_leader_to_fitter(record, cx.electable);
     let electable = cx.electable.for_partition(record);
     let is_stuck = |id| electable.stuck.contains(&id);
+    let candidates = match active(Mutant::StuckLeaderYieldsToAny) {
+        true => record.replicas().to_vec(),
+        false => record.elr().to_vec(),
+    };
     if record.leader().is_some_and(is_stuck)
-        && let Some(successor) = electable.first_of(&record.elr().to_vec())
+        && let Some(successor) = electable.first_of(&candidates)
         && !is_stuck(successor)
     {
         lead_alone(record, successor, cx.rules.min_isr_of(record));

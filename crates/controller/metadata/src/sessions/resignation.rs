@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::BrokerId;
 
 use super::{Limits, session::Session};
@@ -24,7 +25,8 @@ pub struct ControllerNode {
 impl ControllerNode {
     /// Returns whether the pause after the last resignation is over.
     pub fn may_resign(self, limits: &Limits, now: Instant) -> bool {
-        (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
+        !active(Mutant::ControllerNeverResigns)
+            && (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 
     /// Returns the brokers on other nodes that this one has lost, if they are the majority of those.
