@@ -67,7 +67,7 @@ impl Reading {
 #[derive(Clone, Debug)]
 pub struct Gauge {
     slot_ms: u64,
-    /// The newest first. A slot in which no probe ended is left out.
+    /// The newest first. A slot in which no probe ran is left out.
     slots: VecDeque<u64>,
     /// The number of the newest slot, counted from the clock's origin.
     newest: Option<u64>,
@@ -96,11 +96,18 @@ impl Gauge {
             return;
         };
         let (took_ms, number) = (now.ms_since(began), now.0 / self.slot_ms);
-        if self.newest.replace(number) == Some(number) {
+        let passed = number
+            - self
+                .newest
+                .replace(number)
+                .unwrap_or(began.0 / self.slot_ms);
+        if passed == 0 && !self.slots.is_empty() {
             self.slots[0] = self.slots[0].max(took_ms);
             return;
         }
-        for _ in 0..(took_ms / self.slot_ms).clamp(1, PROBE_SLOTS_MAX) {
+        // A slow probe also stands for the slots in which it kept any other from ending.
+        let covered = passed.min(1 + 2 * took_ms / self.slot_ms);
+        for _ in 0..covered.clamp(1, PROBE_SLOTS_MAX) {
             self.slots.push_front(took_ms);
         }
         self.slots.truncate(HISTORY_SLOTS);
@@ -160,6 +167,15 @@ mod tests {
         let well = [1; 50];
         assert_eq!(after([&well[..], &[60_000]].concat()).least_ms, 1);
         assert_eq!(after([&well[..], &[4_000, 4_000]].concat()).least_ms, 4_000);
+    }
+
+    #[test]
+    fn p66_slow_probes_make_a_run_in_about_seven_slots_whatever_they_take() {
+        for took_ms in [500_u64, 950, 1_400, 1_900, 2_900] {
+            let slow = vec![took_ms; usize::try_from(7_000_u64.div_ceil(took_ms + 200)).unwrap()];
+            let recent = after([&[1; 50][..], &slow].concat());
+            assert_eq!(recent.least_ms, took_ms);
+        }
     }
 
     #[test]
