@@ -374,7 +374,7 @@ impl Sessions {
             .filter(|node| node.may_resign(&self.limits, now))?;
         if let Some(lost) = node.lost_majority(&self.brokers, &self.limits, now) {
             let lost = Vec::from_iter(lost.iter().map(ToString::to_string)).join(", ");
-            return Some(format!("it has lost most of the other brokers: {lost}"));
+            return Some(format!("it has lost too many of the other brokers: {lost}"));
         }
         let own = self.brokers.get(&node.node_id).filter(|own| !own.fenced)?;
         let demotion = own.demotions.iter().find(|known| known.directory.is_none());

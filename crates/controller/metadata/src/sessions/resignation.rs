@@ -29,7 +29,8 @@ impl ControllerNode {
             && (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 
-    /// Returns the brokers on other nodes that this one has lost, if they are the majority of those.
+    /// Returns the brokers on other nodes that this one has lost, if they are the majority of those,
+    /// or several that others still reach: two could be most replicas of a partition.
     pub(super) fn lost_majority(
         self,
         brokers: &BTreeMap<BrokerId, Session>,
@@ -41,11 +42,14 @@ impl ControllerNode {
             own.is_some_and(|own| own.has_waited_for(id, limits.quiet()))
                 || session.has_waited_for(self.node_id, limits.quiet())
         };
-        let is_gone_for_others = |id| {
-            let mut witnesses = (brokers.iter())
-                .filter(|(other, session)| **other != self.node_id && session.is_live(limits, now));
-            witnesses.any(|(_, witness)| witness.has_waited_for(id, limits.quiet() / 2))
+        let witnesses = || {
+            let others = brokers.iter().filter(|(id, _)| **id != self.node_id);
+            (others.map(|(_, session)| session)).filter(|session| session.is_live(limits, now))
         };
+        let is_gone_for_others =
+            |id| witnesses().any(|witness| witness.has_waited_for(id, limits.quiet() / 2));
+        let is_reached_by_others =
+            |id: &&BrokerId| !is_gone_for_others(**id) && witnesses().any(|one| one.pings(**id));
         let (mut peers, mut lost) = (0, Vec::new());
         for (&id, session) in brokers {
             if id == self.node_id || !session.is_expected() {
@@ -58,6 +62,7 @@ impl ControllerNode {
             };
             lost.extend(is_lost.then_some(id));
         }
-        (2 * lost.len() > peers).then_some(lost)
+        let reached = lost.iter().filter(is_reached_by_others).count();
+        (2 * lost.len() > peers || reached > 1).then_some(lost)
     }
 }

@@ -196,6 +196,11 @@ impl Session {
         self.refused.is_none() && (is_silent || is_shut_out)
     }
 
+    /// Returns whether the broker has reported on its link to `peer`.
+    pub(super) fn pings(&self, peer: BrokerId) -> bool {
+        (self.vitals.as_ref()).is_some_and(|vitals| vitals.links.contains_key(&peer))
+    }
+
     /// Returns whether the broker has reported a probe of `peer` that is unanswered after `limit`.
     pub(super) fn has_waited_for(&self, peer: BrokerId, limit: Duration) -> bool {
         let link = self

@@ -65,6 +65,23 @@ fn p66_so_does_one_whose_port_resets_the_connections() {
 }
 
 #[test]
+fn p66_so_does_one_that_has_lost_two_brokers_which_others_reach() {
+    let now = start();
+    let later = now + ms(1_300);
+    let mut sessions = on_node_1(5, None, now);
+    for id in [1, 4, 5] {
+        hear(&mut sessions, id, &[], later);
+    }
+    assert_eq!(sessions.resignation(later), None, "nobody vouches for them");
+    let vitals = Vitals {
+        links: [2, 3].map(|id| (BrokerId(id), Reading::default())).into(),
+        ..Vitals::default()
+    };
+    sessions.report(BrokerId(4), epoch(5), vitals);
+    assert!(sessions.resignation(later).unwrap().ends_with("2, 3"));
+}
+
+#[test]
 fn brokers_that_are_dead_or_silent_for_others_too_are_fenced() {
     let now = start();
     let later = now + ms(1_300);
