@@ -74,7 +74,7 @@ struct Inner {
     /// Whether the open metadata stream has delivered an update.
     is_subscribed: AtomicBool,
     /// The time at which the metadata was last known to be current.
-    current_at: Mutex<Instant>,
+    current_at: Mutex<MonotonicMs>,
     rejection: watch::Sender<Option<String>>,
     silent_leaders: watch::Sender<Arc<Vec<SilentLeader>>>,
     outbox: Mutex<Outbox>,
@@ -121,7 +121,7 @@ impl Link {
             session: watch::Sender::default(),
             accepted_at: Mutex::default(),
             is_subscribed: AtomicBool::new(false),
-            current_at: Mutex::new(Instant::now()),
+            current_at: Mutex::new(now),
             rejection: watch::Sender::default(),
             silent_leaders: watch::Sender::default(),
             outbox: Mutex::default(),
@@ -282,6 +282,7 @@ impl Link {
     pub fn on_heartbeat_accepted(&self, new: SessionState) {
         let session = &self.inner.session;
         session.send_if_modified(|state| std::mem::replace(state, new) != new);
+        self.note_if_current();
     }
 
     /// Returns a receiver of the broker's status as the controller reports it.

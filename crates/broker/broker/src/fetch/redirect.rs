@@ -17,14 +17,16 @@ use super::{ReadPlan, plan_range};
 use crate::{
     api::{
         ClientRack, FetchError, FetchPartition, FetchRequest, FetchResult, FetchSource,
-        FetchedPartition, NotServed, ReplicaRole,
+        FetchedPartition, NotServed, Reader, ReplicaRole,
     },
     handle::BrokerHandle,
     view::{PartitionHandle, View},
 };
 
-/// How long a follower with stale metadata keeps idle consumers. It outlasts a controller election.
+/// How long a broker with stale metadata keeps idle consumers. It outlasts a controller election.
 const STALE_MAX: Duration = Duration::from_secs(5);
+/// How long a leader with stale metadata then waits for its followers to confirm that it still leads.
+const CONFIRMATION_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long a follower keeps its page cache after a consumer's fetch (ADR 42).
 const KEEP_CACHE_MS: u64 = 300_000;
@@ -67,6 +69,41 @@ impl BrokerHandle {
         }
     }
 
+    fn is_long_stale(&self) -> bool {
+        (self.staleness()).is_some_and(|staleness| staleness.age >= STALE_MAX)
+    }
+
+    /// Sends an idle consumer away from a leader that may have been replaced unawares: it has lost the
+    /// controller, and its followers no longer confirm it (P-66).
+    pub(super) async fn release_if_deposed(
+        &self,
+        request: &FetchRequest,
+        handles: &[Option<Arc<PartitionHandle>>],
+        responses: &mut [FetchResult],
+    ) {
+        let is_idle = |response: &FetchResult| {
+            (response.result.as_ref()).is_ok_and(|fetched| fetched.records.is_empty())
+        };
+        if matches!(request.reader, Reader::Debug | Reader::LocalReplica)
+            || !responses.iter().all(is_idle)
+            || !self.is_long_stale()
+        {
+            return;
+        }
+        let deadline = self.shared.clock.instant() + CONFIRMATION_LIMIT;
+        let checks = (handles.iter().zip(responses)).map(|(handle, response)| async move {
+            let view = handle.as_ref()?.view.load();
+            // Without followers nobody could confirm it, and nobody is likely to have replaced it.
+            let may_be_deposed = view.role == ReplicaRole::Leader && view.isr.len() > 1;
+            if may_be_deposed && !self.confirm_leadership(response.id, view.leader_epoch, deadline).await {
+                response.result = Err(NotServed::NotLeader(None).into());
+            }
+            Some(())
+        });
+        // Boxed, so that this rare case does not enlarge every fetch.
+        Box::pin(futures::future::join_all(checks)).await;
+    }
+
     /// Records the partitions that were read from followers, and sends the consumer back where it
     /// may be waiting at a replica that has left the ISR unawares.
     pub(super) fn finish_follower_reads(
@@ -74,9 +111,7 @@ impl BrokerHandle {
         handles: &[Option<Arc<PartitionHandle>>],
         responses: &mut [FetchResult],
     ) {
-        let is_stale = self
-            .staleness()
-            .is_some_and(|staleness| staleness.age >= STALE_MAX);
+        let is_stale = self.is_long_stale();
         let keep_until = self.shared.clock.now().plus_ms(KEEP_CACHE_MS);
         let mut bytes = 0;
         for (handle, response) in handles.iter().zip(responses) {

@@ -302,7 +302,6 @@ fn on_reply(
                 may_shut_down: accepted.may_shut_down,
                 term: accepted.controller_term,
             });
-            link.note_if_current();
             return true;
         }
         Some(heartbeat_reply::Result::Stale(reason)) => {

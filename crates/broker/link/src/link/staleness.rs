@@ -2,8 +2,6 @@
 
 use std::{fmt, sync::atomic::Ordering, time::Duration};
 
-use tokio::time::Instant;
-
 use super::Link;
 
 /// Why a node's metadata may be out of date, and since when (P-55).
@@ -44,7 +42,7 @@ impl Link {
             });
         (!has_session || !is_subscribed || !agrees).then(|| Staleness {
             has_quorum: has_session || (is_subscribed && self.broker_epoch().is_none()),
-            age: self.inner.current_at.lock().elapsed(),
+            age: Duration::from_millis(self.inner.host.clocks().0.ms_since(*self.inner.current_at.lock())),
         })
     }
 
@@ -58,7 +56,7 @@ impl Link {
     /// Restarts the age of [`Link::staleness`], if the metadata is current.
     pub(super) fn note_if_current(&self) {
         if self.staleness().is_none() {
-            *self.inner.current_at.lock() = Instant::now();
+            *self.inner.current_at.lock() = self.inner.host.clocks().0;
         }
     }
 }
