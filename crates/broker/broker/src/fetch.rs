@@ -92,7 +92,8 @@ impl BrokerHandle {
             .collect();
         let mut responses = self.fetch_by_deadline(&request, &handles).await;
         self.confirm_out_of_range(&request, &mut responses).await;
-        self.release_if_deposed(&request, &handles, &mut responses).await;
+        self.release_if_deposed(&request, &handles, &mut responses)
+            .await;
         let is_consumer = matches!(request.reader, Reader::Consumer { .. });
         let mut has_follower = false;
         for (handle, response) in handles.iter().zip(&mut responses) {

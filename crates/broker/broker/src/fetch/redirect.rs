@@ -95,7 +95,11 @@ impl BrokerHandle {
             let view = handle.as_ref()?.view.load();
             // Without followers nobody could confirm it, and nobody is likely to have replaced it.
             let may_be_deposed = view.role == ReplicaRole::Leader && view.isr.len() > 1;
-            if may_be_deposed && !self.confirm_leadership(response.id, view.leader_epoch, deadline).await {
+            if may_be_deposed
+                && !self
+                    .confirm_leadership(response.id, view.leader_epoch, deadline)
+                    .await
+            {
                 response.result = Err(NotServed::NotLeader(None).into());
             }
             Some(())

@@ -42,7 +42,13 @@ impl Link {
             });
         (!has_session || !is_subscribed || !agrees).then(|| Staleness {
             has_quorum: has_session || (is_subscribed && self.broker_epoch().is_none()),
-            age: Duration::from_millis(self.inner.host.clocks().0.ms_since(*self.inner.current_at.lock())),
+            age: Duration::from_millis(
+                self.inner
+                    .host
+                    .clocks()
+                    .0
+                    .ms_since(*self.inner.current_at.lock()),
+            ),
         })
     }
 

@@ -36,7 +36,8 @@ fn steady(ms: u64) -> Reading {
 /// Lets 2 and 3 report these links to 1 and to each other, and these disks.
 fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], now: Instant) {
     for (voter, other, disk) in [(2, 3, disks[0]), (3, 2, disks[1])] {
-        let report = VoterReport { has_broker: true,
+        let report = VoterReport {
+            has_broker: true,
             links: [(ME, to_me), (BrokerId(other), between)].into(),
             disk: steady(disk),
         };
