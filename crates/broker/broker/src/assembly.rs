@@ -25,7 +25,7 @@ use crate::{
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
-    disk::{Disk, Disks},
+    disk::{Disk, DiskPools, Disks},
     disk_faults,
     env::{Env, Peers},
     gauges::Gauges,
@@ -64,8 +64,8 @@ pub enum StartError {
 /// The clock and executors of a broker: the only inputs that differ in the simulator.
 pub(crate) struct Platform {
     pub(crate) clock: Clock,
-    /// The flush pool and the I/O pool of each log directory.
-    pub(crate) disk_pools: Vec<[Arc<WorkerPool>; 2]>,
+    /// For each log directory.
+    pub(crate) disk_pools: Vec<DiskPools>,
     pub(crate) io_pool: Arc<WorkerPool>,
     pub(crate) cleaner_pool: Arc<WorkerPool>,
     /// The runtime for connections to leaders; `None` if the simulator provides the network.
@@ -98,14 +98,13 @@ impl Parts {
         // Each shard of a disk can have a sync and a probe in flight.
         let flush_threads = config.server.threads.flush_threads + 2 * config.shard_count();
         let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
-        let disks = disks.map(|(number, ((log_dir, opened), [flush_pool, io_pool]))| {
+        let disks = disks.map(|(number, ((log_dir, opened), pools))| {
             let router = Arc::clone(&router);
             Arc::new(Disk::new(
                 number,
                 log_dir,
                 opened,
-                flush_pool,
-                io_pool,
+                pools,
                 router,
                 flush_threads,
             ))

@@ -39,6 +39,8 @@ pub(crate) struct Disk {
     pub(crate) flush_pool: Arc<WorkerPool>,
     /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
     pub(crate) io_pool: Arc<WorkerPool>,
+    /// One thread, so that the probe measures the disk and not a tenant's backlog of flushes.
+    pub(crate) probe_pool: Arc<WorkerPool>,
     pub(crate) space: Space,
     /// The flushes that acknowledgements wait for, and the probes of this disk's own shards.
     pub(crate) flushes: Arc<Flushes>,
@@ -60,25 +62,40 @@ pub(crate) struct Disk {
     pub(crate) is_dropped: AtomicBool,
 }
 
+/// The threads that make one disk's blocking calls: see the fields of [`Disk`].
+pub(crate) struct DiskPools {
+    pub(crate) flush: Arc<WorkerPool>,
+    pub(crate) io: Arc<WorkerPool>,
+    pub(crate) probe: Arc<WorkerPool>,
+}
+
+impl DiskPools {
+    /// Returns pools for a driven broker, whose caller runs the probes along with the flushes.
+    pub(crate) fn driven(flush: Arc<WorkerPool>, io: &Arc<WorkerPool>) -> DiskPools {
+        let (probe, io) = (Arc::clone(&flush), Arc::clone(io));
+        DiskPools { flush, io, probe }
+    }
+}
+
 impl Disk {
     pub(crate) fn new(
         number: usize,
         log_dir: LogDir,
         opened: OpenedDir,
-        flush_pool: Arc<WorkerPool>,
-        io_pool: Arc<WorkerPool>,
+        pools: DiskPools,
         router: Arc<Router>,
         flush_threads: usize,
     ) -> Disk {
         let log_dir = Arc::new(log_dir);
         Disk {
-            log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&io_pool), router)),
+            log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&pools.io), router)),
             empty_reader: log_dir.empty_reader(),
             number,
             log_dir,
             opened,
-            flush_pool,
-            io_pool,
+            flush_pool: pools.flush,
+            io_pool: pools.io,
+            probe_pool: pools.probe,
             space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
             gauge: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),

@@ -27,7 +27,7 @@ use crate::{
     assembly::{Parts, Platform, StartError},
     clock::Clock,
     config::BrokerConfig,
-    disk::Disk,
+    disk::{Disk, DiskPools},
     handle::BrokerHandle,
     journal::JournalSync,
     link_host::record_registration,
@@ -81,7 +81,7 @@ impl DrivenBroker {
             u64::from(incarnation),
         );
         let io_pool = Arc::new(WorkerPool::manual());
-        let pools = |_| [Arc::new(WorkerPool::manual()), Arc::clone(&io_pool)];
+        let pools = |_| DiskPools::driven(Arc::new(WorkerPool::manual()), &io_pool);
         let platform = Platform {
             clock: Clock::Driven(clock),
             disk_pools: config.log_dirs.iter().map(pools).collect(),

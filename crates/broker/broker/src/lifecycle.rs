@@ -20,6 +20,7 @@ use crate::{
     assembly::{Parts, Platform, StartError},
     clock::Clock,
     config::BrokerConfig,
+    disk::DiskPools,
     handle::BrokerHandle,
     mailbox::Input,
     recovery::Recovered,
@@ -50,12 +51,15 @@ impl Broker {
         let new_io_pool = || WorkerPool::start("io", threads.io_threads).map(Arc::new);
         let io_pool = new_io_pool()?;
         let pools = |_| {
-            let flush_pool = Arc::new(WorkerPool::start("flush", threads.flush_threads)?);
-            // A disk that hangs must not take the threads of the others (P-60).
-            match config.log_dirs.len() {
-                1 => Ok([flush_pool, Arc::clone(&io_pool)]),
-                _ => Ok([flush_pool, new_io_pool()?]),
-            }
+            Ok(DiskPools {
+                flush: Arc::new(WorkerPool::start("flush", threads.flush_threads)?),
+                // A disk that hangs must not take the threads of the others (P-60).
+                io: match config.log_dirs.len() {
+                    1 => Arc::clone(&io_pool),
+                    _ => new_io_pool()?,
+                },
+                probe: Arc::new(WorkerPool::start("probe", 1)?),
+            })
         };
         let platform = Platform {
             clock: Clock::system(),
@@ -151,6 +155,7 @@ impl Broker {
             }
             parts.disks.iter().for_each(|disk| disk.flush_pool.close());
             parts.disks.iter().for_each(|disk| disk.io_pool.close());
+            parts.disks.iter().for_each(|disk| disk.probe_pool.close());
             parts.shared.io_pool.close();
             parts.shared.cleaner.pool.close();
         });

@@ -308,7 +308,7 @@ impl Mailbox {
 
     /// Drops the queued messages that a blocked shard can do without.
     pub(crate) fn shed(&self) {
-        let removed = shed::shed(&mut self.state.lock().batch.inputs);
+        let removed = shed::shed(&mut self.state.lock().batch);
         drop(removed);
     }
 

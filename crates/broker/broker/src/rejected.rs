@@ -44,7 +44,7 @@ pub enum BatchTarget {
 }
 
 /// The position of an idempotent batch in its producer's sequence.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchSequence {
     pub(crate) producer_id: i64,
     epoch: i16,

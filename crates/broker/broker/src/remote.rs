@@ -122,6 +122,14 @@ impl BrokerHandle {
         command: RemoteCommand,
         deadline: Instant,
     ) -> Result<(), ChangeRemoteError> {
+        let ids = match &command {
+            RemoteCommand::Commit { id, .. } => vec![*id],
+            RemoteCommand::Trim(starts) => Vec::from_iter(starts.iter().map(|(id, ..)| *id)),
+            RemoteCommand::Downloaded { partitions, .. } => partitions.clone(),
+            RemoteCommand::UseBucket(_)
+            | RemoteCommand::Restore(..)
+            | RemoteCommand::RestoreTopic { .. } => Vec::new(),
+        };
         let executed = self.execute(Command::Remote(command), deadline).await;
         let (index, outcome) = executed?;
         if let Outcome::Refused(error) = outcome {
@@ -133,8 +141,17 @@ impl BrokerHandle {
             }
             self.clock().sleep(Duration::from_millis(1)).await;
         }
-        self.wait_for_views().await;
-        Ok(())
+        // Only their own shards, because that of another disk may be blocked (P-60). Twice, as in
+        // `wait_for_views`.
+        let published = async {
+            for id in ids.iter().chain(&ids) {
+                let ((reply, done), group) = (oneshot::channel(), self.shared.router.of(*id));
+                (group.mailbox(group.owner(*id))).post(Input::Barrier(reply));
+                let _ = done.await;
+            }
+        };
+        let published = self.clock().timeout_at(deadline, published).await;
+        published.map_err(|_| ChangeRemoteError::Stale)
     }
 
     /// Waits until the views show everything that the shards were sent before this call.

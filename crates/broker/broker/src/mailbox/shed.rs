@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_metadata::Changed;
 use ottla_types::{BrokerId, PartitionId};
 
-use super::input::Input;
+use super::{Batch, input::Input};
 
 /// Of the inputs with one key, only the last matters.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +20,11 @@ enum Key {
 }
 
 /// Merges and removes inputs. Returns those removed, which must not be dropped under a lock.
-pub(super) fn shed(inputs: &mut Vec<Input>) -> Vec<Input> {
+pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
+    // Every retry is rejected again, and must not crowd out the rejections of other batches (P-9).
+    let mut known = BTreeSet::new();
+    (batch.rejected).retain(|rejection| known.insert(rejection.clone()));
+    let inputs = &mut batch.inputs;
     let mut removed = merge_images(inputs);
     // Frames hold flow-control credit that the partitions of other shards need.
     let from_leaders = inputs.extract_if(.., |input| {

@@ -142,6 +142,7 @@ impl Shard {
             ids.retain(|id| self.owns(*id));
             return self.assign(now, &Arc::clone(&self.image), &ids, true);
         };
+        let mut moved = Vec::new();
         for id in ids {
             let arrival = self.siblings.in_transit.lock().remove(&id);
             match arrival.expect("a partition is packed before it is announced") {
@@ -150,9 +151,13 @@ impl Shard {
                     partition.activity = Activity::Asleep;
                     self.slots.on_opened(id, partition);
                     self.touched.insert(id);
+                    moved.push(id);
                 }
             }
         }
+        // While this shard was blocked, a later image may have overtaken the arrival.
+        self.assign(now, &Arc::clone(&self.image), &moved, true);
+        self.publish_registry();
         self.start_job(now, disk);
     }
 

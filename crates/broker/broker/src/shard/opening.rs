@@ -131,8 +131,11 @@ impl Shard {
     /// Returns the disk that has parked files of the partition. Otherwise chooses one.
     pub(super) fn choose_disk(&self, id: PartitionId) -> usize {
         let stray = (self.image.partition(id)).and_then(|record| record.inherited().imported_from);
-        let has_files = |Disk { log_dir, .. }: &Disk| {
+        let has_files = |Disk { log_dir, space, .. }: &Disk| {
             let has_stray = |id| {
+                if space.stalled() {
+                    return log_dir.had_stray(id);
+                }
                 log_dir
                     .list_strays()
                     .is_ok_and(|all| all.iter().any(|stray| stray.id == id))

@@ -97,7 +97,7 @@ impl Rig {
         let io_pool = pool();
         let platform = Platform {
             clock: Clock::Driven(Arc::clone(&clock)),
-            disk_pools: vec![[pool(), Arc::clone(&io_pool)]],
+            disk_pools: vec![crate::disk::DiskPools::driven(pool(), &io_pool)],
             io_pool,
             cleaner_pool: pool(),
             runtime: None,

@@ -45,7 +45,7 @@ fn start_probe(shared: &Shared, disk: &Arc<Disk>) {
         }
         gauge.begin(clock.now());
     }
-    disk.flush_pool.submit(move || {
+    disk.probe_pool.submit(move || {
         if let Some(disk) = probed.upgrade() {
             // An error either fails the directory, or comes from a full disk, which did respond.
             let _ = disk.log_dir.probe();

@@ -2,8 +2,10 @@
 //! that hangs, blocks no other thread (P-66).
 //!
 //! # Invariants
-//! * Lines are written in order. Those that do not fit are dropped, and their number is logged.
-//! * One stuck write makes callers of [`Queue::flush`] wait at most once.
+//! * Lines are written in order. While the output accepts any, none is lost, so that a client cannot
+//!   crowd lines out of the audit log.
+//! * One stuck write makes callers wait only briefly. Lines that do not fit meanwhile are dropped, and
+//!   their number is logged.
 
 use std::{
     io::{self, Write},
@@ -12,7 +14,7 @@ use std::{
 };
 
 const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// How long a flush waits for a write that does not end.
+/// How long a caller waits for a write that does not end.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -22,7 +24,7 @@ struct State {
     accepted_bytes: usize,
     written_bytes: usize,
     dropped_lines: u64,
-    /// The value of `written_bytes` at which a flush last timed out.
+    /// The value of `written_bytes` at which a wait last timed out without progress.
     stuck_at: Option<usize>,
 }
 
@@ -46,9 +48,13 @@ impl Queue {
 
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.state();
-        if state.queued.len() + line.len() > QUEUED_BYTES_MAX {
-            state.dropped_lines += 1;
-            return;
+        while !state.queued.is_empty() && state.queued.len() + line.len() > QUEUED_BYTES_MAX {
+            let written_bytes = state.written_bytes;
+            if state.stuck_at == Some(written_bytes) {
+                state.dropped_lines += 1;
+                return;
+            }
+            state = self.wait_for(state, written_bytes + 1);
         }
         let was_empty = state.queued.is_empty();
         state.queued.extend_from_slice(line);
@@ -66,12 +72,19 @@ impl Queue {
             return;
         }
         let end = state.accepted_bytes;
+        drop(self.wait_for(state, end));
+    }
+
+    /// Waits briefly until `end` bytes are written, and notes if the output is stuck.
+    fn wait_for<'a>(&self, state: MutexGuard<'a, State>, end: usize) -> MutexGuard<'a, State> {
+        let before = state.written_bytes;
         let waited = (self.has_progress)
             .wait_timeout_while(state, FLUSH_TIMEOUT, |state| state.written_bytes < end);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
-        if wait.timed_out() {
-            state.stuck_at = Some(state.written_bytes);
+        if wait.timed_out() && state.written_bytes == before {
+            state.stuck_at = Some(before);
         }
+        state
     }
 
     fn write_to(&self, mut output: impl Write) {
@@ -106,6 +119,21 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
 
     use super::*;
+
+    #[test]
+    fn a_burst_loses_no_line_while_the_pipe_is_read() {
+        let (reader, writer) = io::pipe().unwrap();
+        let (queue, count) = (Queue::start(writer).unwrap(), 3 * QUEUED_BYTES_MAX / 1024);
+        let own = Arc::clone(&queue);
+        let reading = std::thread::spawn(move || {
+            let lines = BufReader::new(reader).lines().take(count);
+            lines.take_while(|_| own.state().dropped_lines == 0).count()
+        });
+        for _ in 0..count {
+            queue.push(format!("{:01023}\n", 0).as_bytes());
+        }
+        assert_eq!(reading.join().unwrap(), count);
+    }
 
     #[test]
     fn p66_a_pipe_that_nobody_reads_costs_lines_and_blocks_nobody() {

@@ -59,6 +59,11 @@ impl LogDir {
         self.parking.index.lock().strays.len()
     }
 
+    /// Returns whether the stray existed at the last change or count. It does not access the disk.
+    pub fn had_stray(&self, id: Uuid) -> bool {
+        self.parking.index.lock().strays.contains(&id)
+    }
+
     /// Like [`LogDir::stray_count`], for the strays of one kind.
     pub fn stray_count_of(&self, kind: StrayKind) -> usize {
         self.parking
