@@ -22,7 +22,7 @@ use std::{
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use self::session::Session;
+use self::{resignation::Testimony, session::Session};
 use crate::{
     Command, Image,
     balancer::Link,
@@ -377,8 +377,7 @@ impl Sessions {
             return Some(format!("it has lost too many of the other brokers: {lost}"));
         }
         let own = self.brokers.get(&node.node_id).filter(|own| !own.fenced)?;
-        let demotion = own.demotions.iter().find(|known| known.directory.is_none());
-        let evidence = demotion.map(|demotion| demotion.evidence.as_str());
+        let evidence = own.demotion().map(|demotion| demotion.evidence.as_str());
         (evidence.or(self.detector.suspicion(node.node_id))).map(str::to_owned)
     }
 
@@ -426,16 +425,26 @@ impl Sessions {
                 continue;
             };
             session.proposing = true;
-            if let Action::Fence(reason) = action {
-                session.fenced_for = Some(reason);
-            }
             due.push(Due {
                 broker_id: *id,
                 broker_epoch: session.epoch,
                 action,
             });
         }
+        due.iter().for_each(|due| self.note_fencing(*due, now));
         due
+    }
+
+    /// Asks the other brokers now, because they stop pinging one that is fenced.
+    fn note_fencing(&mut self, due: Due, now: Instant) {
+        let (Action::Fence(reason), Some(node)) = (due.action, self.node) else {
+            return;
+        };
+        let testimony = node.testimony(due.broker_id, &self.brokers, &self.limits, now);
+        if let Some(session) = self.brokers.get_mut(&due.broker_id) {
+            session.is_fencing_doubtful =
+                reason == FenceReason::SessionExpired && testimony != Testimony::Gone;
+        }
     }
 
     /// Returns the controller command for a due broker state change.

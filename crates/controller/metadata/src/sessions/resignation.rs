@@ -29,8 +29,8 @@ impl ControllerNode {
             && (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 
-    /// Returns the brokers on other nodes that this one has lost, if they are the majority of those,
-    /// or several that others still reach: two could be most replicas of a partition.
+    /// Returns the brokers that this node has lost, if the fault is likely to be its own: they are most
+    /// of its peers, or several that others still reach, which could be most replicas of a partition.
     pub(super) fn lost_majority(
         self,
         brokers: &BTreeMap<BrokerId, Session>,
@@ -42,27 +42,56 @@ impl ControllerNode {
             own.is_some_and(|own| own.has_waited_for(id, limits.quiet()))
                 || session.has_waited_for(self.node_id, limits.quiet())
         };
-        let witnesses = || {
-            let others = brokers.iter().filter(|(id, _)| **id != self.node_id);
-            (others.map(|(_, session)| session)).filter(|session| session.is_live(limits, now))
-        };
-        let is_gone_for_others =
-            |id| witnesses().any(|witness| witness.has_waited_for(id, limits.quiet() / 2));
-        let is_reached_by_others =
-            |id: &&BrokerId| !is_gone_for_others(**id) && witnesses().any(|one| one.pings(**id));
-        let (mut peers, mut lost) = (0, Vec::new());
+        let (mut peers, mut lost, mut reached) = (0, Vec::new(), 0);
         for (&id, session) in brokers {
             if id == self.node_id || !session.is_expected() {
                 continue;
             }
             peers += 1;
             let is_lost = match session.is_live(limits, now) {
-                true => is_cut_off(id, session),
-                false => session.is_missed(limits, now) && !is_gone_for_others(id),
+                // The detector has already blamed the other end of a demoted broker's links.
+                true => session.demotion().is_none() && is_cut_off(id, session),
+                false => session.is_missed(limits, now),
             };
-            lost.extend(is_lost.then_some(id));
+            if !is_lost {
+                continue;
+            }
+            let testimony = self.testimony(id, brokers, limits, now);
+            lost.extend((testimony != Testimony::Gone).then_some(id));
+            reached += usize::from(testimony == Testimony::Reached);
         }
-        let reached = lost.iter().filter(is_reached_by_others).count();
-        (2 * lost.len() > peers || reached > 1).then_some(lost)
+        // One lost broker alone says nothing about which end is at fault.
+        let is_most = 2 * lost.len() > peers && (lost.len() > 1 || reached > 0);
+        (is_most || reached > 1).then_some(lost)
     }
+
+    /// Returns what the brokers on other nodes report about a broker.
+    pub(super) fn testimony(
+        self,
+        id: BrokerId,
+        brokers: &BTreeMap<BrokerId, Session>,
+        limits: &Limits,
+        now: Instant,
+    ) -> Testimony {
+        let mut testimony = Testimony::None;
+        for (other, witness) in brokers {
+            if *other == self.node_id || !witness.is_live(limits, now) || !witness.pings(id) {
+                continue;
+            }
+            if witness.has_waited_for(id, limits.quiet() / 2) {
+                return Testimony::Gone;
+            }
+            testimony = Testimony::Reached;
+        }
+        testimony
+    }
+}
+
+/// What third parties know about a broker that the controller has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Testimony {
+    None,
+    Reached,
+    /// One of them has lost it too.
+    Gone,
 }

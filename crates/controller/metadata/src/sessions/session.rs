@@ -32,8 +32,8 @@ pub(super) struct Session {
     pub(super) vanished: Option<Instant>,
     /// Whether the broker has no stream, although its address accepted the latest probe.
     pub(super) is_listening: bool,
-    /// Why this controller last fenced the broker, if it has.
-    pub(super) fenced_for: Option<FenceReason>,
+    /// Whether this controller last fenced the broker for a silence that nobody else has confirmed.
+    pub(super) is_fencing_doubtful: bool,
     pub(super) beat: Option<Beat>,
     /// `None` for a broker of release 0.2.0.
     pub(super) vitals: Option<Vitals>,
@@ -70,7 +70,7 @@ impl Session {
             refused: None,
             vanished: None,
             is_listening: false,
-            fenced_for: None,
+            is_fencing_doubtful: false,
             beat: None,
             vitals: None,
             demotions: Vec::new(),
@@ -172,6 +172,11 @@ impl Session {
         (no_space != self.no_space).then_some(Action::ReportSpace { no_space })
     }
 
+    /// See [`BrokerRecord::demotion`].
+    pub(super) fn demotion(&self) -> Option<&Demotion> {
+        (self.demotions.iter()).find(|demotion| demotion.directory.is_none())
+    }
+
     pub(super) fn wanted_demotions(&self) -> &[Demotion] {
         self.verdict.as_ref().unwrap_or(&self.demotions)
     }
@@ -181,11 +186,10 @@ impl Session {
         self.streams > 0 && now < self.last_heartbeat + limits.quiet()
     }
 
-    /// Returns whether the broker should be sending heartbeats. A fencing for silence does not end
+    /// Returns whether the broker should be sending heartbeats. A doubtful fencing does not end
     /// that, because the fault may be this controller's.
     pub(super) fn is_expected(&self) -> bool {
-        let was_silent = self.fenced_for == Some(FenceReason::SessionExpired);
-        !self.stopping && (!self.fenced || was_silent)
+        !self.stopping && (!self.fenced || self.is_fencing_doubtful)
     }
 
     /// Returns whether the heartbeats have stopped without evidence that the process has.

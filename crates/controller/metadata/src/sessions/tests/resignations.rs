@@ -108,3 +108,40 @@ fn a_controller_that_has_just_resigned_fences_and_tries_again_later() {
     sessions.sync(&image(records), 11, expired);
     assert!(sessions.resignation(now + LIMITS.session * 6).is_some());
 }
+
+#[test]
+fn a_controller_keeps_its_role_if_nobody_reaches_the_brokers_that_it_has_lost() {
+    let now = start();
+    let later = now + ms(1_300);
+    let mut sessions = on_node_1(6, None, now);
+    for id in 1..=6 {
+        hear(
+            &mut sessions,
+            id,
+            if id <= 3 { &[4, 5, 6] } else { &[] },
+            later,
+        );
+    }
+    assert_eq!(
+        sessions.resignation(later),
+        None,
+        "their addresses are wrong"
+    );
+
+    let mut sessions = on_node_1(2, None, now);
+    hear(&mut sessions, 1, &[2], later);
+    assert_eq!(sessions.resignation(later), None, "one against one");
+
+    let (mut sessions, expired) = (on_node_1(4, None, now), now + LIMITS.session);
+    hear(&mut sessions, 1, &[3, 4], expired);
+    hear(&mut sessions, 2, &[3, 4], expired);
+    assert_eq!(fences(&sessions.due(expired)).len(), 2);
+    let records = (1..=4).map(|id| broker(id, 5, id > 2));
+    sessions.sync(&image(records), 11, expired);
+    hear(&mut sessions, 2, &[], expired);
+    assert_eq!(
+        sessions.resignation(expired),
+        None,
+        "they were fenced as dead"
+    );
+}
