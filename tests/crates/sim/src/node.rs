@@ -202,7 +202,6 @@ impl Node {
             .bucket
             .clone()
             .map(|bucket| (bucket, config.server.clone()));
-        self.step_at = vec![[None; 2]; config.shard_count()];
         let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.incarnation)
         else {
             return false;
@@ -212,6 +211,7 @@ impl Node {
             disk.calls_before_detection =
                 Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0);
         }
+        self.step_at = vec![[None; 2]; broker.shard_count()];
         self.link.commands = Commands::attach(broker.link());
         self.groups = params.groups.as_ref().map(|groups| {
             let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());

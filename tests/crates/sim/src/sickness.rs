@@ -56,11 +56,12 @@ impl Sickness {
             FaultKind::AllSlow if rng.chance(500) => {
                 disks((0..params.brokers).collect(), None, slow)
             }
-            FaultKind::BlockShard => Sickness::Shard {
-                node,
-                shard: rng.index(params.shards),
-                disk,
-            },
+            FaultKind::BlockShard => {
+                // With several disks, a group is a home shard and then one shard for each disk.
+                let group_size = params.disks + usize::from(params.disks > 1);
+                let shard = rng.index(params.shards) * group_size + disk.map_or(0, |disk| disk + 1);
+                Sickness::Shard { node, shard, disk }
+            }
             FaultKind::Stutter => Sickness::Stops {
                 node,
                 stop: rng.between(300, 800) * MS,
