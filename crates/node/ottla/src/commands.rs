@@ -100,7 +100,6 @@ fn exit(reason: &ExitReason) -> ExitCode {
         | ExitReason::ShutdownTimeout
         | ExitReason::SecondSignal => logging::print_last(format_args!("ottla: {reason}")),
     }
-    logging::flush();
     reason.into()
 }
 

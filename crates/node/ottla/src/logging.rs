@@ -13,12 +13,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use tracing::{Level, Metadata};
 use tracing_subscriber::{
-    EnvFilter, Layer, Registry,
-    fmt::{MakeWriter, layer},
-    layer::SubscriberExt as _,
-    reload,
+    EnvFilter, Layer, Registry, fmt::layer, layer::SubscriberExt as _, reload,
     util::SubscriberInitExt as _,
 };
 
@@ -54,32 +50,17 @@ pub(crate) fn start_for_client(logging: &Logging) -> Result<()> {
 
 /// Prints the last line of a process after the log lines, whatever the log level is.
 pub(crate) fn print_last(line: std::fmt::Arguments<'_>) {
-    let _ = Stderr::Flushed.write_all(format!("{line}\n").as_bytes());
-}
-
-/// Waits briefly until the log lines are written. Call this before the process exits.
-pub(crate) fn flush() {
-    if let Some(queue) = QUEUE.get() {
-        queue.flush();
-    }
+    let _ = Stderr.write_all(format!("{line}\n").as_bytes());
 }
 
 /// Standard error, through the queue if there is one.
-#[derive(Clone, Copy)]
-enum Stderr {
-    Queued,
-    /// For errors, after which the process may abort.
-    Flushed,
-}
+struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let Some(queue) = QUEUE.get() else {
-            return io::stderr().write_all(line).map(|()| line.len());
-        };
-        queue.push(line);
-        if let Stderr::Flushed = self {
-            queue.flush();
+        match QUEUE.get() {
+            Some(queue) => queue.write(line),
+            None => io::stderr().write_all(line)?,
         }
         Ok(line.len())
     }
@@ -89,38 +70,19 @@ impl Write for Stderr {
     }
 }
 
-/// Makes the writer for an event from the [`Stderr`] for its level.
-struct ByLevel<W>(fn(Stderr) -> W);
-
-impl<W: Write> MakeWriter<'_> for ByLevel<W> {
-    type Writer = W;
-
-    fn make_writer(&self) -> W {
-        self.0(Stderr::Queued)
-    }
-
-    fn make_writer_for(&self, event: &Metadata<'_>) -> W {
-        match *event.level() {
-            Level::ERROR => self.0(Stderr::Flushed),
-            _ => self.0(Stderr::Queued),
-        }
-    }
-}
-
 fn start_at(logging: &Logging, default_level: &str) -> Result<Arc<ProcessLoggers>> {
     let level = logging.log_level.as_deref().unwrap_or(default_level);
     let directives = format!("{FIXED},{level}");
     let filter =
         EnvFilter::try_new(&directives).with_context(|| format!("invalid log level {level:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = layer().with_writer(ByLevel(Lines));
+    let lines = layer().with_writer(|| Lines(Stderr));
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.log_format {
         // Do not escape output on a terminal, because that would break the formatter's colour
         // codes.
-        LogFormat::Text if io::stderr().is_terminal() => lines
-            .with_ansi(true)
-            .with_writer(ByLevel(|plain| plain))
-            .boxed(),
+        LogFormat::Text if io::stderr().is_terminal() => {
+            lines.with_ansi(true).with_writer(|| Stderr).boxed()
+        }
         LogFormat::Text => lines.with_ansi(false).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };

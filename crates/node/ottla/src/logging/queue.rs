@@ -2,10 +2,10 @@
 //! that hangs, blocks no other thread (P-66).
 //!
 //! # Invariants
-//! * Lines are written in order. While the output accepts any, none is lost, so that a client cannot
-//!   crowd lines out of the audit log.
-//! * One stuck write makes callers wait only briefly. Lines that do not fit meanwhile are dropped, and
-//!   their number is logged.
+//! * While the output accepts lines, each is written before its caller goes on. So a client cannot
+//!   crowd lines out of the audit log, and a process that is killed has lost none.
+//! * One stuck write makes each caller wait at most once. Lines that do not fit meanwhile are dropped,
+//!   and their number is logged.
 
 use std::{
     io::{self, Write},
@@ -13,9 +13,10 @@ use std::{
     time::Duration,
 };
 
+const THREAD_NAME: &str = "log";
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// How long a caller waits for a write that does not end.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct State {
@@ -41,50 +42,32 @@ impl Queue {
     pub(super) fn start(output: impl Write + Send + 'static) -> io::Result<Arc<Queue>> {
         let queue = Arc::new(Queue::default());
         let own = Arc::clone(&queue);
-        let thread = std::thread::Builder::new().name("log".to_owned());
+        let thread = std::thread::Builder::new().name(THREAD_NAME.to_owned());
         thread.spawn(move || own.write_to(output))?;
         Ok(queue)
     }
 
-    pub(super) fn push(&self, line: &[u8]) {
+    /// Returns once the line is written, unless the output is stuck.
+    pub(super) fn write(&self, line: &[u8]) {
         let mut state = self.state();
-        while !state.queued.is_empty() && state.queued.len() + line.len() > QUEUED_BYTES_MAX {
-            let written_bytes = state.written_bytes;
-            if state.stuck_at == Some(written_bytes) {
-                state.dropped_lines += 1;
-                return;
-            }
-            state = self.wait_for(state, written_bytes + 1);
-        }
-        let was_empty = state.queued.is_empty();
-        state.queued.extend_from_slice(line);
-        state.accepted_bytes += line.len();
-        drop(state);
-        if was_empty {
-            self.has_lines.notify_one();
-        }
-    }
-
-    /// Waits briefly until the earlier lines are written.
-    pub(super) fn flush(&self) {
-        let state = self.state();
-        if state.stuck_at == Some(state.written_bytes) {
+        if state.queued.len() + line.len() > QUEUED_BYTES_MAX {
+            state.dropped_lines += 1;
             return;
         }
-        let end = state.accepted_bytes;
-        drop(self.wait_for(state, end));
-    }
-
-    /// Waits briefly until `end` bytes are written, and notes if the output is stuck.
-    fn wait_for<'a>(&self, state: MutexGuard<'a, State>, end: usize) -> MutexGuard<'a, State> {
-        let before = state.written_bytes;
+        state.queued.extend_from_slice(line);
+        state.accepted_bytes += line.len();
+        self.has_lines.notify_one();
+        let is_writer = std::thread::current().name() == Some(THREAD_NAME);
+        if is_writer || state.stuck_at == Some(state.written_bytes) {
+            return;
+        }
+        let (before, end) = (state.written_bytes, state.accepted_bytes);
         let waited = (self.has_progress)
-            .wait_timeout_while(state, FLUSH_TIMEOUT, |state| state.written_bytes < end);
-        let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
-        if wait.timed_out() && state.written_bytes == before {
+            .wait_timeout_while(state, WRITE_TIMEOUT, |state| state.written_bytes < end);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if state.written_bytes == before {
             state.stuck_at = Some(before);
         }
-        state
     }
 
     fn write_to(&self, mut output: impl Write) {
@@ -130,7 +113,7 @@ mod tests {
             lines.take_while(|_| own.state().dropped_lines == 0).count()
         });
         for _ in 0..count {
-            queue.push(format!("{:01023}\n", 0).as_bytes());
+            queue.write(format!("{:01023}\n", 0).as_bytes());
         }
         assert_eq!(reading.join().unwrap(), count);
     }
@@ -141,9 +124,8 @@ mod tests {
         let queue = Queue::start(writer).unwrap();
         let line = |number: usize| format!("{number:01023}\n");
         for number in 0..3 * QUEUED_BYTES_MAX / 1024 {
-            queue.push(line(number).as_bytes());
+            queue.write(line(number).as_bytes());
         }
-        queue.flush();
         let accepted = queue.state().accepted_bytes / 1024;
         assert!(queue.state().dropped_lines > 0);
 
