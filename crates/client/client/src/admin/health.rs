@@ -136,6 +136,8 @@ impl Admin {
     /// of those `brokers` that respond. It costs one round trip.
     pub fn self_reports(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
+            // A client that has made no request yet knows no addresses. Without them, no broker responds.
+            let _ = self.brokers(self.deadline()).await;
             let calls = brokers.into_iter().map(|id| async move {
                 let admin = self.pinned_to(id).timeout(self.timeout);
                 Some((id, admin.describe_health(Duration::ZERO).await.ok()?))
