@@ -16,8 +16,8 @@ use crate::{
     replica_fetcher::{Fetchers, ping::Pinger},
 };
 
-/// The pause after each ping.
-const INTERVAL_MIN_MS: u64 = 200;
+/// The pause after each ping. A ping waits for at least the rest of a longer stop of its peer.
+const INTERVAL_MIN_MS: u64 = 150;
 /// In a large cluster the pause grows by this for each broker, up to a slot.
 const INTERVAL_PER_BROKER_MS: u64 = 20;
 /// The slowest ping in this time counts, so that a peer which stops in every second is slow.

@@ -96,15 +96,16 @@ impl Gauge {
             return;
         };
         let (took_ms, number) = (now.ms_since(began), now.0 / self.slot_ms);
-        let passed = number
-            - self
-                .newest
-                .replace(number)
-                .unwrap_or(began.0 / self.slot_ms);
-        if passed == 0 && !self.slots.is_empty() {
+        let began_in = began.0 / self.slot_ms;
+        let previous = self.newest.replace(number);
+        // It counts where it began too. Stops that end near the boundaries would otherwise skip slots.
+        if previous == Some(began_in) {
             self.slots[0] = self.slots[0].max(took_ms);
+        }
+        if previous == Some(number) {
             return;
         }
+        let passed = number.saturating_sub(previous.unwrap_or(began_in));
         // A slow probe also stands for the slots in which it kept any other from ending.
         let covered = passed.min(1 + 2 * took_ms / self.slot_ms);
         for _ in 0..covered.clamp(1, PROBE_SLOTS_MAX) {
@@ -160,6 +161,22 @@ mod tests {
         let second = [200, 0, 0, 0];
         assert_eq!(after(second.repeat(6)).least_ms, 0);
         assert_eq!(after(second.repeat(7)).least_ms, 200);
+    }
+
+    #[test]
+    fn so_does_one_that_ends_on_either_side_of_the_slots_boundaries() {
+        let mut gauge = Gauge::new(1_000);
+        for second in 1..=8 {
+            let resumed_ms = second * 1_000 + if second % 2 == 0 { 1_010 } else { 990 };
+            for (began_ms, ended_ms) in [
+                (resumed_ms - 600, resumed_ms - 599),
+                (resumed_ms - 200, resumed_ms),
+            ] {
+                gauge.begin(MonotonicMs(began_ms));
+                gauge.end(MonotonicMs(ended_ms));
+            }
+        }
+        assert_eq!(gauge.recent().unwrap().least_ms, 200);
     }
 
     #[test]
