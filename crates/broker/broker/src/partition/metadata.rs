@@ -1,6 +1,6 @@
 //! What the cluster's metadata says about a replica.
 
-use ottla_metadata::{Image, PartitionRecord};
+use ottla_metadata::{DiskFault, Image, PartitionRecord};
 use ottla_replication::{
     Assignment, LogBounds, Registered,
     tail::{Elections, Outage},
@@ -60,7 +60,7 @@ impl Metadata {
             (record.isr().len() == 1 || is_still_out) && image.level() < Level::V2;
         self.is_electable = record.is_complete_on(local);
         self.may_serve = may_serve(image, record, local);
-        self.is_demoted = (image.broker(local)).is_some_and(|own| own.demotion().is_some());
+        self.is_demoted = is_demoted(image, record, local);
         let mirror = image.mirror_bounds(handle.id);
         self.inheritance.update(record, mirror);
     }
@@ -91,7 +91,7 @@ impl Metadata {
 
 /// Returns `record` as the replication state machine takes it.
 pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBounds) -> Assignment {
-    let is_demoted = |id| (image.broker(id)).is_some_and(|broker| broker.demotion().is_some());
+    let is_demoted = |id| is_demoted(image, record, id);
     let registered = record.replicas().iter().filter_map(|id| {
         let broker = image.brokers.get(id)?;
         let eligible = broker.in_service() && !record.is_offline_on(*id);
@@ -100,8 +100,7 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
             Registered {
                 epoch: broker.epoch,
                 eligible,
-                is_demoted: broker.demotion().is_some()
-                    && !record.reassignment_needs(*id, is_demoted),
+                is_demoted: is_demoted(*id) && !record.reassignment_needs(*id, is_demoted),
             },
         ))
     });
@@ -115,6 +114,15 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
         registered: registered.collect(),
         bounds,
     }
+}
+
+/// Returns whether a replica's broker or disk is demoted. Its own report is not enough, because its
+/// shard may be blocked.
+fn is_demoted(image: &Image, record: &PartitionRecord, broker_id: BrokerId) -> bool {
+    image.broker(broker_id).is_some_and(|broker| {
+        let is_marked = record.disk_fault(broker_id) == Some(&DiskFault::Full);
+        broker.demotion().is_some() || (is_marked && !broker.demotions.is_empty())
+    })
 }
 
 /// Returns what a follower on `broker_id` must know about the partition's elections.
