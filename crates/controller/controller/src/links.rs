@@ -172,6 +172,13 @@ impl Links {
         self.voters().filter(is_connected).count()
     }
 
+    /// Returns whether another voter reports that it reaches more voters than this one does.
+    pub(crate) fn is_outreached(&self, now: Instant) -> bool {
+        let own = self.reach(self.me, now);
+        let mut reporting = (self.links.keys()).filter(|id| self.report_of(**id, now).is_some());
+        reporting.any(|other| self.reach(*other, now) > own)
+    }
+
     /// Returns what makes `voter` a worse leader than the others, as a lowercase clause. Without
     /// `settings`, speeds are not compared.
     pub(crate) fn handicap(

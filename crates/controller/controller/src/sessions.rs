@@ -43,6 +43,10 @@ const CHECKS_PER_SESSION: u32 = 8;
 /// For how long a handicap must last. The reports of other voters can be two pings old.
 const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
 
+/// For how long another voter must have had more links. By then the broker at the end of the missing
+/// link is fenced, so the handover delays no failover.
+const OUTREACH_CONFIRMATION: Duration = Duration::from_secs(3);
+
 /// The longest time that an admin response waits for all brokers to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -120,7 +124,7 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
-        let mut handicapped_since = None;
+        let (mut handicapped_since, mut outreached_since) = (None, None);
         loop {
             index.mark_unchanged();
             self.sync();
@@ -133,7 +137,8 @@ impl SessionHub {
             );
             self.with(|sessions| sessions.set_limits(limits));
             let reason = self.with(|sessions| sessions.resignation(now)).flatten();
-            if let Some(reason) = reason.or_else(|| self.handicap(&mut handicapped_since, now)) {
+            let reason = reason.or_else(|| self.handicap(&mut handicapped_since, now));
+            if let Some(reason) = reason.or_else(|| self.outreach(&mut outreached_since, now)) {
                 self.resign(&reason);
             }
             if self.quorum.has_resigned(active.term) {
@@ -178,6 +183,24 @@ impl SessionHub {
         *since = handicap.as_ref().and(since.or(Some(now)));
         let has_lasted = now >= (*since)? + HANDICAP_CONFIRMATION;
         handicap.filter(|_| has_lasted && node.may_resign(&self.limits, now))
+    }
+
+    /// Like [`SessionHub::handicap`], for a single missing link. A broker at its other end would
+    /// otherwise stay without metadata, and keep sending its clients to itself.
+    fn outreach(
+        &self,
+        since: &mut Option<std::time::Instant>,
+        now: std::time::Instant,
+    ) -> Option<String> {
+        let is_outreached = self
+            .peers
+            .links
+            .lock()
+            .is_outreached(Instant::from_std(now));
+        *since = since.or(Some(now)).filter(|_| is_outreached);
+        let is_due = now >= (*since)? + OUTREACH_CONFIRMATION;
+        (is_due && self.node().may_resign(&self.limits, now))
+            .then(|| "another voter reaches a node that this one does not".to_owned())
     }
 
     /// Gives up the role if another voter is fit for it.

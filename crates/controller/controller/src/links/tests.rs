@@ -97,6 +97,20 @@ fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expir
 }
 
 #[test]
+fn p66_a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
+    let (mut links, now) = pinged([Some(1), None]);
+    for (waiting_ms, is_outreached) in [(0, true), (5_000, false)] {
+        let to_third = Reading {
+            waiting_ms,
+            ..steady(1)
+        };
+        report(&mut links, steady(1), to_third, [1, 1], now);
+        links.on_failure(BrokerId(3));
+        assert_eq!(links.is_outreached(now), is_outreached);
+    }
+}
+
+#[test]
 fn p24_slowness_is_a_handicap_only_beside_faster_voters() {
     let (mut links, now) = pinged([Some(600), Some(600)]);
     report(&mut links, steady(600), steady(1), [1, 1], now);
