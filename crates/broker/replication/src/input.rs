@@ -24,8 +24,17 @@ pub struct Registered {
     pub epoch: BrokerEpoch,
     /// Whether the broker may join an ISR: it is neither fenced nor shutting down.
     pub eligible: bool,
-    /// Whether the broker is demoted, and so belongs in an ISR only where it is needed (P-24).
-    pub is_demoted: bool,
+    pub fitness: Fitness,
+}
+
+/// How a demotion of its broker or disk affects a replica's place in the ISR (P-24).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Fitness {
+    Fit,
+    /// It belongs in the ISR only while that would be too small without it.
+    Demoted,
+    /// It is demoted, but a reassignment needs it in the ISR.
+    DemotedButNeeded,
 }
 
 /// A partition's committed metadata, with the broker registrations of its replicas.

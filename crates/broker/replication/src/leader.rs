@@ -15,7 +15,7 @@ use ottla_types::{
 };
 
 use crate::{
-    Assignment, BrokerMap, Effect, FollowerReport, IsrResponse, LogMarks, Registered,
+    Assignment, BrokerMap, Effect, Fitness, FollowerReport, IsrResponse, LogMarks, Registered,
     ReportRejected, Settings,
     age::AppendTimes,
     isr::{Isr, IsrDelta},
@@ -425,7 +425,17 @@ impl Leader {
             && !follower.throttled
             && self.stored(broker).is_some_and(is_dated)
             && self.may_join(broker, follower)
-            && self.unconfirmed_ms(now, broker) <= NEARLY_CAUGHT_UP_MS
+            && self.unconfirmed_ms(now, broker) <= self.joining_lag_ms_max(broker)
+    }
+
+    /// A demoted follower joins only when it is needed, and may be too slow ever to come close (P-24).
+    fn joining_lag_ms_max(&self, broker: BrokerId) -> u64 {
+        match self.fitness(broker) {
+            Fitness::Fit => NEARLY_CAUGHT_UP_MS,
+            Fitness::Demoted | Fitness::DemotedButNeeded => {
+                NEARLY_CAUGHT_UP_MS.max(self.settings.replica_lag_time_ms_max / 2)
+            }
+        }
     }
 
     fn may_join(&self, broker: BrokerId, follower: &Follower) -> bool {
@@ -441,13 +451,19 @@ impl Leader {
                 .is_some_and(|registered| registered.eligible)
     }
 
-    /// Returns whether a follower, or its disk, is demoted.
+    /// Returns whether a replica is a follower that the ISR should do without if it can.
     fn is_slow(&self, broker: BrokerId) -> bool {
-        let is_demoted = |registered: &Registered| registered.is_demoted;
+        broker != self.local && self.fitness(broker) == Fitness::Demoted
+    }
+
+    /// A follower reports its demoted disk before the metadata does, and at level 1 only it does.
+    fn fitness(&self, broker: BrokerId) -> Fitness {
         let is_stalled = |follower: &Follower| follower.stalled;
-        broker != self.local
-            && (self.registered.get(&broker).is_some_and(is_demoted)
-                || self.followers.get(&broker).is_some_and(is_stalled))
+        let registered = self.registered.get(&broker);
+        match registered.map_or(Fitness::Fit, |registered| registered.fitness) {
+            Fitness::Fit if self.followers.get(&broker).is_some_and(is_stalled) => Fitness::Demoted,
+            fitness => fitness,
+        }
     }
 
     /// Returns the size below which slowness never takes the ISR (P-24).

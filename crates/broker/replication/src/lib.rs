@@ -25,7 +25,7 @@ pub use broker_map::BrokerMap;
 pub use effect::{Effect, IsrProposal};
 pub use follower::{Follower, FrameAction};
 pub use input::{
-    Assignment, FollowerReport, FrameHeader, FrameKind, IsrResponse, LogMarks, Registered,
+    Assignment, Fitness, FollowerReport, FrameHeader, FrameKind, IsrResponse, LogMarks, Registered,
     ReportRejected, Settings,
 };
 pub use leader::Leader;

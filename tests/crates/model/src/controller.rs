@@ -9,7 +9,7 @@ use ottla_metadata::{
     AlterPartition, AlterPartitionError, ClusterState, Command, CreateTopic, Demotion, Outcome,
     PartitionRecord, Record, Registration,
 };
-use ottla_replication::{Assignment, IsrProposal, IsrResponse, Registered};
+use ottla_replication::{Assignment, Fitness, IsrProposal, IsrResponse, Registered};
 use ottla_types::{
     BrokerEpoch, BrokerId, DemotionCause, Level, PartitionId, PartitionIndex, TopicId,
 };
@@ -264,7 +264,7 @@ impl Controller {
             let registered = Registered {
                 epoch: broker.epoch,
                 eligible: broker.in_service(),
-                is_demoted: broker.demotion().is_some(),
+                fitness: broker.demotion().map_or(Fitness::Fit, |_| Fitness::Demoted),
             };
             Some((*id, registered))
         });

@@ -2,7 +2,7 @@
 
 use ottla_metadata::{DiskFault, Image, PartitionRecord};
 use ottla_replication::{
-    Assignment, LogBounds, Registered,
+    Assignment, Fitness, LogBounds, Registered,
     tail::{Elections, Outage},
 };
 use ottla_types::{BrokerId, FlushMode, Level, Offset};
@@ -95,12 +95,19 @@ pub(super) fn assignment(image: &Image, record: &PartitionRecord, bounds: LogBou
     let registered = record.replicas().iter().filter_map(|id| {
         let broker = image.brokers.get(id)?;
         let eligible = broker.in_service() && !record.is_offline_on(*id);
+        let fitness = if !is_demoted(*id) {
+            Fitness::Fit
+        } else if record.reassignment_needs(*id, is_demoted) {
+            Fitness::DemotedButNeeded
+        } else {
+            Fitness::Demoted
+        };
         Some((
             *id,
             Registered {
                 epoch: broker.epoch,
                 eligible,
-                is_demoted: is_demoted(*id) && !record.reassignment_needs(*id, is_demoted),
+                fitness,
             },
         ))
     });

@@ -26,7 +26,7 @@ fn assignment(partition_epoch: i32, isr: &[BrokerId]) -> Assignment {
     let registered = Registered {
         epoch: BrokerEpoch::saturating(7),
         eligible: true,
-        is_demoted: false,
+        fitness: Fitness::Fit,
     };
     Assignment {
         replicas: vec![ME, B2, B3],

@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 
-use ottla_replication::{Assignment, FollowerReport, LogMarks, Registered, Replica, Settings};
+use ottla_replication::{
+    Assignment, Fitness, FollowerReport, LogMarks, Registered, Replica, Settings,
+};
 use ottla_types::{
     BrokerEpoch, BrokerId, FlushMode, LeaderEpoch, MonotonicMs, Offset, PartitionEpoch,
 };
@@ -20,7 +22,7 @@ pub(super) fn replicate() -> Result<Iteration> {
     let registered = Registered {
         epoch: BrokerEpoch::ZERO,
         eligible: true,
-        is_demoted: false,
+        fitness: Fitness::Fit,
     };
     let assignment = Assignment {
         replicas: brokers.to_vec(),

@@ -5,7 +5,9 @@ use super::*;
 fn demote(f: &mut Fixture, brokers: &[BrokerId], isr: &[BrokerId]) -> Vec<Effect> {
     let mut assignment = assignment(f.leader.partition_epoch().get() + 1, isr);
     for (broker, registered) in &mut assignment.registered {
-        registered.is_demoted = brokers.contains(broker);
+        if brokers.contains(broker) {
+            registered.fitness = Fitness::Demoted;
+        }
     }
     f.run(|leader, now, effects| leader.on_assignment(now, &assignment, effects))
 }
@@ -44,4 +46,43 @@ fn p24_a_returning_follower_replaces_a_demoted_one() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     assert_eq!(proposed(&demote(&mut f, &[B2], &[ME, B2])), None);
     assert_eq!(proposed(&f.report(report(B3, 0, 0))), Some(vec![ME, B3]));
+}
+
+/// Returns the ISR that the leader proposes while B2 confirms each append only after 400 ms.
+fn proposed_under_load(f: &mut Fixture) -> Option<Vec<BrokerId>> {
+    (1..10).find_map(|end| {
+        f.log(end, end);
+        f.report(report(B3, end, end));
+        f.tick(200);
+        let stored = (end - 2).max(0);
+        proposed(&f.report(FollowerReport {
+            stalled: true,
+            ..report(B2, stored, stored)
+        }))
+    })
+}
+
+#[test]
+fn p24_a_needed_follower_joins_although_it_never_comes_close() {
+    for (fitness, isr, expected) in [
+        (Fitness::Demoted, &[ME][..], Some(vec![ME, B2])),
+        (Fitness::Demoted, &[ME, B3], None),
+        (Fitness::DemotedButNeeded, &[ME, B3], Some(vec![ME, B2, B3])),
+    ] {
+        let mut f = Fixture::new(FlushMode::Ack, isr);
+        f.leader.on_settings(Settings {
+            min_insync_replicas: 1,
+            replica_lag_time_ms_max: 10_000,
+            ..settings(FlushMode::Ack)
+        });
+        let mut assignment = assignment(2, isr);
+        for (broker, registered) in &mut assignment.registered {
+            match *broker {
+                B2 => registered.fitness = fitness,
+                _ => registered.eligible = isr.contains(broker),
+            }
+        }
+        f.run(|leader, now, effects| leader.on_assignment(now, &assignment, effects));
+        assert_eq!(proposed_under_load(&mut f), expected, "{fitness:?}");
+    }
 }
