@@ -3,7 +3,7 @@
 //! # Invariant
 //! Reading them waits for no disk, shard or runtime, so a heartbeat can report that those hang.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 use parking_lot::Mutex;
 
@@ -17,6 +17,8 @@ pub(crate) struct Gauges {
     pub(crate) shards: Vec<Mutex<Gauge>>,
     /// One for each broker that is being pinged.
     pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,
+    /// The index of the last image in which the broker or one of its disks was demoted, or zero.
+    pub(crate) demoted_at: AtomicU64,
 }
 
 impl Gauges {
@@ -24,6 +26,7 @@ impl Gauges {
         Gauges {
             shards: Vec::from_iter((0..shards).map(|_| Mutex::new(Gauge::new(PROBE_INTERVAL_MS)))),
             links: Mutex::default(),
+            demoted_at: AtomicU64::new(0),
         }
     }
 

@@ -3,7 +3,7 @@
 //! # Invariant
 //! Nothing here waits for a disk or a shard.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use ottla_metadata::{Impairment, detector::Reading};
 use ottla_types::{BrokerId, Level};
@@ -18,6 +18,11 @@ impl BrokerHandle {
         let own = own.filter(|own| Some(own.epoch) == self.broker_epoch());
         let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
         (self.vitals()).impairments(own.map_or(&[], |own| &own.demotions), session_ms)
+    }
+
+    /// Returns the index of the last image in which this broker or one of its disks was demoted, or zero.
+    pub fn demoted_at(&self) -> u64 {
+        self.shared.gauges.demoted_at.load(Ordering::SeqCst)
     }
 
     /// Returns a reading for each broker that this one should be pinging, even before the first ping.

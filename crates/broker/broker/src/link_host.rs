@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use ottla_link::{EpochNotRecorded, Host, Link, LinkConfig};
 use ottla_metadata::{Changed, Image, detector::Vitals};
 use ottla_replication::{IsrProposal, IsrResponse};
-use ottla_types::{BrokerEpoch, Level, MonotonicMs, PartitionId, WallClockMs};
+use ottla_types::{BrokerEpoch, BrokerId, Level, MonotonicMs, PartitionId, WallClockMs};
 
 use crate::{
     clock::Clock,
@@ -38,6 +38,7 @@ pub(crate) fn new_link(
         events: config.events.clone(),
     };
     let host = LinkHost {
+        broker_id: config.broker_id,
         settings: Arc::clone(settings),
         clock: clock.clone(),
         router: Arc::clone(router),
@@ -50,6 +51,7 @@ pub(crate) fn new_link(
 /// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
 /// does not keep the log directory locked.
 struct LinkHost {
+    broker_id: BrokerId,
     settings: Arc<ArcSwap<Settings>>,
     clock: Clock,
     router: Arc<Router>,
@@ -80,6 +82,9 @@ impl LinkHost {
 impl Host for LinkHost {
     fn on_image(&self, image: Arc<Image>, mut changed: Changed) {
         self.raise_level(image.level());
+        if (image.broker(self.broker_id)).is_some_and(|own| !own.demotions.is_empty()) {
+            self.gauges.demoted_at.store(image.index, Ordering::SeqCst);
+        }
         let settings = Arc::new(self.settings.load().next(image, &mut changed));
         self.settings.store(Arc::clone(&settings));
         let changed = Arc::new(changed);

@@ -1,5 +1,5 @@
-//! Decides when a restarted broker has caught up, so that the next one may be stopped or wiped
-//! (P-36).
+//! Decides when a broker has caught up after its start or a demotion, so that the next one may be
+//! stopped or wiped (P-36).
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,8 @@ pub struct CatchUp {
     /// The replicas that this process has been seen to have in sync.
     joined: BTreeSet<PartitionId>,
     is_complete: bool,
+    /// See [`CatchUp::on_demotion`].
+    demoted_at: u64,
 }
 
 /// The replicas that a broker has yet to catch up on.
@@ -27,6 +29,17 @@ pub struct Backlog {
 }
 
 impl CatchUp {
+    /// Begins again after a new demotion, which ends however far the broker lags. `demoted_at` is the
+    /// index of the last image that had one, or zero.
+    pub fn on_demotion(&mut self, demoted_at: u64) {
+        if demoted_at != self.demoted_at {
+            *self = CatchUp {
+                demoted_at,
+                ..CatchUp::default()
+            };
+        }
+    }
+
     /// Returns whether the broker has caught up, so that [`CatchUp::backlog`] will find nothing.
     pub fn is_complete(&self) -> bool {
         self.is_complete

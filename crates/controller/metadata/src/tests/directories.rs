@@ -161,6 +161,11 @@ fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
     assert_eq!(fetching(&world), None);
     world.set_isr(second, &[1]).unwrap();
     assert_eq!(fetching(&world), None, "a ready broker stays ready");
+    catch_up.on_demotion(0);
+    assert!(catch_up.is_complete());
+    catch_up.on_demotion(40);
+    let backlog = catch_up.backlog(world.state.image(), BrokerId(2), |_| false);
+    assert_eq!(backlog.unwrap().fetching, [first, second]);
 }
 
 #[test]

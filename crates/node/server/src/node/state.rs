@@ -209,6 +209,8 @@ impl NodeState {
     /// Describes the replicas that a serving broker has yet to catch up on (P-36).
     fn broker_backlog(&self) -> Option<String> {
         let broker = self.broker()?;
+        // In this order, the image is no older than the demotion.
+        let demoted_at = broker.demoted_at();
         let (image, broker_id) = (broker.image(), broker.broker_id());
         // An earlier image still shows the ISR memberships of the previous registration.
         let own = image.broker(broker_id);
@@ -216,6 +218,7 @@ impl NodeState {
             return Some("broker's metadata is behind its registration".to_owned());
         }
         let mut catch_up = self.catch_up.lock();
+        catch_up.on_demotion(demoted_at);
         if catch_up.is_complete() {
             return None;
         }
