@@ -172,6 +172,8 @@ pub struct PartitionHealth {
     pub status: PartitionStatus,
     /// The leader, if any.
     pub leader: Option<BrokerId>,
+    /// The assigned replicas.
+    pub replicas: Vec<BrokerId>,
     /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
     /// The other replicas that have every committed record (KIP-966); empty if they are unknown.
@@ -341,11 +343,15 @@ impl Health {
                 impaired.push((PartitionStatus::Offline, name()));
                 continue;
             }
-            let left = partition.isr.iter().copied().filter(stays).collect();
+            let left = |ids: &[BrokerId]| {
+                connected(ids.iter().copied().filter(stays).collect(), &broken).len()
+            };
             match partition.min_isr {
                 None => unknown = Some(&partition.partition.topic),
-                Some(min_isr) if connected(left, &broken).len() >= min_isr => {}
-                Some(_) if self.holds_up(node, partition, &broken) => {}
+                Some(min_isr) if left(&partition.isr) >= min_isr => {}
+                Some(min_isr)
+                    if left(&partition.replicas) >= min_isr
+                        && self.holds_up(node, partition, &broken) => {}
                 Some(_) => impaired.push((PartitionStatus::BelowMinIsr, name())),
             }
         }
@@ -358,8 +364,8 @@ impl Health {
         risks
     }
 
-    /// Returns whether a partition takes no writes now, and `node` is to blame. It then loses nothing
-    /// by a successor. A healthy node is not, even below min ISR: the others are about to catch up with it.
+    /// Returns whether a partition takes no writes now, and `node` is to blame. A healthy node is not,
+    /// even below min ISR: the others are about to catch up with it.
     fn holds_up(&self, node: BrokerId, partition: &PartitionHealth, broken: &[&Link]) -> bool {
         let cut_followers = (broken.iter()).filter(|link| {
             link.state == LinkState::Silent

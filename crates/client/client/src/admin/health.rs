@@ -393,6 +393,7 @@ impl Admin {
                 health.partitions.push(PartitionHealth {
                     status: PartitionStatus::of(is_led, replicas, in_sync, adding, min),
                     leader: state.leader,
+                    replicas: state.replicas.clone(),
                     isr: state.isr.clone(),
                     elr: Vec::new(),
                     partition,

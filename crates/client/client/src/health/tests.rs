@@ -9,6 +9,7 @@ fn cluster(isrs: &[&[i32]]) -> Health {
         partition: TopicPartition::new("t", index),
         status: PartitionStatus::of(!isr.is_empty(), 3, isr.len(), 0, 2),
         leader: isr.first().copied().map(BrokerId),
+        replicas: [1, 2, 3].map(BrokerId).into(),
         elr: Vec::new(),
         isr: isr.iter().copied().map(BrokerId).collect(),
         min_isr: Some(2),
@@ -187,6 +188,11 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
         (cut.links).push(link(LinkKind::Replication, 2, 1, LinkState::Silent));
         assert_eq!([risks(&demoted, 1), risks(&cut, 1)], [expected; 2]);
     }
+    // Without broker 3, the successor could take no writes either.
+    let mut health = alone(&[2]);
+    demote(&mut health, 1);
+    health.brokers.insert(BrokerId(3), Unreachable);
+    assert_eq!(risks(&health, 1), "1 partition would be below min ISR");
     // A slow broker is still needed where it completes the ISR.
     let mut health = cluster(&[&[2, 1]]);
     demote(&mut health, 1);

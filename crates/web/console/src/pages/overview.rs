@@ -213,6 +213,7 @@ impl Overview<'_> {
             self.health.partitions.push(PartitionHealth {
                 partition: TopicPartition::new(topic, index),
                 leader: partition.leader(),
+                replicas: partition.replicas().to_vec(),
                 isr: partition.isr().to_vec(),
                 elr: partition.elr().to_vec(),
                 min_isr: None,
