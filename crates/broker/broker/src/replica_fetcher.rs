@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //! * Each received frame returns its flow-control credit exactly once, on its own stream, when its
-//!   [`CreditGuard`] is dropped.
+//!   [`CreditGuard`] is released or dropped.
 //! * A stream belongs to one broker epoch. Re-registering opens a new stream.
 
 mod decode;

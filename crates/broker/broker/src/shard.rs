@@ -159,6 +159,10 @@ impl Shard {
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
         self.directories.begin_round();
         self.postpone_frames(now, &mut batch.inputs);
+        if self.member != Member::Home {
+            // If this round hangs, the other disks need the credit (P-60).
+            batch.inputs.iter_mut().for_each(Input::release_credit);
+        }
         for input in batch.inputs {
             match input {
                 Input::Close { done } => {

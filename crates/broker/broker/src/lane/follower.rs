@@ -94,12 +94,19 @@ pub(crate) struct CreditGuard {
     pub(crate) out: Weak<SendQueue>,
 }
 
-impl Drop for CreditGuard {
-    fn drop(&mut self) {
+impl CreditGuard {
+    /// Returns the credit now instead.
+    pub(crate) fn release(&mut self) {
         if self.bytes > 0
             && let Some(out) = self.out.upgrade()
         {
-            out.return_credit(self.bytes);
+            out.return_credit(std::mem::take(&mut self.bytes));
         }
+    }
+}
+
+impl Drop for CreditGuard {
+    fn drop(&mut self) {
+        self.release();
     }
 }

@@ -77,7 +77,6 @@ pub(crate) struct FrameInput {
     /// Set if the frame reports a divergence.
     pub(crate) leader_log: Option<ottla_replication::tail::LeaderLog>,
     /// Returns the frame's flow-control credit when the frame is dropped.
-    #[allow(dead_code, reason = "held for its drop")]
     pub(crate) credit: CreditGuard,
 }
 
@@ -288,6 +287,13 @@ enum Scope {
 }
 
 impl Input {
+    /// Returns the flow-control credit of any frames before they are handled.
+    pub(crate) fn release_credit(&mut self) {
+        if let Input::Frames(frames) = self {
+            frames.iter_mut().for_each(|frame| frame.credit.release());
+        }
+    }
+
     fn scope(&self) -> Scope {
         match self {
             Input::Unopened { id, .. }
