@@ -1,6 +1,11 @@
 //! What the uploads, backups and restores of `ottla-remote` need from the broker.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{sync::oneshot, time::Instant};
 
@@ -141,24 +146,29 @@ impl BrokerHandle {
             }
             self.clock().sleep(Duration::from_millis(1)).await;
         }
-        // Only their own shards, because that of another disk may be blocked (P-60). Twice, as in
-        // `wait_for_views`.
-        let published = async {
-            for id in ids.iter().chain(&ids) {
-                let ((reply, done), group) = (oneshot::channel(), self.shared.router.of(*id));
-                (group.mailbox(group.owner(*id))).post(Input::Barrier(reply));
-                let _ = done.await;
-            }
-        };
+        let published = self.wait_for_views(&ids);
         let published = self.clock().timeout_at(deadline, published).await;
         published.map_err(|_| ChangeRemoteError::Stale)
     }
 
-    /// Waits until the views show everything that the shards were sent before this call.
-    pub async fn wait_for_views(&self) {
+    /// Waits until the views of these partitions show everything that was sent to them before this
+    /// call. It waits for no other shard, which may be blocked (P-60).
+    pub async fn wait_for_views(&self, ids: &[PartitionId]) {
+        let router = &self.shared.router;
         // A shard publishes at the end of the round in which it responds.
         for _ in 0..2 {
-            self.shared.wait_for_shards().await;
+            let mut replies = BTreeMap::new();
+            for &id in ids {
+                let (group, owner) = (router.of(id), router.of(id).owner(id));
+                if let Entry::Vacant(shard) = replies.entry((router.group_of(id), owner)) {
+                    let (reply, done) = oneshot::channel();
+                    group.mailbox(owner).post(Input::Barrier(reply));
+                    shard.insert(done);
+                }
+            }
+            for done in replies.into_values() {
+                let _ = done.await;
+            }
         }
     }
 

@@ -197,12 +197,7 @@ impl<'a> Rounds<'a> {
         let (cx, time) = (self.cx, self.cx.broker.time().timestamp);
         let number = names::next_number(self.last_number, era, time);
         self.last_number = number;
-        let brokers = Vec::from_iter(
-            cx.broker
-                .image()
-                .live_brokers()
-                .map(|broker| broker.broker_id),
-        );
+        let brokers = participants(&cx.broker.image());
         for step in Step::ALL {
             self.call_all(&brokers, Call::Cut { number, step }, STEP_TIMEOUT)
                 .await?;
@@ -315,6 +310,15 @@ impl<'a> Rounds<'a> {
             .into_iter()
             .collect()
     }
+}
+
+/// Returns the brokers that a round asks. A demoted one may be unreachable, and has nothing to add
+/// unless it still leads.
+fn participants(image: &Image) -> Vec<BrokerId> {
+    let needed = image.live_brokers().filter(|broker| {
+        broker.demotion().is_none() || image.partitions_led_by(broker.broker_id).next().is_some()
+    });
+    needed.map(|broker| broker.broker_id).collect()
 }
 
 /// Keeps what the leaders in `image`, which is newer than the cut, have reported. Also returns the

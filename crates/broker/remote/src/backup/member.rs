@@ -100,7 +100,7 @@ impl Member {
             if !read(step).is_empty() {
                 let pause = cx.peers.pause_transactions(cx.after(PAUSE_MAX)).await;
                 let committed = async {
-                    cx.broker.wait_for_views().await;
+                    cx.broker.wait_for_views(&ids(&read(step))).await;
                     while read(step)
                         .iter()
                         .any(|log| log.high_watermark < log.log_end_offset)
@@ -161,11 +161,15 @@ async fn pin(cx: &Context, mut logs: Vec<LedLog>) -> Vec<(LedLog, LogReader)> {
         if outdated.is_empty() {
             break;
         }
-        cx.broker.wait_for_views().await;
+        cx.broker.wait_for_views(&ids(&outdated)).await;
         let renew = |log: LedLog| cx.broker.led_log(log.id).unwrap_or(log);
         logs = outdated.into_iter().map(renew).collect();
     }
     pinned
+}
+
+fn ids(logs: &[LedLog]) -> Vec<PartitionId> {
+    logs.iter().map(|log| log.id).collect()
 }
 
 fn step_of(image: &Image, topic: &str) -> Step {
