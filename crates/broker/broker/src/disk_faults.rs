@@ -16,11 +16,12 @@ use tracing::{error, info, warn};
 use ottla_metadata::{
     Command, DiskFault, Image, PartitionRecord, ReplicaCondition, ReportedReplicas,
 };
+use ottla_types::PartitionId;
 
 use crate::{
     disk::{Disk, Disks},
     handle::Shared,
-    mailbox::Input,
+    mailbox::{Input, Member},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,7 +124,12 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let failure = disks.iter().find(is_unreported);
     let failure = failure.map(|disk| ReplicaCondition::Failed(disk.opened.directory_id));
     let deadline = shared.clock.instant() + SHARDS_TIMEOUT;
-    let shards = shared.clock.timeout_at(deadline, shared.wait_for_shards());
+    // Twice, because a new partition gets its disk at the end of the round that responds.
+    let shards = async {
+        shared.wait_for_shards().await;
+        shared.wait_for_shards().await;
+    };
+    let shards = shared.clock.timeout_at(deadline, shards);
     let mut is_settled =
         failure.is_none() && !shared.router.has_blocked_shard() && shards.await.is_ok();
     let mut reports: BTreeMap<_, ReportedReplicas> = failure
@@ -133,19 +139,25 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     let hosted = shared.registry.all();
     for (id, record) in image.partitions_of(broker_id) {
         let disk = hosted.get(&id).map(|handle| &*disks[handle.disk()]);
-        let condition = match failure {
-            Some(_) => failure.filter(|_| disk.is_none_or(|disk| disk.log_dir.failed())),
-            None => condition(shared, record, disk, &dropped),
+        let condition = match (failure, disk) {
+            (Some(_), _) => failure.filter(|_| disk.is_none_or(|disk| disk.log_dir.failed())),
+            (None, Some(disk)) => condition(shared, record, disk, &dropped),
+            (None, None) => unopened_condition(shared, disks, id, record),
         };
-        if let Some(condition) = condition {
+        // A log that a shard has yet to adopt must not count as lost.
+        let is_certain = |condition: &ReplicaCondition| {
+            *condition != ReplicaCondition::Lost
+                || is_settled
+                || shared.router.of(id).has_no_disk(id)
+        };
+        if let Some(condition) = condition.filter(is_certain) {
             let partitions = reports.entry(condition).or_default().entry(id.topic_id);
             partitions
                 .or_default()
                 .push((id.partition, record.partition_epoch()));
         }
     }
-    // A log that a shard has yet to adopt must not count as lost.
-    if let Some(mut lost) = (reports.remove(&ReplicaCondition::Lost)).filter(|_| is_settled) {
+    if let Some(mut lost) = reports.remove(&ReplicaCondition::Lost) {
         match rebuilds::admit(shared, disks, &image, &mut lost).await {
             Some(replicas) => {
                 if replicas > std::mem::replace(left_out, replicas) {
@@ -185,18 +197,36 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
     is_done
 }
 
-/// Returns what to report about a replica that is open on `disk`, or not at all.
+/// Returns what to report about a replica that is not open. Its opening may hang on its disk.
+fn unopened_condition(
+    shared: &Shared,
+    disks: &Disks,
+    id: PartitionId,
+    record: &PartitionRecord,
+) -> Option<ReplicaCondition> {
+    let broker_id = shared.config.broker_id;
+    if record.may_rebuild_on(broker_id) {
+        return record.leader().map(|_| ReplicaCondition::Lost);
+    }
+    let Member::Disk(disk) = shared.router.of(id).owner(id) else {
+        return None;
+    };
+    let disk = Some(&disks[disk]).filter(|disk| !disk.log_dir.failed())?;
+    match record.disk_fault(broker_id) {
+        Some(DiskFault::Offline { .. }) => None,
+        Some(DiskFault::Full) => (!disk.is_impaired()).then_some(ReplicaCondition::Writable),
+        None => disk.is_impaired().then_some(ReplicaCondition::Full),
+    }
+}
+
+/// Returns what to report about a replica that is open on `disk`.
 fn condition(
     shared: &Shared,
     record: &PartitionRecord,
-    disk: Option<&Disk>,
+    disk: &Disk,
     dropped: &[bool],
 ) -> Option<ReplicaCondition> {
     let fault = record.disk_fault(shared.config.broker_id);
-    let lost = record.leader().map(|_| ReplicaCondition::Lost);
-    let Some(disk) = disk else {
-        return lost.filter(|_| record.may_rebuild_on(shared.config.broker_id));
-    };
     let id = disk.opened.directory_id;
     match fault {
         // The shard lets go of the replica when it sees the mark.
@@ -208,7 +238,7 @@ fn condition(
             Some(ReplicaCondition::Found(id))
         }
         // An outdated log is of use only to a follower.
-        Some(DiskFault::Offline { .. }) => lost,
+        Some(DiskFault::Offline { .. }) => record.leader().map(|_| ReplicaCondition::Lost),
         Some(DiskFault::Full) => (!disk.is_impaired()).then_some(ReplicaCondition::Writable),
         None => (disk.is_impaired() && dropped.len() > 1).then_some(ReplicaCondition::Full),
     }

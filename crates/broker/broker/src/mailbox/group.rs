@@ -96,6 +96,11 @@ impl ShardGroup {
         self.owners.lock().of(id)
     }
 
+    /// Returns whether the broker has several disks, and none has the partition or is about to.
+    pub(crate) fn has_no_disk(&self, id: PartitionId) -> bool {
+        !self.is_one_shard() && self.owner(id) == Member::Home
+    }
+
     /// Posts a message to the owners of its partitions. A recovered log goes to the shard of its disk.
     pub(crate) fn post(&self, input: Input) {
         if self.is_one_shard() {

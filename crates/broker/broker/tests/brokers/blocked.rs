@@ -150,3 +150,43 @@ async fn p60_a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
     assert_eq!(rig.values(stuck).await, ["first", "second"]);
     assert!(broker.log_dirs().iter().all(|dir| !dir.failed));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_log_whose_creation_hangs_gives_up_its_leadership() {
+    let rig = Rig::start().await;
+    rig.cluster
+        .handle(1)
+        .move_replica("new", 0, "/b")
+        .unwrap_err();
+    let frozen = Frozen::new(&rig.b);
+    let id = rig.assign("new", &[1, 2]);
+    wait_for("another leader", || {
+        rig.record(id).leader() == Some(BrokerId(2))
+    })
+    .await;
+    drop(frozen);
+    wait_for("the end of the mark", || {
+        rig.record(id).disk_fault(ONE).is_none()
+    })
+    .await;
+    rig.cluster.produce_all(id, "first").await;
+    rig.cluster.wait_in_sync(id, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn p60_a_frozen_disk_does_not_stop_the_rebuild_of_a_failed_one() {
+    let mut rig = Rig::start().await;
+    let (a, b, c) = (rig.a.clone(), rig.b.clone(), MemFiles::with_seed(4));
+    rig.restart(&[("/a", &a), ("/b", &b), ("/c", &c)]).await;
+    let stuck = rig.create("stuck", &[1], "/b").await;
+    let lost = rig.create("lost", &[2, 1], "/c").await;
+    let (broker, _frozen) = (rig.cluster.handle(1), Frozen::new(&b));
+    let idempotent = vec![entry(stuck, "second", Some((7, 0, 0)))];
+    let pending = broker.produce(idempotent, Acks::All, never());
+    assert_eq!(answered(pending).await, [Err(ProduceError::TimedOut)]);
+    c.set_faults(Faults {
+        fail_writes: true,
+        ..Faults::default()
+    });
+    rig.wait_rebuilt(lost).await;
+}

@@ -57,6 +57,14 @@ impl Rig {
     }
 
     pub(crate) async fn create_on(&self, name: &str, replicas: &[i32]) -> PartitionId {
+        let id = self.assign(name, replicas);
+        self.cluster.produce_all(id, "first").await;
+        self.cluster.wait_in_sync(id, replicas.len()).await;
+        id
+    }
+
+    /// Creates a topic with one partition in the metadata.
+    pub(crate) fn assign(&self, name: &str, replicas: &[i32]) -> PartitionId {
         let topic_id = TopicId::new(uuid::Uuid::new_v4()).unwrap();
         let configs = [("min.insync.replicas", "1"), ("segment.bytes", "2000")];
         let topics = vec![CreateTopic {
@@ -75,10 +83,7 @@ impl Rig {
             topics,
             validate_only: false,
         });
-        let id = partition(topic_id, 0);
-        self.cluster.produce_all(id, "first").await;
-        self.cluster.wait_in_sync(id, replicas.len()).await;
-        id
+        partition(topic_id, 0)
     }
 
     pub(crate) fn path_of(&self, id: PartitionId) -> Option<String> {
@@ -104,7 +109,7 @@ impl Rig {
         .await
     }
 
-    async fn wait_rebuilt(&self, id: PartitionId) {
+    pub(crate) async fn wait_rebuilt(&self, id: PartitionId) {
         wait_for("the rebuild", || self.path_of(id).as_deref() == Some("/a")).await;
         self.cluster.wait_in_sync(id, 2).await;
     }
