@@ -3,6 +3,8 @@
 //! Shards submit their partitions, dirtiest first. At most `log.cleaner.threads` are admitted at a
 //! time, so the limits on memory and I/O hold for the whole broker. The shard drives the pass of
 //! an admitted partition (`shard/cleaning.rs`) and calls [`Cleaner::release`] at the end.
+//!
+//! A pass that hangs on one of several disks gives up its place, and its thread is replaced (P-60).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,7 +17,7 @@ use ottla_config::CleanerConfig;
 use ottla_types::PartitionId;
 
 use crate::{
-    mailbox::{Input, Router},
+    mailbox::{Input, Member, Router},
     metrics::CleanerGauges,
     worker_pool::WorkerPool,
 };
@@ -35,6 +37,9 @@ struct State {
     waiting: VecDeque<PartitionId>,
     /// Partitions that are queued for compaction or being compacted.
     submitted: BTreeSet<PartitionId>,
+    /// Those of them that are being compacted.
+    running: Vec<PartitionId>,
+    stalled_disks: BTreeSet<usize>,
     gauges_by_shard: BTreeMap<usize, CleanerGauges>,
 }
 
@@ -51,6 +56,8 @@ impl Cleaner {
                 settings,
                 waiting: VecDeque::new(),
                 submitted: BTreeSet::new(),
+                running: Vec::new(),
+                stalled_disks: BTreeSet::new(),
                 gauges_by_shard: BTreeMap::new(),
             }),
         }
@@ -61,11 +68,17 @@ impl Cleaner {
     }
 
     pub(crate) fn configure(&self, settings: CleanerConfig) {
-        let threads = settings.threads.min(THREADS_MAX);
-        if let Err(error) = self.pool.grow_in_background("cleaner", threads) {
-            tracing::warn!(%error, "start cleaner thread");
-        }
         self.update(|state| state.settings = settings);
+    }
+
+    pub(crate) fn set_stalled(&self, disk: usize, is_stalled: bool) {
+        self.update(|state| {
+            if is_stalled {
+                state.stalled_disks.insert(disk);
+            } else {
+                state.stalled_disks.remove(&disk);
+            }
+        });
     }
 
     /// Queues partitions for compaction, skipping those already queued or running.
@@ -80,6 +93,7 @@ impl Cleaner {
     /// queue.
     pub(crate) fn release(&self, id: PartitionId, requeue: bool) {
         self.update(|state| {
+            state.running.retain(|running| *running != id);
             if requeue {
                 state.waiting.push_back(id);
             } else {
@@ -102,12 +116,66 @@ impl Cleaner {
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.state.lock();
-        change(&mut state);
-        while state.submitted.len() - state.waiting.len() < state.settings.threads
-            && let Some(id) = state.waiting.pop_front()
+        let state = &mut *self.state.lock();
+        change(state);
+        let may_run = |id: &PartitionId| match self.router.of(*id).owner(*id) {
+            Member::Home => true,
+            Member::Disk(disk) => !state.stalled_disks.contains(&disk),
+        };
+        let hung = state.running.iter().filter(|id| !may_run(id)).count();
+        let places = state.settings.threads.saturating_add(hung);
+        if let Err(error) = self
+            .pool
+            .grow_in_background("cleaner", places.min(THREADS_MAX))
         {
+            tracing::warn!(%error, "start cleaner thread");
+        }
+        while state.running.len() < places
+            && let Some(at) = state.waiting.iter().position(may_run)
+            && let Some(id) = state.waiting.remove(at)
+        {
+            state.running.push(id);
             self.router.of(id).post(Input::CleanAdmitted(id));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{PartitionIndex, TopicId};
+
+    use super::*;
+    use crate::mailbox::Mailbox;
+
+    #[test]
+    fn p60_a_stalled_disk_holds_up_only_its_own_passes() {
+        let router = Arc::new(Router::new(1, 2, &|| Mailbox::new(1 << 20, 100)));
+        let [hung, behind, other] = [(0, 0), (1, 0), (2, 1)].map(|(partition, disk)| {
+            let id = PartitionId {
+                topic_id: TopicId::new(uuid::Uuid::from_u128(9)).unwrap(),
+                partition: PartitionIndex(partition),
+            };
+            let topic = "t".into();
+            router.of(id).post(Input::Unopened { disk, id, topic });
+            id
+        });
+        let settings = CleanerConfig {
+            threads: 1,
+            backoff_ms: 0,
+            dedupe_buffer_bytes: 0,
+            io_buffer_bytes: 0,
+            io_bytes_per_second_max: None,
+        };
+        let cleaner = Cleaner::new(Arc::new(WorkerPool::manual()), router, settings);
+        let running = || cleaner.state.lock().running.clone();
+        cleaner.submit([hung, behind, other]);
+        assert_eq!(running(), [hung]);
+        cleaner.set_stalled(0, true);
+        assert_eq!(running(), [hung, other]);
+        cleaner.set_stalled(0, false);
+        cleaner.release(hung, false);
+        assert_eq!(running(), [other]);
+        cleaner.release(other, false);
+        assert_eq!(running(), [behind]);
     }
 }

@@ -82,6 +82,7 @@ fn check(shared: &Shared, disk: &Disk) {
         (false, false) | (true, true) => {}
     }
     disk.space.set_stalled(is_stalled);
+    shared.cleaner.set_stalled(disk.number, is_stalled);
     disk.space.set_demoted(is_demoted);
     on_disk_changed(shared);
     shared.router.post_all(|| Input::SpaceChanged);
