@@ -29,10 +29,12 @@ pub(crate) fn submit_flush(
     let (flushes, clock, shard) = (Arc::clone(&disk.flushes), clock.clone(), Arc::clone(shard));
     disk.flush_pool.submit(move || {
         let begun = clock.micros();
-        let done = Box::new(match job.is_awaited() {
-            true => flushes.during(clock.now(), || job.run()),
-            false => job.run(),
-        });
+        let slot = job
+            .is_awaited()
+            .then(|| flushes.begin(clock.now()))
+            .flatten();
+        let done = Box::new(job.run_reporting(&|| flushes.renew(slot, clock.now())));
+        flushes.end(slot);
         let micros = clock.micros().saturating_sub(begun);
         shard.post(Input::Flushed { id, done, micros });
     });

@@ -35,6 +35,13 @@ impl Flushes {
         })
     }
 
+    /// Records that a flush has made progress, so that its age counts from `now`.
+    pub(crate) fn renew(&self, slot: Option<usize>, now: MonotonicMs) {
+        if let Some(slot) = slot {
+            self.started_ms[slot].store(now.0.max(1), Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn end(&self, slot: Option<usize>) {
         if let Some(slot) = slot {
             self.started_ms[slot].store(IDLE, Ordering::Relaxed);

@@ -148,8 +148,13 @@ impl Log {
     /// Returns whether appending this batch next would start a new segment. The rare roll for
     /// exhausted relative offsets is missed if the batch has no offsets yet.
     pub fn would_roll(&self, header: &BatchHeader, now: WallClockMs) -> bool {
-        self.segments
-            .must_roll(&self.config, header, Pending::default(), now)
+        self.must_roll(header, Pending::default(), now)
+    }
+
+    #[inline]
+    fn must_roll(&self, header: &BatchHeader, pending: Pending, now: WallClockMs) -> bool {
+        let unsynced = self.flushed.unsynced().len();
+        (self.segments).must_roll(&self.config, header, pending, now, unsynced)
     }
 
     /// Writes batches with assigned offsets, rolling segments as needed.
@@ -167,10 +172,7 @@ impl Log {
         // A copy of the producer state for rollback, taken only if the append spans segments.
         let mut before = None;
         for (at, batch) in prepared.iter().enumerate() {
-            if self
-                .segments
-                .must_roll(&self.config, &batch.header, pending, now)
-            {
+            if self.must_roll(&batch.header, pending, now) {
                 if from < at && before.is_none() {
                     before = Some(self.producers.current().clone());
                 }

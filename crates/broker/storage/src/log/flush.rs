@@ -89,7 +89,15 @@ impl FlushJob {
     /// Fsyncs the sealed segments, then the directory, then the active segment (S-8).
     #[must_use]
     pub fn run(self) -> FlushDone {
-        let result = self.sync().and_then(|()| match self.write_derived() {
+        self.run_reporting(&|| {})
+    }
+
+    /// Like [`FlushJob::run`], and calls `on_progress` between its files. A job with many files takes
+    /// long on a healthy disk too.
+    #[must_use]
+    pub fn run_reporting(self, on_progress: &dyn Fn()) -> FlushDone {
+        let synced = self.sync(on_progress);
+        let result = synced.and_then(|()| match self.write_derived(on_progress) {
             // Snapshots and the epoch checkpoint can be written later, so the flush still succeeds.
             Err(error) if error.is_transient() => Ok(false),
             result => result.map(|()| true),
@@ -120,11 +128,12 @@ impl FlushJob {
         }
     }
 
-    fn sync(&self) -> Result<(), DiskError> {
+    fn sync(&self, on_progress: &dyn Fn()) -> Result<(), DiskError> {
         // After one fsync has failed, a later successful fsync proves nothing (S-6).
         self.state.ensure_online()?;
         for segment in &self.sealed {
             sync_sealed(&self.state, &self.dir, segment)?;
+            on_progress();
         }
         // Compaction may replace a sealed segment after this flush, so its link must be gone.
         for link in &self.retired_links {
@@ -135,21 +144,25 @@ impl FlushJob {
                 sync_if_present(&self.state, &link.path)?;
             }
             self.sync_entries()?;
+            on_progress();
         }
         if let Some(file) = &self.active {
             self.state.check_sync("sync", &self.dir, file.sync())?;
+            on_progress();
         }
         Ok(())
     }
 
-    fn write_derived(&self) -> Result<(), DiskError> {
+    fn write_derived(&self, on_progress: &dyn Fn()) -> Result<(), DiskError> {
         let Some((epochs, log)) = &self.snapshot_state else {
             return Ok(());
         };
         self.derived.write_epochs(epochs)?;
+        on_progress();
         for snapshot in &self.snapshots {
             self.derived
                 .write_snapshot(log, self.generation, snapshot)?;
+            on_progress();
         }
         self.sync_entries()
     }

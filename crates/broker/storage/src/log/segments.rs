@@ -25,6 +25,10 @@ use crate::reader::Snapshot;
 use crate::scan::ScanError;
 use crate::segment::Segment;
 
+/// While this many segments wait for their sync, only its size ends a segment. A producer chooses the
+/// timestamps, and could otherwise make each small batch cost a segment and three syncs.
+const UNSYNCED_SEGMENTS_MAX: usize = 8;
+
 /// A log's segments. An index counts from the oldest; the active segment follows the sealed ones.
 #[derive(Debug)]
 pub(super) struct Segments {
@@ -182,6 +186,7 @@ impl Segments {
     }
 
     /// Returns whether the log must roll before this batch is appended after the `pending` batches.
+    /// `unsynced` is the number of sealed segments that wait for their sync.
     #[inline]
     pub(super) fn must_roll(
         &self,
@@ -189,9 +194,10 @@ impl Segments {
         header: &BatchHeader,
         pending: Pending,
         now: WallClockMs,
+        unsynced: usize,
     ) -> bool {
-        self.active
-            .must_roll(config, header, pending, now, self.holds_early_rolls)
+        let only_by_size = self.holds_early_rolls || unsynced >= UNSYNCED_SEGMENTS_MAX;
+        (self.active).must_roll(config, header, pending, now, only_by_size)
     }
 
     /// Seals the active segment and starts a new one at its end. Returns the sealed segment, or
