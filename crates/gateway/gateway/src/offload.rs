@@ -15,6 +15,7 @@ use ottla_budget::{Budget, Tenant, background};
 use crate::connection::{Admitted, Call, MemoryPermit, Response};
 
 /// Runs a request's work on blocking threads, in one of its tenant's slots.
+#[derive(Clone)]
 pub(crate) struct Offload {
     pub(crate) slots: Budget,
     pub(crate) tenant: Tenant,
@@ -53,26 +54,67 @@ impl Offload {
     }
 
     /// Holds a slot only while `work` is polled, not while it waits. `None` if it panicked.
-    async fn run<T: Send + 'static>(&self, mut work: BoxFuture<'static, T>) -> Option<T> {
+    async fn run<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
         let woken = Arc::new(Woken(Notify::new()));
+        let mut slot = self.slots.acquire(&self.tenant, 1).await;
+        let mut started = Started {
+            work: Some(work),
+            offload: self.clone(),
+            runtime: Handle::current(),
+        };
         loop {
-            let slot = self.slots.acquire(&self.tenant, 1).await;
             let waker = Waker::from(Arc::clone(&woken));
-            let runtime = Handle::current();
             let step = move || {
-                let (_slot, _entered) = (slot, runtime.enter());
-                match work.as_mut().poll(&mut Context::from_waker(&waker)) {
-                    Poll::Ready(output) => Ok(output),
-                    Poll::Pending => Err(work),
-                }
+                let _slot = slot;
+                started.poll(&waker).ok_or(started)
             };
             let step = self.tasks.spawn_blocking_on(step, background());
             match step.await.ok()? {
                 Ok(output) => return Some(output),
-                Err(pending) => work = pending,
+                Err(pending) => started = pending,
             }
             woken.0.notified().await;
+            slot = self.slots.acquire(&self.tenant, 1).await;
         }
+    }
+}
+
+/// Work that has begun. If its client disconnects, it is dropped in a slot too, because that writes an
+/// audit line for each of its items.
+struct Started<T: 'static> {
+    /// `None` once it has ended.
+    work: Option<BoxFuture<'static, T>>,
+    offload: Offload,
+    runtime: Handle,
+}
+
+impl<T> Started<T> {
+    fn poll(&mut self, waker: &Waker) -> Option<T> {
+        let _entered = self.runtime.enter();
+        let mut work = self.work.take()?;
+        if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(waker)) {
+            return Some(output);
+        }
+        self.work = Some(work);
+        None
+    }
+}
+
+impl<T> Drop for Started<T> {
+    fn drop(&mut self) {
+        let Some(work) = self.work.take() else {
+            return;
+        };
+        let (offload, runtime) = (self.offload.clone(), self.runtime.clone());
+        let discard = async move {
+            let slot = offload.slots.acquire(&offload.tenant, 1).await;
+            let step = move || {
+                let (_slot, _entered) = (slot, runtime.enter());
+                drop(work);
+            };
+            offload.tasks.spawn_blocking_on(step, background());
+        };
+        self.offload.tasks.spawn_on(discard, &self.runtime);
     }
 }
 
@@ -88,13 +130,42 @@ impl Wake for Woken {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn x20_offloaded_work_holds_no_network_thread_and_no_slot_while_it_waits() {
-        let offload = Offload {
+    fn offload() -> Offload {
+        Offload {
             slots: Budget::new("slots", 1),
             tenant: Tenant::named("a"),
             tasks: TaskTracker::new(),
-        };
+        }
+    }
+
+    #[tokio::test]
+    async fn x20_abandoned_work_is_dropped_off_the_network_thread() {
+        struct Witness(tokio::sync::mpsc::Sender<std::thread::ThreadId>);
+        impl Drop for Witness {
+            fn drop(&mut self) {
+                self.0.try_send(std::thread::current().id()).unwrap();
+            }
+        }
+        let (offload, (sender, mut dropped_on)) = (offload(), tokio::sync::mpsc::channel(1));
+        let waiting = offload.run(Box::pin(async {
+            let _witness = Witness(sender);
+            std::future::pending::<()>().await;
+        }));
+        // The second gets the slot when the first has been polled.
+        tokio::select! {
+            biased;
+            _ = waiting => {}
+            _ = offload.run(Box::pin(async {})) => {}
+        }
+        assert_ne!(
+            dropped_on.recv().await.unwrap(),
+            std::thread::current().id()
+        );
+    }
+
+    #[tokio::test]
+    async fn x20_offloaded_work_holds_no_network_thread_and_no_slot_while_it_waits() {
+        let offload = offload();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let waiting = offload.run(Box::pin(async { receiver.await.unwrap() }));
         let sending = offload.run(Box::pin(async { sender.send(std::thread::current().id()) }));

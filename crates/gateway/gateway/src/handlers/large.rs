@@ -32,6 +32,10 @@ fn decoded_bytes_max(api: Api) -> usize {
         Api::OffsetFetch => 16 << 10,
         // Each config is validated, and an unknown key is compared with all known ones.
         Api::CreateTopics | Api::AlterConfigs | Api::IncrementalAlterConfigs => 16 << 10,
+        // Each item waits for its line in the audit log.
+        Api::DeleteGroups | Api::DeleteRecords | Api::DeleteTopics | Api::CreatePartitions => {
+            2 << 10
+        }
         // About 20 resources of DescribeConfigs, each of which is answered with kilobytes.
         _ if is_bulk_description(api) => 2 << 10,
         _ => LARGE_DECODED_BYTES,
