@@ -50,7 +50,9 @@ impl Queue {
     /// Returns once the line is written, unless the output is stuck.
     pub(super) fn write(&self, line: &[u8]) {
         let mut state = self.state();
-        if state.queued.len() + line.len() > QUEUED_BYTES_MAX {
+        let is_stuck = state.stuck_at == Some(state.written_bytes);
+        // Otherwise the callers' waits bound the queue.
+        if is_stuck && state.queued.len() + line.len() > QUEUED_BYTES_MAX {
             state.dropped_lines += 1;
             return;
         }
@@ -58,7 +60,7 @@ impl Queue {
         state.accepted_bytes += line.len();
         self.has_lines.notify_one();
         let is_writer = std::thread::current().name() == Some(THREAD_NAME);
-        if is_writer || state.stuck_at == Some(state.written_bytes) {
+        if is_writer || is_stuck {
             return;
         }
         let (before, end) = (state.written_bytes, state.accepted_bytes);
