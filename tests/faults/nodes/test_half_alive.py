@@ -246,6 +246,25 @@ def test_a_slow_node_returns_to_the_isrs_when_a_second_one_dies(world: World, ro
         scene.cluster.restart(dead)
 
 
+def test_the_backup_goes_on_without_an_unreachable_broker(world: World) -> None:
+    scene, bucket = Scene(world), world.directory / "bucket"
+    bucket.mkdir()
+    settings = {"ottla.remote.storage.url": bucket.as_uri(), "ottla.backup.interval.ms": "500"}
+    for node in NODES:
+        scene.cluster.reconfigure(node, settings)
+
+    def points() -> set[str]:
+        return {path.name for path in bucket.rglob("*-complete")}
+
+    with _serving(scene):
+        until("a restore point", HEAL_LIMIT_S, points, poll_s=0.1)
+        began = time.monotonic()
+        with _replication_port(scene, 3):
+            scene.expect("node 3 has left the ISRs", "P-24", lambda: scene.has_left(3), began)
+            known = points()
+            scene.expect("two more restore points", "P-66", lambda: len(points() - known) >= 2, began)
+
+
 def test_nobody_is_demoted_if_all_are_slow(world: World) -> None:
     scene = Scene(world)
     with _serving(scene) as clients:
