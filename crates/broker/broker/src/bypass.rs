@@ -20,6 +20,7 @@ use crate::{
     clock::Clock,
     disk::Disks,
     mailbox::{Member, Router},
+    view::View,
 };
 
 /// How often a waiting request checks whether it waits in vain.
@@ -49,6 +50,19 @@ impl Bypass {
             return self.moved(id).map_or(Ok(()), Err);
         }
         Ok(())
+    }
+
+    /// Like [`Bypass::check`], but a follower keeps its consumers while it is in the ISR. Until then the
+    /// leader may redirect them straight back, and librdkafka 2.16 can get stuck at the follower.
+    #[inline]
+    pub(crate) fn check_consumer(&self, id: PartitionId, view: &View) -> Result<(), NotServed> {
+        self.check(id).or_else(|error| {
+            let image = self.image.load();
+            let still_follows = image.partition(id).is_some_and(|record| {
+                record.leader_epoch() == view.leader_epoch && record.isr().contains(&self.broker_id)
+            });
+            still_follows.then_some(()).ok_or(error)
+        })
     }
 
     /// Returns whether the partition waits for one of several disks that has stalled. Its requests

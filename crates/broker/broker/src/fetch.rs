@@ -314,8 +314,9 @@ fn plan(
     partition: &FetchPartition,
     handle: &PartitionHandle,
 ) -> ReadPlan {
+    let view = handle.view.load();
     // A blocked shard renews no view, so a consumer could wait here in vain, also at a follower.
-    if let Err(error) = bypass.check(partition.id)
+    if let Err(error) = bypass.check_consumer(partition.id, &view)
         && matches!(
             request.reader,
             Reader::Consumer { .. } | Reader::LeaderConsumer
@@ -323,7 +324,6 @@ fn plan(
     {
         return ReadPlan::Done(Err(error.into()));
     }
-    let view = handle.view.load();
     match check(&view, request, partition) {
         Err(error) => ReadPlan::Done(Err(error)),
         Ok(())

@@ -107,7 +107,7 @@ impl BrokerHandle {
         let still_serves = || {
             let handle = self.shared.registry.get(id);
             handle.is_some_and(|handle| handle.view.load().read_replicas.serves_from.is_some())
-                && !self.shared.router.is_blocked(id)
+                && self.shared.bypass.check_consumer(id, view).is_ok()
         };
         let moved = self.shared.bypass.moved(id);
         moved.filter(|_| view.role == ReplicaRole::Leader || !still_serves())

@@ -108,6 +108,9 @@ async fn p66_a_blocked_follower_sends_its_consumers_back_and_catches_up_later() 
         panic!("{error:?}");
     };
     assert_eq!(named, leader.broker_id());
+    // Any earlier, the leader would redirect the consumer to the follower again.
+    let isr = follower.image().partition(id).unwrap().isr().to_vec();
+    assert!(!isr.contains(&follower.broker_id()));
 
     // The follower drops this frame, and no later one shows the gap.
     cluster.produce_all(id, "third").await;
