@@ -9,7 +9,9 @@ from contextlib import contextmanager
 import pytest
 
 from faults.nodes.cases import World
+from faults.nodes.flow import await_flow
 from harness import topics
+from harness.load import SteadyLoad
 from harness.network import Network, run
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -99,6 +101,19 @@ def test_names_failing(world: World) -> None:
             cluster.wait_ready(node)
         topics.create(cluster.bootstrap, "meanwhile", 3)
         topics.wait_in_sync(cluster, "meanwhile")
+
+
+def test_names_failing_during_a_failover(world: World) -> None:
+    """The new active controller's own broker reaches it, although it has never connected there."""
+    with _named(world, Network(_NODES)) as (cluster, server):
+        active = until("an active controller", 30, cluster.active_controller)
+        others = tuple(node for node in _NODES if node != active)
+        topics.wait_in_sync(cluster, "named")
+        server.is_failing = True
+        cluster.kill(active)
+        _await_log(world, cluster, others, "a DNS lookup has failed")
+        with SteadyLoad(cluster.bootstrap, "named", 3, 30) as load:
+            await_flow(load, range(3), 30)
 
 
 def test_names_changed(world: World) -> None:

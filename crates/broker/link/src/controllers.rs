@@ -45,6 +45,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long other controllers are preferred after a connection to one has failed.
 const UNREACHABLE_PERIOD: Duration = Duration::from_millis(500);
+/// How often the names of controllers without a kept address are looked up.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The gRPC message limit, which must fit a full metadata image.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
@@ -124,6 +126,19 @@ impl Controllers {
 
     pub(crate) fn voters(&self) -> Vec<Target> {
         known_controllers(&self.config.controllers, &self.metadata.load())
+    }
+
+    /// Keeps an address for every controller, because any may become active while the name server is
+    /// down. Runs until it is dropped.
+    pub(crate) async fn resolve_all(&self) {
+        loop {
+            for (_, address) in self.voters() {
+                (self.config.connectors.controller)
+                    .resolve_ahead(&address)
+                    .await;
+            }
+            sleep(RESOLVE_INTERVAL).await;
+        }
     }
 
     fn is_unreachable(&self, address: &str) -> bool {

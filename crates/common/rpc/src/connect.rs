@@ -100,6 +100,12 @@ impl Connector {
         (self.paths.timeouts.run(address, Step::Response, min, call)).await
     }
 
+    /// Looks up the name in `address` unless an answer is kept, so that a later first connection does
+    /// not depend on the name server.
+    pub async fn resolve_ahead(&self, address: &str) {
+        self.paths.resolve_ahead(address).await;
+    }
+
     /// Tests whether a process listens at `address`, by opening and closing a TCP connection.
     pub async fn dial(&self, address: &str, limit: Duration) -> Dial {
         let dialing = timeout(limit, self.paths.dial(address));

@@ -120,6 +120,10 @@ impl Resolver {
         name.borrow().answer(host, has_ended)
     }
 
+    pub(crate) fn has_answer(&self, host: &str) -> bool {
+        (self.names.lock().get(host)).is_some_and(|name| name.borrow().kept.is_some())
+    }
+
     fn start(&self, host: &str, name: &watch::Sender<Name>) {
         let (look_up, own_host, own_name) = (self.look_up.clone(), host.to_owned(), name.clone());
         let run = move || finish(&own_host, &own_name, look_up(&own_host));

@@ -42,6 +42,15 @@ impl Paths {
         Ok(socket)
     }
 
+    pub(crate) async fn resolve_ahead(&self, address: &str) {
+        if let Ok((host, _)) = split(address)
+            && !self.resolver.has_answer(host)
+        {
+            // The resolver logs a failure.
+            let _ = self.resolver.resolve(host).await;
+        }
+    }
+
     async fn until_moved(&self, host: &str, addresses: &[IpAddr]) -> io::Error {
         loop {
             sleep(LOOKUP_INTERVAL).await;

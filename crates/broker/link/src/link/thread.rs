@@ -50,6 +50,7 @@ impl Link {
                     () = session::run(&link) => {}
                     () = subscription::run(&link) => {}
                     () = link.run_outbox() => {}
+                    () = link.inner.controllers.resolve_all() => {}
                 }
             });
             // Cancels the calls in flight; their callers get `ControllerError::Unavailable`.
