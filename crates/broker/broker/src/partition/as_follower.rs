@@ -252,7 +252,10 @@ impl Partition {
 
     pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) {
         let Some(log) = self.log.get() else { return };
-        if to <= log.log_start_offset() {
+        // A restart drops the producers below the log start. An electable replica keeps them, because a
+        // leader with a lower log start does not hand them over (P-8).
+        let keeps_producers = self.metadata.is_electable && to < log.log_end_offset();
+        if to < log.log_start_offset() || (to == log.log_start_offset() && !keeps_producers) {
             self.restart_at(env, now, to);
             return;
         }

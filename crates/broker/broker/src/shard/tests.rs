@@ -18,11 +18,16 @@ const ENOMEM: i32 = 12;
 
 /// Returns a rig that shares a partition with `PEER`. Every batch needs a segment.
 fn led_by(leader: i32) -> Rig {
+    with_isr(leader, vec![BrokerId(leader)])
+}
+
+fn with_isr(leader: i32, isr: Vec<BrokerId>) -> Rig {
     let mut rig = Rig::new(|config| {
         config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
     });
     let state = StoredPartition {
         replicas: vec![BrokerId(1), PEER],
+        isr,
         ..(&on(leader)).into()
     }
     .try_into()
@@ -39,21 +44,29 @@ fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
     let mut bytes = batch(id, (7, offset)).batch;
     ottla_records::stamp(&mut bytes, base_offset, LeaderEpoch::ZERO);
     *bytes.last_mut().unwrap() ^= u8::from(is_corrupt);
+    let kind = FrameKind::Data {
+        base_offset,
+        next_offset: base_offset.next(),
+        batch_epoch: LeaderEpoch::ZERO,
+    };
+    send_frame(rig, kind, vec![bytes.freeze()], Offset::ZERO)
+}
+
+/// Sends the follower a frame of a leader that has committed and deleted all below `start`, and returns
+/// the follower's log end offset.
+fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start: Offset) -> i64 {
+    let id = id(1, 0);
     let frame = FrameInput {
         id,
         leader: PEER,
         header: FrameHeader {
             leader_epoch: LeaderEpoch::ZERO,
             subscription: rig.shard.slots.hosted(id).unwrap().last_subscription(),
-            high_watermark: Offset::ZERO,
-            log_start_offset: Offset::ZERO,
-            kind: FrameKind::Data {
-                base_offset,
-                next_offset: base_offset.next(),
-                batch_epoch: LeaderEpoch::ZERO,
-            },
+            high_watermark: start,
+            log_start_offset: start,
+            kind,
         },
-        records: vec![bytes.freeze()],
+        records,
         cleaner_marks: Default::default(),
         confirm: 0,
         leader_log: None,
@@ -67,6 +80,22 @@ fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
     rig.settle();
     let status = rig.parts.handle().replica_status(id).unwrap();
     status.log_end_offset.get()
+}
+
+#[test]
+fn p8_an_electable_follower_that_truncates_to_its_log_start_keeps_its_producers() {
+    let (mut rig, end) = (with_isr(2, vec![BrokerId(1), PEER]), Offset::saturating(1));
+    assert_eq!([0, 1].map(|at| replicate(&mut rig, at, false)), [1, 2]);
+    send_frame(&mut rig, FrameKind::Marks, Vec::new(), end);
+    let diverging = FrameKind::Diverging {
+        epoch: LeaderEpoch::ZERO,
+        end,
+    };
+    assert_eq!(send_frame(&mut rig, diverging, Vec::new(), end), 1);
+    let status = rig.parts.handle().replica_status(id(1, 0)).unwrap();
+    assert_eq!(status.log_start_offset, end);
+    let producers = rig.shard.slots.hosted(id(1, 0)).unwrap().log().producers();
+    assert_eq!(producers.unwrap().len(), 1);
 }
 
 #[test]
