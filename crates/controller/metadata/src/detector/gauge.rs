@@ -44,7 +44,8 @@ pub struct Reading {
 /// Statistics of the last completed probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recent {
-    /// The lowest of the last seven slots; zero while there are fewer.
+    /// The lowest of the last seven slots, or of the seven before the newest if that is more; zero while
+    /// there are fewer.
     pub least_ms: u64,
     /// The median of the last seven slots.
     pub median_ms: u64,
@@ -129,12 +130,15 @@ impl Gauge {
     fn recent(&self) -> Option<Recent> {
         let mut all = Vec::from_iter(self.slots.iter().copied());
         let mut run = all[..all.len().min(RUN_SLOTS)].to_vec();
+        // The newest slot may have its slow probe still to come, so a run may also end before it.
+        let runs = all.windows(RUN_SLOTS).take(2);
+        let least_ms = runs.filter_map(|run| run.iter().min().copied()).max();
         all.sort_unstable();
         run.sort_unstable();
         let median_ms = *run.get(run.len() / 2)?;
         let is_full = run.len() == RUN_SLOTS;
         Some(Recent {
-            least_ms: if is_full { run[0] } else { 0 },
+            least_ms: least_ms.unwrap_or(0),
             median_ms,
             high_ms: all[all.len() - 1 - usize::from(is_full)],
         })
@@ -177,6 +181,21 @@ mod tests {
             }
         }
         assert_eq!(gauge.recent().unwrap().least_ms, 200);
+    }
+
+    #[test]
+    fn p66_a_run_lasts_between_the_stops_wherever_they_lie_in_the_slots() {
+        for phase_ms in (0..1_000).step_by(50) {
+            let (mut gauge, mut now) = (Gauge::new(1_000), MonotonicMs(0));
+            while now.0 < 12_000 {
+                gauge.begin(now);
+                now = now.plus_ms(300_u64.saturating_sub((now.0 + phase_ms) % 1_000));
+                gauge.end(now);
+                let least_ms = gauge.recent().unwrap().least_ms;
+                assert!(now.0 < 8_000 || least_ms >= 150, "{phase_ms}, {now:?}");
+                now = now.plus_ms(150);
+            }
+        }
     }
 
     #[test]
