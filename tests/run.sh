@@ -45,6 +45,7 @@ step_unit() {
     if [ -n "$full" ]; then
         in_profile test --config "profile.$OTTLA_PROFILE.package.ottla-placement.opt-level=3" \
             --package ottla-placement --lib -- --ignored --nocapture || return
+        in_profile test --package ottla-sim --lib -- --ignored || return
     fi
     if [ -n "$full" ] && [ -z "${KAFKA44_HOME:-}" ]; then
         echo "!! SKIPPED the comparison with Kafka's codecs: KAFKA44_HOME is not set"
