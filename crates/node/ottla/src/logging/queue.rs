@@ -14,7 +14,10 @@ use std::{
 };
 
 const THREAD_NAME: &str = "log";
+/// The limit while the output is stuck.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// The limit at other times. It is higher, so that no line is dropped once a stuck output resumes.
+const SLOW_QUEUED_BYTES_MAX: usize = 2 * QUEUED_BYTES_MAX;
 /// How long a caller waits for a write that does not end.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -51,8 +54,13 @@ impl Queue {
     pub(super) fn write(&self, line: &[u8]) {
         let mut state = self.state();
         let is_stuck = state.stuck_at == Some(state.written_bytes);
-        // Otherwise the callers' waits bound the queue.
-        if is_stuck && state.queued.len() + line.len() > QUEUED_BYTES_MAX {
+        // An output that trickles is never stuck, but the callers' waits for it time out.
+        let bytes_max = if is_stuck {
+            QUEUED_BYTES_MAX
+        } else {
+            SLOW_QUEUED_BYTES_MAX
+        };
+        if state.queued.len() + line.len() > bytes_max {
             state.dropped_lines += 1;
             return;
         }
@@ -118,6 +126,14 @@ mod tests {
             queue.write(format!("{:01023}\n", 0).as_bytes());
         }
         assert_eq!(reading.join().unwrap(), count);
+    }
+
+    #[test]
+    fn the_queue_is_bounded_although_the_output_is_not_stuck() {
+        let queue = Queue::default();
+        queue.state().queued = vec![0; SLOW_QUEUED_BYTES_MAX];
+        queue.write(b"line\n");
+        assert_eq!(queue.state().dropped_lines, 1);
     }
 
     #[test]
