@@ -8,7 +8,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioTimer},
 };
 use object_store::{
-    ClientOptions,
+    ClientConfigKey, ClientOptions,
     client::{
         HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
         HttpResponse, HttpResponseBody, HttpService,
@@ -19,7 +19,11 @@ use object_store::{
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Http(Client<ottla_security::HttpConnector, HttpRequestBody>);
+pub(crate) struct Http {
+    client: Client<ottla_security::HttpConnector, HttpRequestBody>,
+    /// Whether requests without TLS may be sent.
+    allows_http: bool,
+}
 
 impl Http {
     pub(crate) fn new() -> Http {
@@ -27,20 +31,35 @@ impl Http {
         builder
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT);
-        Http(builder.build(ottla_security::HttpConnector::default()))
+        Http {
+            client: builder.build(ottla_security::HttpConnector::default()),
+            allows_http: false,
+        }
     }
 }
 
 impl HttpConnector for Http {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let value = options
+            .get_config_value(&ClientConfigKey::AllowHttp)
+            .unwrap_or_default();
+        // These are the spellings that the crate takes as true.
+        let allows_http = ["1", "on", "true", "y", "yes"].contains(&&*value.to_ascii_lowercase());
+        Ok(HttpClient::new(Http {
+            allows_http,
+            ..self.clone()
+        }))
     }
 }
 
 #[async_trait::async_trait]
 impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.0.request(request).await.map_err(|error| {
+        if !self.allows_http && request.uri().scheme_str() != Some("https") {
+            let error = std::io::Error::other("allow_http forbids an endpoint without TLS");
+            return Err(HttpError::new(HttpErrorKind::Unknown, error));
+        }
+        let response = self.client.request(request).await.map_err(|error| {
             let kind = if error.is_connect() {
                 HttpErrorKind::Connect
             } else {

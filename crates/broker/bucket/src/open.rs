@@ -12,9 +12,13 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use object_store::{
-    GetOptions, ObjectStore, PutMode, PutPayload, RetryConfig, aws::AmazonS3Builder,
-    azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder, local::LocalFileSystem,
-    path::Path, prefix::PrefixStore,
+    ClientConfigKey, GetOptions, ObjectStore, PutMode, PutPayload, RetryConfig,
+    aws::{AmazonS3Builder, AmazonS3ConfigKey},
+    azure::{AzureConfigKey, MicrosoftAzureBuilder},
+    gcp::{GoogleCloudStorageBuilder, GoogleConfigKey},
+    local::LocalFileSystem,
+    path::Path,
+    prefix::PrefixStore,
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -167,8 +171,15 @@ fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Bo
         ..RetryConfig::default()
     };
     macro_rules! cloud {
-        ($builder:expr) => {{
+        ($builder:expr, $key:ident, $prefix:literal) => {{
             let mut builder = $builder.with_http_connector(Http::new()).with_retry(retry);
+            let client_key = |name: &str| match name.parse() {
+                Ok($key::Client(key)) => Some(key),
+                _ => None,
+            };
+            if !sets_allow_http(options, $prefix, client_key)? {
+                builder = builder.with_config($key::Client(ClientConfigKey::AllowHttp), "true");
+            }
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, *value);
             }
@@ -176,15 +187,52 @@ fn build(url: &str, options: &[(&str, &str)]) -> Result<Box<dyn ObjectStore>, Bo
         }};
     }
     Ok(match (scheme, bucket.is_empty()) {
-        ("s3", false) => cloud!(AmazonS3Builder::from_env().with_bucket_name(bucket)),
-        ("gs", false) => cloud!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket)),
-        ("az", false) => cloud!(MicrosoftAzureBuilder::from_env().with_container_name(bucket)),
+        ("s3", false) => cloud!(
+            AmazonS3Builder::from_env().with_bucket_name(bucket),
+            AmazonS3ConfigKey,
+            "AWS_"
+        ),
+        ("gs", false) => cloud!(
+            GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket),
+            GoogleConfigKey,
+            "GOOGLE_"
+        ),
+        ("az", false) => cloud!(
+            MicrosoftAzureBuilder::from_env().with_container_name(bucket),
+            AzureConfigKey,
+            "AZURE_"
+        ),
         ("file", true) if !path.is_empty() => {
             let files = LocalFileSystem::new().with_fsync(true);
             Box::new(PrefixStore::new(files, Path::parse(path)?))
         }
         _ => return Err("the URL must be s3://BUCKET/PATH, gs://…, az://… or file:///PATH".into()),
     })
+}
+
+/// Returns whether an option, or an environment variable with this prefix, sets `allow_http`. Fails on
+/// any other option of the crate's HTTP client, which [`Http`] replaces.
+fn sets_allow_http(
+    options: &[(&str, &str)],
+    prefix: &str,
+    client_key: fn(&str) -> Option<ClientConfigKey>,
+) -> Result<bool, Box<dyn Error>> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, _)| name.into_string().ok())
+        .filter(|name| name.starts_with(prefix));
+    let mut is_set = false;
+    for name in options
+        .iter()
+        .map(|(name, _)| (*name).to_owned())
+        .chain(variables)
+    {
+        match client_key(&name.to_ascii_lowercase()) {
+            Some(ClientConfigKey::AllowHttp) => is_set = true,
+            Some(_) => return Err(format!("the HTTP client option {name} is not supported").into()),
+            None => {}
+        }
+    }
+    Ok(is_set)
 }
 
 /// Returns the message of an error and of its innermost cause, in one line.
@@ -318,6 +366,13 @@ impl fmt::Debug for Objects {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn allow_http_false_forbids_an_endpoint_without_tls() {
+        let options = "endpoint=http://127.0.0.1:1,skip_signature=true,allow_http=false";
+        let result = open("s3://bucket", options).unwrap().get("a", None).await;
+        assert!(result.unwrap_err().to_string().contains("allow_http"));
+    }
+
     #[test]
     fn invalid_settings_are_refused_without_showing_a_secret() {
         for (url, options) in [
@@ -328,6 +383,8 @@ mod tests {
             ("s3://bucket", "very-secret"),
             ("s3://bucket", "endpoint=http://user:very-secret@host"),
             ("s3://bucket", "secret_acess_key=very-secret"),
+            ("s3://bucket", "proxy_url=http://user:very-secret@host"),
+            ("gs://bucket", "google_allow_invalid_certificates=true"),
         ] {
             let error = open(url, options).unwrap_err().to_string();
             assert!(!error.contains("very-secret"), "{error}");
