@@ -225,6 +225,22 @@ def test_lost_objects_are_uploaded_again_while_the_brokers_have_their_records(ri
     assert topic.at(rig.start(rig.restoring())).keys() == written
 
 
+@pytest.mark.parametrize("kind", ["tails/", ".segment", ".manifest"])
+def test_emptied_objects_are_uploaded_again(rig: Rig, kind: str) -> None:
+    site = rig.start(BACKUP, brokers=1)
+    topic = Topic(site, PLAIN)
+    written = topic.fill(2500)
+    until("the segments", lambda: topic.offset(LATEST_TIERED) >= 1_999)
+    rig.next_point()
+    emptied = {name for name in rig.store.names() if kind in name}
+    for name in emptied:
+        rig.store.put(name, b"")
+    until("new objects", lambda: any(kind in name for name in set(rig.store.names()) - emptied))
+    rig.next_point(3)
+    site.destroy()
+    assert topic.at(rig.start(rig.restoring(), brokers=1)).keys() == written
+
+
 def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)

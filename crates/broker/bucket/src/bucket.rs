@@ -19,7 +19,7 @@ use ottla_types::TopicId;
 use crate::{
     cache::Cache,
     names,
-    store::{BucketError, Store},
+    store::{BucketError, ObjectSizes, Store},
 };
 
 /// The most that a manifest, index or point may expand to.
@@ -96,14 +96,21 @@ impl Bucket {
     /// # Errors
     /// `Unavailable` if the store cannot be listed.
     pub async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
-        let mut names = self.count(Operation::List, self.store.list(directory).await)?;
-        // SeaweedFS 4.18 can list foreign keys, and in another order.
-        names.retain(|name| {
+        Ok(self.sizes(directory).await?.into_keys().collect())
+    }
+
+    /// Returns the objects below `directory` with their sizes.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
+    pub async fn sizes(&self, directory: &str) -> Result<ObjectSizes, BucketError> {
+        let mut sizes = self.count(Operation::List, self.store.list(directory).await)?;
+        // SeaweedFS 4.18 can list foreign keys.
+        sizes.retain(|name, _| {
             name.strip_prefix(directory)
                 .is_some_and(|rest| rest.starts_with('/'))
         });
-        names.sort_unstable();
-        Ok(names)
+        Ok(sizes)
     }
 
     /// Returns the topics that have objects, or had some on SeaweedFS.
@@ -117,17 +124,6 @@ impl Bucket {
         )?;
         let id = |name: &String| TopicId::new(name.rsplit('/').next()?.parse().ok()?);
         Ok(names.iter().filter_map(id).collect())
-    }
-
-    /// Tests for an object by reading its first byte.
-    ///
-    /// # Errors
-    /// `Unavailable` if the store fails. An absent object is not an error.
-    pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
-        match self.get(name, Some(0..1)).await {
-            Err(BucketError::Missing(_)) => Ok(false),
-            found => found.map(|_| true),
-        }
     }
 
     /// Deletes objects, 1,000 per request, and ignores those that do not exist.

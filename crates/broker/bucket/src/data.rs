@@ -10,7 +10,7 @@ use ottla_types::{Offset, PartitionId, ProducerId};
 
 use crate::{
     bucket::{Bucket, encode},
-    store::BucketError,
+    store::{BucketError, ObjectSizes},
 };
 
 /// The unit of downloads. A chunk is larger only if a single batch is.
@@ -26,6 +26,24 @@ pub struct DataRef {
     /// The size of the batches, and so the position of the index.
     pub batch_bytes: u64,
     pub index_bytes: u64,
+}
+
+impl DataRef {
+    /// Checks that a listing has this object under `name`, with all its bytes.
+    ///
+    /// # Errors
+    /// `Missing` if it is not listed, and `Corrupt` if it has another size.
+    pub fn check_listed(self, name: &str, listed: &ObjectSizes) -> Result<(), BucketError> {
+        let expected = self.batch_bytes.saturating_add(self.index_bytes);
+        match listed.get(name) {
+            None => Err(BucketError::Missing(name.to_owned())),
+            Some(&bytes) if bytes == expected => Ok(()),
+            Some(bytes) => Err(BucketError::corrupt(
+                name,
+                format!("it has {bytes} bytes instead of {expected}"),
+            )),
+        }
+    }
 }
 
 /// The trailer of a segment or tail, which locates its chunks and holds their checksums.

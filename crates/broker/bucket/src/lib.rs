@@ -31,4 +31,4 @@ pub use open::{OpenError, open, runtime};
 pub use owner::Owner;
 pub use point::{Part, PartitionPoint, Point};
 pub use reader::RemoteChunk;
-pub use store::{BucketError, Store};
+pub use store::{BucketError, ObjectSizes, Store};

@@ -24,7 +24,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::{
     http::Http,
-    store::{BucketError, Store},
+    store::{BucketError, ObjectSizes, Store},
 };
 
 /// A request gets this long, and a second more for each `SLOWEST_BYTES_PER_SECOND`.
@@ -313,10 +313,10 @@ impl Store for Objects {
         bytes.ok_or_else(|| BucketError::corrupt(name, "it is too large"))
     }
 
-    async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+    async fn list(&self, directory: &str) -> Result<ObjectSizes, BucketError> {
         let names = self.store.list(Some(&Path::from(directory)));
         let names = names
-            .map_ok(|object| object.location.to_string())
+            .map_ok(|object| (object.location.to_string(), object.size))
             .try_collect();
         self.run(directory, BULK_TIMEOUT, names).await
     }

@@ -1,10 +1,13 @@
 //! The operations that Ottla needs from an object store.
 
-use std::{fmt::Debug, ops::Range};
+use std::{collections::BTreeMap, fmt::Debug, ops::Range};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use uuid::Uuid;
+
+/// The sizes of objects in bytes, by their full names.
+pub type ObjectSizes = BTreeMap<String, u64>;
 
 /// Why an operation failed. After `Unavailable`, a write may still take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,8 +53,8 @@ pub trait Store: Debug + Send + Sync + 'static {
     /// May return fewer bytes than `range` has.
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError>;
 
-    /// Returns the full names of all objects below a directory, in any order.
-    async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError>;
+    /// Returns all objects below a directory.
+    async fn list(&self, directory: &str) -> Result<ObjectSizes, BucketError>;
 
     /// Returns the full names of the directories directly below one.
     async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError>;

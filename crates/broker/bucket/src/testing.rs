@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::store::{BucketError, Store};
+use crate::store::{BucketError, ObjectSizes, Store};
 
 /// How the store treats requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,15 +91,12 @@ impl Store for MemoryStore {
         })
     }
 
-    async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+    async fn list(&self, directory: &str) -> Result<ObjectSizes, BucketError> {
         self.with(directory, |contents| {
-            let names = contents
-                .objects
-                .range(directory.to_owned()..)
-                .map(|(name, _)| name);
-            Ok(names
-                .take_while(|name| name.starts_with(directory))
-                .cloned()
+            let later = contents.objects.range(directory.to_owned()..);
+            Ok(later
+                .take_while(|(name, _)| name.starts_with(directory))
+                .map(|(name, bytes)| (name.clone(), bytes.len() as u64))
                 .collect())
         })
     }
@@ -107,7 +104,7 @@ impl Store for MemoryStore {
     async fn list_directories(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let depth = directory.split('/').count() + 1;
         let cut = |name: &String| Vec::from_iter(name.split('/').take(depth)).join("/");
-        let mut names = Vec::from_iter(self.list(directory).await?.iter().map(cut));
+        let mut names = Vec::from_iter(self.list(directory).await?.keys().map(cut));
         names.dedup();
         Ok(names)
     }

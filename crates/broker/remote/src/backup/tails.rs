@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::LedLog;
-use ottla_bucket::{DataRef, DataWriter, Part, PartitionPoint, names};
+use ottla_bucket::{BucketError, DataRef, DataWriter, Part, PartitionPoint, names};
 use ottla_storage::LogReader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
@@ -127,10 +127,17 @@ impl Tails {
         let mut objects = self.objects.values();
         for data in objects.next_back().into_iter().chain(objects.nth(turn)) {
             let name = names::tail(data.id);
-            if !cx.bucket.exists(&name).await? {
-                tracing::warn!(name, "an object is missing, uploading the tails again");
-                return Ok(false);
-            }
+            let error = match cx.bucket.get_index(&name, *data).await {
+                Ok(_) => continue,
+                // Stores also report a read beyond the end of a shortened object in this way.
+                Err(error @ BucketError::Unavailable { .. }) => {
+                    let listed = cx.bucket.sizes(names::TAILS).await?;
+                    data.check_listed(&name, &listed).err().ok_or(error)?
+                }
+                Err(error) => error,
+            };
+            tracing::warn!(%error, "uploading the tails again");
+            return Ok(false);
         }
         Ok(true)
     }

@@ -1,6 +1,6 @@
 //! One change of a remote log: new objects, a new manifest, and its commit.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
 use tracing::warn;
 
@@ -109,18 +109,23 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Looks for objects that the bucket has lost, and has those uploaded again whose records are local.
+    /// Looks for objects that are lost or have a wrong size, and has those uploaded again whose records are local.
     /// Returns the first of the others.
     pub(super) async fn audit(&mut self) -> Result<Option<BucketError>, RemoteError> {
         let (bucket, id, local_start) = (&self.cx.bucket, self.local.id, self.local.local_start);
-        let Some(manifest) = self.base.manifest else {
+        if self.base.manifest.is_none() {
             return Ok(None);
+        }
+        let listed = bucket.sizes(&names::log(id)).await?;
+        // The loaded manifest may have come from the cache.
+        match bucket.get_manifest(id, &self.base).await {
+            Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => self.is_changed = true,
+            stored => drop(stored?),
+        }
+        let damage = |segment: &Segment| {
+            let name = names::segment(id, segment.data.id);
+            segment.data.check_listed(&name, &listed).err()
         };
-        let listed = bucket.list(&names::log(id)).await?;
-        let listed =
-            BTreeSet::from_iter(listed.iter().filter_map(|name| names::parse_object(name)));
-        // It may have come from the cache.
-        self.is_changed |= !listed.contains(&manifest);
         let start = self.base.start;
         let mut lost = match bucket.get_segments(id, &self.manifest).await {
             Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) if start >= local_start => {
@@ -128,14 +133,14 @@ impl<'a> Edit<'a> {
             }
             segments => segments?,
         };
-        lost.retain(|segment| segment.end > start && !listed.contains(&segment.data.id));
+        lost.retain(|segment| segment.end > start && damage(segment).is_some());
         if lost.last().is_some_and(|segment| segment.end > local_start) {
             self.drop_foreign().await?;
         }
         let first = lost
             .first()
             .filter(|segment| segment.start.max(start) < local_start);
-        Ok(first.map(|segment| BucketError::Missing(names::segment(id, segment.data.id))))
+        Ok(first.and_then(damage))
     }
 
     async fn replace_all(&mut self) -> Result<(), RemoteError> {

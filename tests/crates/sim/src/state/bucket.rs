@@ -15,7 +15,7 @@ use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
 use tokio::time::Instant;
 
 use ottla_broker::BrokerHandle;
-use ottla_bucket::{Bucket, BucketError, Store, testing::MemoryStore};
+use ottla_bucket::{Bucket, BucketError, ObjectSizes, Store, testing::MemoryStore};
 use ottla_config::ServerConfig;
 use ottla_metadata::{PointId, RemoteLog};
 use ottla_remote::{Peers, Remote};
@@ -176,7 +176,7 @@ impl Store for Client {
         self.request(("get", name), get).await
     }
 
-    async fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+    async fn list(&self, directory: &str) -> Result<ObjectSizes, BucketError> {
         let list = async |store: MemoryStore, name: String| store.list(&name).await;
         self.request(("list", directory), list).await
     }
