@@ -6,7 +6,7 @@ from features.bucket.rig import BACKUP, Rig, Site, on, until
 from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
 from features.registry import rest
 from features.transactions.partition import EARLIEST, GroupOffset
-from harness import topics
+from harness import requests, topics
 from harness.properties import REGISTRY
 from harness.store_proxy import Fault, StoreProxy
 from harness.stores import MINIO, SERVERS
@@ -194,3 +194,22 @@ def test_a_restore_skips_newer_points_that_are_incomplete(rig: Rig) -> None:
     site = rig.start(rig.restoring())
     assert "skipping newer points that are incomplete" in site.logs()
     _check(site, written)
+
+
+def test_a_consumer_learns_of_a_truncation_whose_offset_is_in_the_bucket(rig: Rig) -> None:
+    site = rig.start(BACKUP, brokers=1)
+    topic = Topic(site, TIERED)
+    topic.fill(50)
+    rig.next_point()
+    site.destroy()
+    topic = topic.at(site := rig.start(rig.restoring(), brokers=1))
+    topic.fill(2500, "new")
+    topic.settle()
+    asked = dict(Partition=0, CurrentLeaderEpoch=-1, LeaderEpoch=0)
+    response = site.call(
+        topic.leader, "OffsetForLeaderEpoch", 3, ReplicaId=-1, Topics=[dict(Topic=topic.topic, Partitions=[asked])]
+    )
+    assert requests.only_partition(response)["EndOffset"] == 50
+    fetch = requests.fetch(topic.topic, offset=100)
+    fetch["Topics"][0]["Partitions"][0]["LastFetchedEpoch"] = 0
+    assert requests.only_partition(site.call(topic.leader, "Fetch", 12, **fetch))["DivergingEpoch"]["EndOffset"] == 50

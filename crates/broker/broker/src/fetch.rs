@@ -91,6 +91,8 @@ impl BrokerHandle {
             .map(|partition| self.shared.registry.get(partition.id))
             .collect();
         let mut responses = self.fetch_by_deadline(&request, &handles).await;
+        self.find_divergence_in_bucket(&request, &mut responses)
+            .await;
         self.confirm_out_of_range(&request, &mut responses).await;
         self.release_if_deposed(&request, &handles, &mut responses)
             .await;

@@ -66,6 +66,7 @@ mod throttle;
 mod used_counters;
 mod view;
 mod vitals;
+mod whole_log;
 mod worker_pool;
 
 pub use api::{

@@ -135,6 +135,7 @@ impl BrokerHandle {
     ///
     /// # Errors
     /// This broker is not the leader in `current_leader_epoch`, or cannot confirm that it still is.
+    /// Or the epoch ends in the bucket, which cannot be read.
     pub async fn offset_for_leader_epoch(
         &self,
         id: PartitionId,
@@ -142,7 +143,9 @@ impl BrokerHandle {
         requested: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ListOffsetsError> {
         let view = self.leader_view(id, current_leader_epoch)?;
-        let end = lineage::end_offset_for_epoch(&view.epochs, view.log_end_offset, requested);
+        let epochs = self.epochs_since(id, &view, requested).await;
+        let epochs = epochs.ok_or(ListOffsetsError::Storage)?;
+        let end = lineage::end_offset_for_epoch(&epochs, view.log_end_offset, requested);
         // The leader of a mirrored partition has no epoch of its own in the log.
         let end =
             end.or((requested <= view.leader_epoch).then_some((requested, view.log_end_offset)));

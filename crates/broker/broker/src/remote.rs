@@ -11,7 +11,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use ottla_link::ControllerError;
 use ottla_metadata::{Command, CommandError, Image, Outcome, RemoteCommand};
-use ottla_replication::lineage;
+use ottla_replication::lineage::{self, EpochStart};
 use ottla_storage::{AbortedTransaction, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
@@ -43,17 +43,18 @@ pub struct LedLog {
     pub leader_epoch: LeaderEpoch,
     /// `None` if nothing is in the bucket or is to go there.
     pub remote: Option<RemoteState>,
+    /// The log start offset that clients see, which may be in the bucket.
+    pub log_start_offset: Offset,
     pub local_start: Offset,
     /// For a mirrored partition, at most the offset below which its promotion removes nothing.
     pub last_stable_offset: Offset,
     pub is_mirrored: bool,
-    /// That of the last local record.
-    pub last_epoch: Option<LeaderEpoch>,
     pub high_watermark: Offset,
     /// Whether the high watermark is at least that of every earlier leader (P-42).
     pub is_settled: bool,
     pub log_end_offset: Offset,
     pub reader: LogReader,
+    local_epochs: Arc<[EpochStart]>,
     aborted_version: u64,
 }
 
@@ -67,21 +68,32 @@ impl LedLog {
             topic: Arc::clone(&handle.topic),
             leader_epoch: view.leader_epoch,
             remote: view.remote.as_deref().copied(),
+            log_start_offset: view.first_offset(),
             local_start: view.log_start_offset,
             last_stable_offset: (view.last_stable_offset())
                 .min(mirror.map_or(Offset::MAX, |mirror| mirror.stable)),
             is_mirrored: mirror.is_some(),
-            last_epoch: lineage::last_record_epoch(
-                &view.epochs,
-                view.log_start_offset,
-                view.log_end_offset,
-            ),
+            local_epochs: Arc::clone(&view.epochs),
             high_watermark: view.high_watermark,
             is_settled: Some(view.high_watermark) >= view.epoch_start_offset,
             log_end_offset: view.log_end_offset,
             reader: view.reader.clone()?,
             aborted_version: view.transactions.aborted_version,
         })
+    }
+
+    /// Returns the leader epochs of a remote log that had `uploaded`, and gains the local `offsets`.
+    pub fn epochs_after_upload(
+        &self,
+        uploaded: &[EpochStart],
+        offsets: Range<Offset>,
+    ) -> Vec<EpochStart> {
+        lineage::join(
+            uploaded,
+            offsets.start,
+            &self.local_epochs,
+            self.log_start_offset..offsets.end,
+        )
     }
 
     /// Returns the aborted transactions that overlap `offsets`, which were read after this snapshot.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_format::{BUCKET_MANIFEST, BUCKET_PAGE};
 use ottla_metadata::{ObjectId, RemoteLog};
-use ottla_types::{Offset, PartitionId, WallClockMs};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, WallClockMs};
 
 use crate::{
     bucket::{Bucket, encode},
@@ -29,6 +29,9 @@ pub struct Manifest {
     pub log: RemoteLog,
     /// The earliest time at which a tombstone or marker below `log.clean` expires.
     pub next_horizon: Option<WallClockMs>,
+    /// The leader epochs of the records, each with its first offset, ascending in both (KIP-101).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub(crate) pages: Vec<Page>,
     /// The segments after those of the pages.
     pub(crate) segments: Vec<Segment>,
@@ -61,7 +64,7 @@ pub(crate) struct Page {
 
 impl Manifest {
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.pages) + size_of_val(&*self.segments)
+        size_of_val(&*self.pages) + size_of_val(&*self.segments) + size_of_val(&*self.epochs)
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use ottla_broker::LedLog;
+use ottla_broker::FetchError;
 use ottla_coordinator::GroupError;
 use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
@@ -24,7 +24,6 @@ use crate::{
     source::partitions,
 };
 
-const READ_BYTES: usize = 1 << 20;
 /// A failed fetch is reported only if it lasts longer than a failover.
 const FAILING_MIN: Duration = Duration::from_secs(10);
 
@@ -108,10 +107,8 @@ pub(crate) enum ServeError {
     MirrorChanged,
     #[error("it does not lead a copy that has these records")]
     NotLeader,
-    #[error("it is stopping")]
-    Stopping,
-    #[error("{reason}")]
-    Read { reason: String },
+    #[error(transparent)]
+    Read(#[from] FetchError),
     #[error(transparent)]
     Import(#[from] import::ImportError),
     #[error(transparent)]
@@ -177,27 +174,8 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
         .led_log(id)
         .filter(|log| log.is_mirrored && offsets.end <= log.high_watermark);
     let log = log.ok_or(ServeError::NotLeader)?;
-    read_log(cx, log, offsets).await
-}
-
-/// Returns the first of the local batches in a range.
-pub(crate) async fn read_log(
-    cx: &Context,
-    log: LedLog,
-    offsets: Range<Offset>,
-) -> Result<Bytes, ServeError> {
-    let start = offsets.start.max(log.local_start);
-    if start >= offsets.end {
-        return Ok(Bytes::new());
-    }
-    let read = move || log.reader.read(start, offsets.end, READ_BYTES, true);
-    let read = cx
+    Ok(cx
         .broker
-        .on_io_pool(read)
-        .await
-        .ok_or(ServeError::Stopping)?;
-    read.map(|(batches, _)| batches)
-        .map_err(|error| ServeError::Read {
-            reason: error.to_string(),
-        })
+        .read_batches(id, log.leader_epoch, offsets)
+        .await?)
 }

@@ -64,10 +64,9 @@ async fn compare(
         .map_while(Result::ok)
         .next()
         .map(|(header, _)| header);
-    // Tiering may have moved the batch.
     if own
         .zip(theirs)
-        .is_none_or(|(own, theirs)| is_same_batch(&own, &theirs))
+        .is_some_and(|(own, theirs)| is_same_batch(&own, &theirs))
     {
         Ok(())
     } else {

@@ -22,7 +22,6 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
-    member,
     protocol::Fault,
     source::{Source, partitions},
 };
@@ -45,13 +44,6 @@ struct Cursor {
     appended: VecDeque<Offset>,
     /// Whether `position` is the copy's last offset, and not its end.
     overlaps: bool,
-}
-
-impl Cursor {
-    fn at_end(mut self) -> Cursor {
-        (self.position.offset, self.overlaps) = (self.position.offset + 1, false);
-        self
-    }
 }
 
 struct Puller<'a> {
@@ -166,12 +158,12 @@ impl<'a> Puller<'a> {
             else {
                 continue;
             };
-            let overlaps = log.local_start < log.log_end_offset;
+            let overlaps = log.log_start_offset < log.log_end_offset;
             let position = LogPosition {
                 partition,
                 topic_id: topic.source_id,
                 offset: log.log_end_offset.get() - i64::from(overlaps),
-                last_epoch: log.last_epoch.map(LeaderEpoch::get),
+                last_epoch: None,
             };
             let cursor = Cursor {
                 leader_epoch: log.leader_epoch,
@@ -301,12 +293,11 @@ async fn fetch(
         .zip(results)
         .map(async |((id, mut cursor), result)| {
             let appended = match result {
-                Ok(log) if cursor.overlaps => match compare(cx, id, &cursor, &log).await {
-                    Ok(()) => return Some((id, cursor.at_end())),
-                    Err(fault) => Err(fault),
-                },
-                Err(ErrorCode::OffsetOutOfRange) if cursor.overlaps => {
-                    return Some((id, cursor.at_end()));
+                Ok(_) | Err(ErrorCode::OffsetOutOfRange) if cursor.overlaps => {
+                    match pass_last_batch(cx, id, &mut cursor, result.ok()).await {
+                        Ok(()) => return Some((id, cursor)),
+                        Err(fault) => Err(fault),
+                    }
                 }
                 Ok(log) => append(cx, id, &mut cursor, log).await,
                 Err(ErrorCode::ThrottlingQuotaExceeded) => return Some((id, cursor)),
@@ -326,30 +317,38 @@ async fn fetch(
     )
 }
 
-/// Fails if the source has another batch at the copy's last offset.
-async fn compare(
+/// Moves a cursor from the copy's last offset to its end, with the epoch of the last batch. Fails if the
+/// source has another batch there.
+async fn pass_last_batch(
     cx: &Context,
     id: PartitionId,
-    cursor: &Cursor,
-    theirs: &FetchedLog,
+    cursor: &mut Cursor,
+    theirs: Option<FetchedLog>,
 ) -> Result<(), Fault> {
     let last = Offset::saturating(cursor.position.offset);
-    let first = |bytes| {
+    let first = |bytes: &[u8]| {
         BatchHeader::parse(bytes)
             .ok()
             .filter(|header| header.first_offset() <= last)
     };
-    let Some((theirs, log)) = first(&theirs.batches).zip(cx.broker.led_log(id)) else {
-        return Ok(());
-    };
-    let own = member::read_log(cx, log, last..last.plus(1))
-        .await
-        .map_err(|error| Fault::Failing(error.to_string()))?;
-    if first(&own).is_none_or(|own| is_same_batch(&own, &theirs)) {
-        Ok(())
-    } else {
-        Err(diverged(last.get()))
+    let own = cx
+        .broker
+        .read_batches(id, cursor.leader_epoch, last..last.next())
+        .await;
+    let own =
+        first(&own.map_err(|error| Fault::Failing(format!("cannot read the copy: {error}")))?);
+    let theirs = theirs.and_then(|log| first(&log.batches));
+    if own
+        .zip(theirs)
+        .is_some_and(|(own, theirs)| !is_same_batch(&own, &theirs))
+    {
+        return Err(diverged(last.get()));
     }
+    cursor.position.last_epoch = own
+        .and_then(|header| header.leader_epoch())
+        .map(LeaderEpoch::get);
+    (cursor.position.offset, cursor.overlaps) = (last.next().get(), false);
+    Ok(())
 }
 
 /// Allows for compaction, which rewrites a batch on either side.

@@ -76,6 +76,33 @@ pub fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
         .map(|(epoch, _)| *epoch)
 }
 
+/// Returns the history of the records in `offsets`, of which `older` describes those below `seam` and
+/// `newer` the others. Where the two contradict each other, `newer` counts.
+pub fn join(
+    older: &[EpochStart],
+    seam: Offset,
+    newer: &[EpochStart],
+    offsets: Range<Offset>,
+) -> Vec<EpochStart> {
+    let older = older.iter().copied().filter(|(_, start)| *start < seam);
+    let ended = newer
+        .partition_point(|(_, start)| *start <= seam)
+        .saturating_sub(1);
+    let newer = newer
+        .iter()
+        .skip(ended)
+        .map(|&(epoch, start)| (epoch, start.max(seam)));
+    let mut joined = Vec::<EpochStart>::new();
+    for (epoch, start) in older.chain(newer).filter(|(_, start)| *start < offsets.end) {
+        let start = start.max(offsets.start);
+        joined.truncate(joined.partition_point(|&(known, from)| known <= epoch && from < start));
+        if joined.last().is_none_or(|(last, _)| *last < epoch) {
+            joined.push((epoch, start));
+        }
+    }
+    joined
+}
+
 /// Compares a follower's last epoch and log end offset with the leader's log.
 pub fn compare(
     epochs: &[EpochStart],
@@ -244,6 +271,17 @@ mod tests {
         assert_eq!(last_record_epoch(&epochs, o(10), o(20)), Some(e(2)));
         assert_eq!(last_record_epoch(&epochs, o(10), o(21)), Some(e(4)));
         assert_eq!(last_record_epoch(&epochs, o(20), o(20)), None);
+    }
+
+    #[test]
+    fn a_joined_history_has_each_epoch_once_from_its_first_record() {
+        let older = [(e(1), o(0)), (e(2), o(10)), (e(3), o(20)), (e(4), o(40))];
+        let newer = [(e(2), o(15)), (e(3), o(25)), (e(5), o(35)), (e(6), o(50))];
+        assert_eq!(
+            join(&older, o(30), &newer, o(12)..o(50)),
+            [(e(2), o(12)), (e(3), o(20)), (e(5), o(35))]
+        );
+        assert_eq!(join(&older, o(30), &[], o(0)..o(50)), older[..3]);
     }
 
     #[test]

@@ -83,6 +83,7 @@ impl<'a> Edit<'a> {
             first_offset: transaction.first_offset,
             producer_id: transaction.producer_id,
         });
+        self.manifest.epochs = local.epochs_after_upload(&self.manifest.epochs, offsets.start..end);
         let log = &mut self.manifest.log;
         log.touched = log.touched.max(local.reader.cleaner_marks().touched);
         let (is_full, now) = (writer.is_full(), cx.broker.time().bounds.latest);

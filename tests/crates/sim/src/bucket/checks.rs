@@ -56,6 +56,7 @@ impl World {
         ] {
             is_reached.then(|| self.trace.reach(point));
         }
+        self.check_remote_epochs(id, &log)?;
         let (segments, needed) = self.segments_of(id, &log)?;
         let mut next = log.start;
         for segment in segments {
@@ -75,6 +76,29 @@ impl World {
         self.objects.confirmed.insert(id, confirmed);
         self.objects.logs.insert(id, (log, needed));
         self.check_needed_objects();
+        Ok(())
+    }
+
+    /// Checks that the manifest has the leader epoch of each batch in its last segment.
+    fn check_remote_epochs(&mut self, id: PartitionId, log: &RemoteLog) -> Result<(), BucketError> {
+        let Some(segment) = self.segments_of(id, log)?.0.pop() else {
+            return Ok(());
+        };
+        let (bucket, name) = (&self.objects.direct, names::segment(id, segment.data.id));
+        let epochs = direct(bucket.get_manifest(id, log))?.epochs;
+        let index = direct(bucket.get_index(&name, segment.data))?;
+        let bytes = direct(bucket.get_chunks(&name, &index.chunks))?.concat();
+        for (header, _) in batches(&bytes).map_while(Result::ok) {
+            let offset = header.last_offset();
+            let is_served = header.record_count > 0 && (log.start..segment.end).contains(&offset);
+            let listed = epochs.iter().rfind(|(_, start)| *start <= offset);
+            if is_served && listed.map(|(epoch, _)| *epoch) != header.leader_epoch() {
+                self.violated(
+                    "R-9",
+                    format!("{id}: the manifest has {epochs:?} for {header:?}"),
+                );
+            }
+        }
         Ok(())
     }
 
