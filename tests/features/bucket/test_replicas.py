@@ -6,8 +6,11 @@ import pytest
 
 from faults.operations.test_quorum import recover
 from features.bucket.rig import Rig, Site, until
-from features.bucket.topic import LATEST_TIERED, TIERED, Topic, await_retention
+from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
+from features.mirror.rig import Mirror
 from features.transactions.partition import EARLIEST, batch
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
 from harness import http, topics
 from harness.codes import Code
 from harness.requests import init_producer
@@ -109,10 +112,49 @@ def test_an_unclean_leader_ahead_of_the_bucket_replaces_its_records(rig: Rig, pr
     assert topic.keys() == written
 
 
-@pytest.mark.parametrize("before", [0, 1500], ids=["before-the-first-upload", "later"])
-def test_controllers_from_an_older_copy_find_the_history(rig: Rig, before: int) -> None:
+def test_a_leader_that_continues_at_the_end_of_the_bucket_writes_the_lost_markers(rig: Rig) -> None:
+    site = rig.start(brokers=3, controllers=1)
+    aborted, committed, later = (Producer(site, V2).start() for _ in range(3))
+    topic, written = _lone_leader(site)
+    topic.fill(100, "aborted", aborted)
+    written += topic.fill(100, "committed", committed)
+    topic.fill(1500, "later", later)
+    aborted.abort()
+    committed.commit()
+    until("the upload below the open transaction", lambda: topic.offset(LATEST_TIERED) == 399)
+    site.cluster.kill(1)
+    _elect_unclean(site, topic, elected=2)
+    until("the markers", lambda: topic.offset(committed=False) >= 402)
+    site.cluster.restart(1)
+    # One fetch from a copy has both tiers' records, so it depends on the markers.
+    here = rig.start({"ottla.remote.storage.url": None}, brokers=1)
+    assert Mirror(site, here, topic).check(topic).keys() == written
+
+
+def test_a_recovered_quorum_continues_at_the_end_of_the_bucket(rig: Rig) -> None:
+    site = rig.start()
+    topic, cluster = Topic(site, TIERED), site.cluster
+    written = topic.fill(1500)
+    topic.settle()
+    cluster.kill(1)
+    written += topic.fill(2000)
+    uploaded = topic.settle()
+    cluster.kill(2, 3)
+    for node in (2, 3):
+        shutil.rmtree(cluster.data_dir(node))
+    recover(site.operator, 1, "--execute")
+    cluster.start()
+    assert topic.offset() == uploaded
+    written = written[:uploaded] + topic.fill(10, "new")
+    assert topic.keys() == written
+
+
+@pytest.mark.parametrize(
+    ("config", "before"), [(PLAIN, 0), (TIERED, 0), (TIERED, 1500)], ids=["before-tiering", "before-an-upload", "later"]
+)
+def test_controllers_from_an_older_copy_find_the_history(rig: Rig, config: dict[str, str], before: int) -> None:
     site = rig.start(brokers=1)
-    topic, cluster = Topic(site, TIERED | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
+    topic, cluster = Topic(site, config | {"min.insync.replicas": "1"}, replicas=[1]), site.cluster
     written = topic.fill(before)
     if before:
         topic.settle()
@@ -120,6 +162,7 @@ def test_controllers_from_an_older_copy_find_the_history(rig: Rig, before: int) 
     metadata, copy = cluster.data_dir(1) / "__cluster_metadata", cluster.directory / "copy"
     shutil.copytree(metadata, copy)
     cluster.start()
+    topic.configure(TIERED)
     written += topic.fill(3500)
     topic.settle()
     cluster.stop(1)
@@ -128,6 +171,7 @@ def test_controllers_from_an_older_copy_find_the_history(rig: Rig, before: int) 
     recover(site.operator, 1, "--execute")
     cluster.start()
     until("the history", lambda: topic.offset(EARLIEST) == 0)
+    topic.configure(TIERED)
     written += topic.fill(2000)
     topic.settle()
     await_retention(site)

@@ -362,6 +362,12 @@ pub enum Download {
     Flush,
     /// Only for the leader of a mirrored partition. It returns the log end offset.
     Pulled(Box<Pulled>),
+    /// The markers that a log lacks which continues at this end of the bucket. Only a leader whose log
+    /// ends there, and that serves no client yet, appends them. It returns the log end offset.
+    LostMarkers {
+        end: Offset,
+        batches: Vec<bytes::BytesMut>,
+    },
 }
 
 /// Why copied batches were not appended. After any of them, a download must begin again.

@@ -104,4 +104,4 @@ pub use scrub_status::{DamagedReplica, ScrubStatus};
 pub use settings::TopicSettings;
 pub use statistics::ReplicaGauges;
 pub use strays::StrayError;
-pub use view::RemoteState;
+pub use view::{RemoteState, Verification};

@@ -82,6 +82,11 @@ impl LedLog {
         })
     }
 
+    /// Returns the leader epoch of the last local record, if there is one.
+    pub fn last_local_epoch(&self) -> Option<LeaderEpoch> {
+        lineage::last_record_epoch(&self.local_epochs, self.local_start, self.log_end_offset)
+    }
+
     /// Returns the leader epochs of a remote log that had `uploaded`, and gains the local `offsets`.
     pub fn epochs_after_upload(
         &self,
@@ -140,7 +145,7 @@ impl BrokerHandle {
         deadline: Instant,
     ) -> Result<(), ChangeRemoteError> {
         let ids = match &command {
-            RemoteCommand::Commit { id, .. } => vec![*id],
+            RemoteCommand::Commit { id, .. } | RemoteCommand::Adopt { id, .. } => vec![*id],
             RemoteCommand::Trim(starts) => Vec::from_iter(starts.iter().map(|(id, ..)| *id)),
             RemoteCommand::Downloaded { partitions, .. } => partitions.clone(),
             RemoteCommand::UseBucket(_)

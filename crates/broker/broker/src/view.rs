@@ -62,13 +62,31 @@ pub(crate) struct View {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RemoteState {
     pub log: RemoteLog,
-    /// See [`RemoteLog::is_verified`].
-    pub is_verified: bool,
+    pub verification: Verification,
     /// The log start offset that retention asks for, as far as the leader's local log shows.
     pub expired: Offset,
 }
 
+/// Whether a leader has compared its log with the bucket; see [`RemoteLog::is_verified`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Verification {
+    #[default]
+    Done,
+    /// It serves clients meanwhile, because its own log goes further than the bucket.
+    Pending,
+    /// It serves no client, because the bucket may have later records, or transactions to end (P-62).
+    Blocking,
+}
+
 impl RemoteState {
+    pub fn is_verified(&self) -> bool {
+        self.verification == Verification::Done
+    }
+
+    pub(crate) fn blocks_clients(&self) -> bool {
+        self.verification == Verification::Blocking
+    }
+
     /// Returns the log start offset that clients see, given that of the local log.
     pub fn first_offset(&self, local_start: Offset) -> Offset {
         if self.log.start < self.log.end {
@@ -156,6 +174,13 @@ impl View {
     pub(crate) fn check_leader(&self, epoch: Option<LeaderEpoch>) -> Result<(), NotServed> {
         if self.role != ReplicaRole::Leader {
             return Err(NotServed::NotLeader(self.leader));
+        }
+        if self
+            .remote
+            .as_deref()
+            .is_some_and(RemoteState::blocks_clients)
+        {
+            return Err(NotServed::NotLeader(None));
         }
         self.check_epoch(epoch)
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_format::BUCKET_INDEX;
 use ottla_metadata::ObjectId;
-use ottla_records::batches;
+use ottla_records::{BatchHeader, batches};
 use ottla_types::{Offset, PartitionId, ProducerId};
 
 use crate::{
@@ -121,6 +121,14 @@ impl DataWriter {
         self.parts.push(records);
         self.chunks.push(chunk);
         chunk.end
+    }
+
+    pub(crate) fn headers(&self) -> impl Iterator<Item = BatchHeader> {
+        let all = self
+            .parts
+            .iter()
+            .flat_map(|part| batches(part).map_while(Result::ok));
+        all.map(|(header, _)| header)
     }
 
     pub fn bytes(&self) -> usize {

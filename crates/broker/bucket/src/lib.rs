@@ -26,7 +26,7 @@ mod tests;
 
 pub use bucket::{Bucket, Operation, Traffic};
 pub use data::{Aborted, CHUNK_BYTES, Chunk, DataRef, DataWriter, Index, OBJECT_BYTES};
-pub use manifest::{Manifest, Segment};
+pub use manifest::{LaterMarker, Manifest, Segment};
 pub use open::{OpenError, open, runtime};
 pub use owner::Owner;
 pub use point::{Part, PartitionPoint, Point};

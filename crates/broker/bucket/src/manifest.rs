@@ -4,13 +4,16 @@
 //! # Invariant
 //! Segments are in offset order and do not overlap. A gap between two of them is lost data.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use serde::{Deserialize, Serialize};
 
 use ottla_format::{BUCKET_MANIFEST, BUCKET_PAGE};
 use ottla_metadata::{ObjectId, RemoteLog};
-use ottla_types::{LeaderEpoch, Offset, PartitionId, WallClockMs};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, WallClockMs};
 
 use crate::{
     bucket::{Bucket, encode},
@@ -32,9 +35,20 @@ pub struct Manifest {
     /// The leader epochs of the records, each with its first offset, ascending in both (KIP-101).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The transactions whose records begin below `log.end`, but whose marker comes after it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub later_markers: BTreeMap<ProducerId, LaterMarker>,
     pub(crate) pages: Vec<Page>,
     /// The segments after those of the pages.
     pub(crate) segments: Vec<Segment>,
+}
+
+/// How a transaction ends. That is always known, because segments end below the last stable offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LaterMarker {
+    pub producer_epoch: ProducerEpoch,
+    pub commit: bool,
 }
 
 /// All batches in the offsets `start..end`. The object may hold later ones, which are void.
@@ -63,8 +77,33 @@ pub(crate) struct Page {
 }
 
 impl Manifest {
+    /// Updates [`Manifest::later_markers`] for the next segment, which has the batches of `writer`, ends
+    /// at `end` and overlaps the transactions in `aborted`.
+    pub fn track_transactions(&mut self, writer: &DataWriter, end: Offset, aborted: &[Aborted]) {
+        let aborted_later = aborted
+            .iter()
+            .filter(|transaction| transaction.first_offset < end && end <= transaction.last_offset);
+        let aborted_later =
+            BTreeSet::from_iter(aborted_later.map(|transaction| transaction.producer_id));
+        for header in writer.headers() {
+            let producer_id = ProducerId(header.producer_id);
+            if header.attributes.is_control() {
+                self.later_markers.remove(&producer_id);
+            } else if header.attributes.is_transactional() {
+                let marker = LaterMarker {
+                    producer_epoch: ProducerEpoch::saturating(header.producer_epoch),
+                    commit: !aborted_later.contains(&producer_id),
+                };
+                self.later_markers.insert(producer_id, marker);
+            }
+        }
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.pages) + size_of_val(&*self.segments) + size_of_val(&*self.epochs)
+        size_of_val(&*self.pages)
+            + size_of_val(&*self.segments)
+            + size_of_val(&*self.epochs)
+            + self.later_markers.len() * 2 * size_of::<(ProducerId, LaterMarker)>()
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
     context::{BackupStatus, Context, Peers, RemoteError, is_drill},
     ownership, restore,
     source::remote_log,
-    tiering::Tiering,
+    tiering::{Tiering, forgotten},
 };
 
 struct Inner {
@@ -72,13 +72,17 @@ impl Remote {
     /// Returns the tasks to run for as long as the broker does. They can be dropped at any time.
     /// Those that the configuration does not need end at once.
     pub fn tasks(&self) -> Vec<Task> {
-        let [a, b, c, d, e] = std::array::from_fn(|_| Arc::clone(&self.0));
+        let [a, b, c, d, e, f] = std::array::from_fn(|_| Arc::clone(&self.0));
         vec![
             Task::vital_until_done(
                 "bucket_ownership",
                 async move { ownership::run(&a.cx).await },
             ),
             Task::vital("tiering", async move { b.tiering.run(&b.cx).await }),
+            Task::vital(
+                "forgotten_uploads",
+                async move { forgotten::run(&f.cx).await },
+            ),
             Task::vital_until_done("backup", async move { backup::run(&c.cx, &c.member).await }),
             Task::vital(
                 "bucket_collector",

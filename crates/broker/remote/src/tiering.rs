@@ -5,6 +5,7 @@
 
 mod compaction;
 mod edit;
+pub(crate) mod forgotten;
 mod retention;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
@@ -225,9 +226,12 @@ impl Tiering {
         let Some(era) = cx.era() else {
             return Ok(false);
         };
-        if needs_repair(&log) {
+        if needs_repair(cx, &log) {
             let mut edit = Edit::begin(cx, era, &log).await?;
-            edit.drop_foreign().await?;
+            edit.restore_markers().await?;
+            if may_have_foreign_records(cx, &log) {
+                edit.drop_foreign().await?;
+            }
             return edit.commit().await.map(|()| true);
         }
         let pending = remote.end.max(log.local_start)..log.last_stable_offset;
@@ -268,7 +272,7 @@ impl Progress {
         self.needs_maintenance(cx, log)
             || !self.uploads.is_clean()
             || is_needless(log, settings)
-            || (cx.era().is_some() && (may_upload || needs_repair(log)))
+            || (cx.era().is_some() && (may_upload || needs_repair(cx, log)))
     }
 
     fn has_enough(&self, cx: &Context) -> bool {
@@ -285,7 +289,7 @@ impl Progress {
                 && cx.era().is_some()
                 && may_be_forgotten(log));
         has_history
-            && log.remote.is_some_and(|remote| remote.is_verified)
+            && log.remote.is_some_and(|remote| remote.is_verified())
             && (self.maintained_at)
                 .is_none_or(|at| cx.broker.clock().now().ms_since(at) >= interval_ms)
     }
@@ -311,10 +315,17 @@ fn is_needless(log: &LedLog, settings: &TopicSettings) -> bool {
         && remote.start >= log.local_start
 }
 
+/// Returns whether the remote log must be compared with the local one before the next upload.
+fn needs_repair(cx: &Context, log: &LedLog) -> bool {
+    remote_log(log).may_be_outdated || may_have_foreign_records(cx, log)
+}
+
 /// Returns whether the bucket may hold records that do not belong before the local ones.
-fn needs_repair(log: &LedLog) -> bool {
-    let remote = remote_log(log);
-    let is_verified = log.remote.is_none_or(|remote| remote.is_verified);
+fn may_have_foreign_records(cx: &Context, log: &LedLog) -> bool {
+    let (remote, image) = (remote_log(log), cx.broker.image());
+    let is_abandoned = image
+        .partition(log.id)
+        .is_some_and(|record| remote.predates_unclean_election(record));
     let is_ahead = remote.end > log.log_end_offset.max(remote.start);
-    !is_verified || is_ahead || may_miss_tombstones(log)
+    is_abandoned || is_ahead || may_miss_tombstones(log)
 }

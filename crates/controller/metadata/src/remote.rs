@@ -31,6 +31,9 @@ pub struct RemoteLog {
     /// Whether records may have left the brokers by tiering. A restore or an unclean election also
     /// leaves records only in the bucket, but `remote.log.delete.on.disable` does not apply to those.
     pub is_tiered: bool,
+    /// Whether the bucket may have a later version, which a quorum recovery has lost (P-37).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_outdated: bool,
 }
 
 /// Names an object of a remote log, or a tail of a restore point.

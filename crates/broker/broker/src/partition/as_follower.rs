@@ -353,6 +353,9 @@ impl Partition {
         let writer = self.metadata.replica_writer();
         match step {
             Download::Pulled(pulled) => return self.on_pulled(env, now, &pulled),
+            Download::LostMarkers { end, batches } => {
+                return Ok(self.on_lost_markers(env, now, end, batches));
+            }
             Download::Begin { start, touched } => {
                 self.check_may_restore()?;
                 self.restart_at(env, now, start);

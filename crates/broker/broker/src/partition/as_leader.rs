@@ -1,6 +1,7 @@
 //! Coordinates a leader's work: appends for producers and for a mirror, its followers' progress, and
 //! DeleteRecords.
 
+use bytes::BytesMut;
 use tracing::debug;
 
 use ottla_mutants::{Mutant, active};
@@ -166,7 +167,6 @@ impl Partition {
         if !self.metadata.inheritance.may_lack_markers() || self.replica.leader().is_none() {
             return true;
         }
-        let epoch = self.replica.leader_epoch().unwrap_or_default();
         let Some(OpenLog { log, epochs, .. }) = self.log.get_open() else {
             // An unwritten log has no open transaction.
             return self.log.is_unwritten();
@@ -176,16 +176,40 @@ impl Partition {
         }
         let inheritance = &self.metadata.inheritance;
         let batches = inheritance.marker_batches(log, epochs, now.wall);
-        if !batches.is_empty() {
-            let outcome = log.append_many_as_leader(batches, epoch, now.wall);
-            let (is_appended, tickets) = (outcome.is_ok(), Vec::new());
-            self.on_written(env, now, Written { tickets, outcome });
-            if !is_appended {
-                return false;
-            }
+        if !batches.is_empty() && !self.append_markers(env, now, batches) {
+            return false;
         }
         self.metadata.inheritance.on_markers_appended();
         true
+    }
+
+    /// See [`crate::Download::LostMarkers`].
+    pub(super) fn on_lost_markers(
+        &mut self,
+        env: &Env,
+        now: Now,
+        end: Offset,
+        batches: Vec<BytesMut>,
+    ) -> Offset {
+        if self.replica.leader().is_some()
+            && self.metadata.remote.blocks_clients()
+            && self.replica.marks().log_end_offset == end
+        {
+            self.append_markers(env, now, batches);
+        }
+        self.replica.marks().log_end_offset
+    }
+
+    /// Appends markers that no coordinator waits for. Returns false if that failed.
+    fn append_markers(&mut self, env: &Env, now: Now, batches: Vec<BytesMut>) -> bool {
+        let epoch = self.replica.leader_epoch().unwrap_or_default();
+        let Some(log) = self.log.get_mut() else {
+            return false;
+        };
+        let outcome = log.append_many_as_leader(batches, epoch, now.wall);
+        let (is_appended, tickets) = (outcome.is_ok(), Vec::new());
+        self.on_written(env, now, Written { tickets, outcome });
+        is_appended
     }
 
     /// Appends what a mirror has fetched, and returns the log end offset. Appends nothing if the log or

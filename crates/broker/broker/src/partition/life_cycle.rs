@@ -81,8 +81,16 @@ impl Partition {
             log.set_imported_epoch(self.metadata.inheritance.imported_epoch());
         }
         let remote_log = image.remote_log(self.log.id()).unwrap_or_default();
+        let has_producers = !self.metadata.is_internal && !self.metadata.inheritance.is_mirror();
         let remote = &mut self.metadata.remote;
-        let change = remote.update(local, remote_log, record, &self.replica, &self.settings);
+        let change = remote.update(
+            local,
+            remote_log,
+            record,
+            &self.replica,
+            &self.settings,
+            has_producers,
+        );
         if change == RemoteChange::Added {
             self.cleaning.on_remote_log_added();
         }

@@ -72,6 +72,9 @@ pub(super) fn check_may_append(
     if metadata.inheritance.is_mirror() {
         return Err(ProduceError::ReadOnly);
     }
+    if metadata.remote.blocks_clients() {
+        return Err(NotServed::NotLeader(None).into());
+    }
     if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
         let (in_sync, required) = (leader.isr().len(), leader.min_isr());
         return Err(ProduceError::NotEnoughReplicas { in_sync, required });

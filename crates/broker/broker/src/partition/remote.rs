@@ -11,7 +11,10 @@ use ottla_replication::Replica;
 use ottla_storage::{Log, LogError};
 use ottla_types::{BrokerId, Offset, TimeBounds};
 
-use crate::{settings::TopicSettings, view::RemoteState};
+use crate::{
+    settings::TopicSettings,
+    view::{RemoteState, Verification},
+};
 
 /// A replica's knowledge of the bucket. It is set if the partition has records there, or uploads them.
 #[derive(Default)]
@@ -31,7 +34,12 @@ impl Remote {
         self.0.as_ref()
     }
 
+    pub(super) fn blocks_clients(&self) -> bool {
+        self.0.as_deref().is_some_and(RemoteState::blocks_clients)
+    }
+
     /// Takes over the remote log of a new image, before `replica` takes the role in `record`.
+    /// `has_producers` is false for internal topics and mirrors, which never wait for the bucket.
     pub(super) fn update(
         &mut self,
         local: BrokerId,
@@ -39,14 +47,24 @@ impl Remote {
         record: &PartitionRecord,
         replica: &Replica,
         settings: &TopicSettings,
+        has_producers: bool,
     ) -> RemoteChange {
         let is_needed = settings.is_uploaded
             || log.manifest.is_some()
             || log.start > replica.marks().log_start_offset;
         let continues = record.leader() == Some(local) && replica.leader().is_some();
+        let marks = replica.marks();
+        let goes_further = marks.log_start_offset < log.end && log.end < marks.log_end_offset;
+        let verification = if log.is_verified(record) {
+            Verification::Done
+        } else if has_producers && settings.is_uploaded && (log.may_be_outdated || !goes_further) {
+            Verification::Blocking
+        } else {
+            Verification::Pending
+        };
         let state = is_needed.then(|| RemoteState {
             log,
-            is_verified: log.is_verified(record),
+            verification,
             expired: (self.get().filter(|_| continues))
                 .map_or(Offset::ZERO, |remote| remote.expired),
         });
@@ -103,7 +121,7 @@ impl Remote {
                 topic.local_retention_ms,
                 topic.local_retention_bytes,
             )?;
-            if remote.log.is_tiered && remote.is_verified {
+            if remote.log.is_tiered && remote.is_verified() {
                 start = start.max(expired.min(remote.log.end));
             }
         }

@@ -194,6 +194,8 @@ fn decode_log(log: proto::RemoteLog) -> Result<RemoteLog, Malformed> {
         clean: convert::offset(log.clean)?,
         touched: convert::offset(log.touched)?,
         is_tiered: log.is_tiered,
+        // A point has only verified logs.
+        may_be_outdated: false,
     })
 }
 
@@ -248,6 +250,7 @@ mod tests {
             clean: Offset::saturating(11),
             touched: Offset::saturating(12),
             is_tiered: true,
+            may_be_outdated: false,
         };
         let part = Part {
             tails: vec![DataRef {

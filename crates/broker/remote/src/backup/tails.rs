@@ -172,7 +172,7 @@ impl Tails {
                 bytes: 0,
                 steps: Vec::new(),
             });
-        let is_verified = log.remote.is_some_and(|remote| remote.is_verified);
+        let is_verified = log.remote.is_some_and(|remote| remote.is_verified());
         if !log.is_settled || !is_verified || chain.end > end || may_miss_tombstones(log) {
             return Err(RemoteError::Interrupted("the leader is new".to_owned()));
         }

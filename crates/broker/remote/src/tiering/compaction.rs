@@ -172,7 +172,11 @@ impl Pass {
             .filter(|segment| segment.end > self.dirty.start)
         {
             let (chunks, own) = self.index(cx, segment).await?;
-            aborted.extend(own);
+            // After an unclean election, the offsets up to a later marker may have other records.
+            aborted.extend(own.into_iter().map(|transaction| Aborted {
+                last_offset: transaction.last_offset.min(segment.end.plus(-1)),
+                ..transaction
+            }));
             dirty.push((segment, chunks));
         }
         let aborted = Vec::from_iter(aborted.into_iter().map(|transaction| AbortedTransaction {

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use tracing::warn;
 
-use ottla_broker::LedLog;
+use ottla_broker::{Download, LedLog, Verification};
 use ottla_bucket::{Aborted, BucketError, DataWriter, Manifest, Segment, names};
 use ottla_metadata::{RemoteCommand, RemoteLog};
-use ottla_records::{Attributes, BatchHeader, batches, emptied_batch};
+use ottla_records::{Attributes, BatchHeader, batches, emptied_batch, end_transaction_marker};
 use ottla_types::Offset;
 
 use crate::{
@@ -22,6 +22,8 @@ pub(super) struct Edit<'a> {
     /// The committed pointer.
     pub(super) base: RemoteLog,
     pub(super) manifest: Manifest,
+    /// The log start offset in the manifest that was loaded.
+    stored_start: Offset,
     is_changed: bool,
 }
 
@@ -38,7 +40,7 @@ impl<'a> Edit<'a> {
             .manifest(id, &base, &owner_of(&cx.broker.image(), id.topic_id))
             .await;
         let is_missing = matches!(loaded, Err(BucketError::Missing(_)));
-        if is_missing || may_be_forgotten(local) {
+        if is_missing || base.may_be_outdated || may_be_forgotten(local) {
             adopt_newer(cx, local, &base).await?;
         }
         let is_unusable = is_missing || matches!(loaded, Err(BucketError::Corrupt { .. }));
@@ -48,14 +50,19 @@ impl<'a> Edit<'a> {
             local,
             base,
             manifest: Manifest::default(),
-            is_changed: begins_again,
+            stored_start: base.start,
+            is_changed: begins_again || base.may_be_outdated,
         };
         edit.manifest.log.start = base.start;
         if begins_again {
             warn!(topic = %local.topic, partition = %id.partition, "the manifest is unusable, uploading the log again");
         } else {
             edit.manifest = Manifest::clone(&*loaded?);
-            edit.manifest.log = base;
+            edit.stored_start = edit.manifest.log.start;
+            edit.manifest.log = RemoteLog {
+                may_be_outdated: false,
+                ..base
+            };
         }
         edit.manifest.log.version =
             names::next_number(base.version, era, cx.broker.time().timestamp);
@@ -83,22 +90,54 @@ impl<'a> Edit<'a> {
             first_offset: transaction.first_offset,
             producer_id: transaction.producer_id,
         });
+        let aborted = Vec::from_iter(aborted);
+        self.manifest.track_transactions(&writer, end, &aborted);
         self.manifest.epochs = local.epochs_after_upload(&self.manifest.epochs, offsets.start..end);
         let log = &mut self.manifest.log;
         log.touched = log.touched.max(local.reader.cleaner_marks().touched);
         let (is_full, now) = (writer.is_full(), cx.broker.time().bounds.latest);
         let segment = cx
             .bucket
-            .put_segment(local.id, log.version, writer, aborted.collect(), now)
+            .put_segment(local.id, log.version, writer, aborted, now)
             .await?;
         self.replace(offsets.start..Offset::MAX, vec![segment])
             .await?;
         Ok(is_full)
     }
 
+    /// Has a leader that continues at the end of the bucket append the markers that were lost with the
+    /// records after it. Otherwise each producer's next marker would decide its earlier transaction too.
+    /// Fails with a transient error until they are committed.
+    pub(super) async fn restore_markers(&self) -> Result<(), RemoteError> {
+        let (broker, local, end) = (&self.cx.broker, self.local, self.base.end);
+        if !is_blocking(local) || local.local_start != end || self.manifest.later_markers.is_empty()
+        {
+            return Ok(());
+        }
+        let now = broker.time().timestamp;
+        let markers = self.manifest.later_markers.iter();
+        let batches = markers
+            .map(|(id, marker)| {
+                end_transaction_marker(now.0, *id, marker.producer_epoch, marker.commit, 0)
+            })
+            .collect();
+        match broker
+            .download(local.id, Download::LostMarkers { end, batches })
+            .await
+        {
+            Ok(log_end) if end < log_end && log_end <= local.high_watermark => Ok(()),
+            _ => Err(RemoteError::Interrupted(format!(
+                "{}-{} serves no client until enough replicas have its transaction markers",
+                local.topic, local.id.partition
+            ))),
+        }
+    }
+
     /// Removes the segments below the log start offset.
     pub(super) async fn drop_expired(&mut self) -> Result<(), RemoteError> {
         let (id, start) = (self.local.id, self.base.start);
+        // Controllers that go back to an older state learn of a deletion from the manifest.
+        self.is_changed |= self.base.manifest.is_some() && self.stored_start < start;
         let tenant = owner_of(&self.cx.broker.image(), id.topic_id);
         let first = self
             .cx
@@ -153,6 +192,9 @@ impl<'a> Edit<'a> {
     pub(super) async fn drop_foreign(&mut self) -> Result<(), RemoteError> {
         let (local, start) = (self.local, self.local.local_start);
         warn!(topic = %local.topic, partition = %local.id.partition, from = %start, "uploading the local records again");
+        if start < self.manifest.log.end {
+            self.manifest.later_markers.clear();
+        }
         let log = &mut self.manifest.log;
         (log.clean, log.touched) = (log.clean.min(start), log.touched.min(start));
         let filler = self.filler_before(start).await?;
@@ -216,6 +258,12 @@ impl<'a> Edit<'a> {
     }
 }
 
+fn is_blocking(local: &LedLog) -> bool {
+    local
+        .remote
+        .is_some_and(|remote| remote.verification == Verification::Blocking)
+}
+
 /// Returns whether records have left the local log that the metadata does not account for. That was
 /// before the uploads began, or the controllers were restored from an older copy.
 pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
@@ -226,7 +274,11 @@ pub(super) fn may_be_forgotten(local: &LedLog) -> bool {
 
 /// Commits the newest manifest in the bucket, if controllers that were restored from an older copy
 /// have forgotten it. Fails with a transient error afterwards.
-async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(), RemoteError> {
+pub(super) async fn adopt_newer(
+    cx: &Context,
+    local: &LedLog,
+    base: &RemoteLog,
+) -> Result<(), RemoteError> {
     let (id, listed) = (local.id, cx.bucket.list(&names::log(local.id)).await?);
     let manifests = listed.iter().filter(|name| name.ends_with(".manifest"));
     // Those of an earlier era are from the future that a takeover has abandoned.
@@ -237,7 +289,7 @@ async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(
     let Some(newest) = newest.filter(|object| object.version > floor) else {
         return Ok(());
     };
-    let found = cx
+    let mut found = cx
         .bucket
         .get_manifest(
             id,
@@ -247,21 +299,30 @@ async fn adopt_newer(cx: &Context, local: &LedLog, base: &RemoteLog) -> Result<(
             },
         )
         .await?;
-    if found.log.end < local.local_start {
+    // Without uploads, only tiering explains why the local log lacks records that were not deleted.
+    if found.log.end < local.local_start || (local.remote.is_none() && !found.log.is_tiered) {
         return Ok(());
+    }
+    warn!(topic = %local.topic, partition = %id.partition, end = %found.log.end, "the bucket has a newer manifest than the metadata, adopting it");
+    // As in an election, a log from a later epoch wins.
+    let is_longer = found.log.end > local.log_end_offset
+        && Some(found.log.leader_epoch) >= local.last_local_epoch();
+    (found.log.version, found.log.leader_epoch) = (newest.version + 1, local.leader_epoch);
+    if is_longer && is_blocking(local) {
+        let (replaces, log) = (base.version, found.log);
+        cx.change(RemoteCommand::Adopt { id, replaces, log })
+            .await?;
+        return Err(has_changed());
     }
     // Its records from the local start on may be another leader's.
     let mut edit = Edit {
         cx,
         local,
         base: *base,
+        stored_start: found.log.start,
         manifest: found,
         is_changed: true,
     };
-    warn!(topic = %local.topic, partition = %id.partition, end = %edit.manifest.log.end,
-        "the bucket has a newer manifest than the metadata, adopting it");
-    (edit.manifest.log.version, edit.manifest.log.leader_epoch) =
-        (newest.version + 1, local.leader_epoch);
     edit.drop_foreign().await?;
     edit.commit().await?;
     Err(has_changed())

@@ -25,6 +25,7 @@ impl Draft<'_> {
         let applied = match command {
             RemoteCommand::UseBucket(claim) => self.use_bucket(*claim),
             RemoteCommand::Commit { id, replaces, log } => self.commit_remote(*id, *replaces, *log),
+            RemoteCommand::Adopt { id, replaces, log } => self.adopt_remote(*id, *replaces, *log),
             RemoteCommand::Trim(starts) => self.trim_remote(starts),
             RemoteCommand::Restore(restored, records) => self.restore(*restored, records),
             RemoteCommand::RestoreTopic {
@@ -80,6 +81,32 @@ impl Draft<'_> {
         let log = starting_at(log, current.start);
         self.emit(Record::RemoteLog { id, log });
         Ok(())
+    }
+
+    fn adopt_remote(
+        &mut self,
+        id: PartitionId,
+        replaces: u64,
+        mut log: RemoteLog,
+    ) -> Result<(), CommandError> {
+        log.may_be_outdated = true;
+        self.commit_remote(id, replaces, log)?;
+        self.transition(id, Event::LeaderEpochRaised(log.leader_epoch.next().next()));
+        Ok(())
+    }
+
+    /// Makes the next leader of each partition look for uploads that a quorum recovery has lost.
+    pub(super) fn mark_remote_logs_outdated(&mut self) {
+        if self.image.bucket.is_none() {
+            return;
+        }
+        let partitions = self.image.partitions().map(|(id, _)| id);
+        let uploaded = self.image.all_remote_logs().map(|(id, _)| id);
+        for id in BTreeSet::from_iter(partitions.chain(uploaded)) {
+            let mut log = self.image.remote_log(id).unwrap_or_default();
+            log.may_be_outdated = true;
+            self.emit(Record::RemoteLog { id, log });
+        }
     }
 
     fn trim_remote(

@@ -33,6 +33,13 @@ pub enum RemoteCommand {
         replaces: u64,
         log: RemoteLog,
     },
+    /// Like `Commit`, for a remote log that ends beyond its leader's. The leadership begins anew, at the
+    /// end of the remote log, which stays unverified.
+    Adopt {
+        id: PartitionId,
+        replaces: u64,
+        log: RemoteLog,
+    },
     /// Raises log start offsets for the leaders of these epochs. Refused if any epoch has ended.
     Trim(Vec<(PartitionId, LeaderEpoch, Offset)>),
     /// Loads a part of a restore point's metadata, before the cluster is bootstrapped.

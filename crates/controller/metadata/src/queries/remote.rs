@@ -6,9 +6,14 @@ use crate::{Image, PartitionRecord, RemoteLog};
 
 impl RemoteLog {
     /// Returns whether the records are known to be those of the partition's current leader. An
-    /// unclean election ends that until the new leader has committed a version.
+    /// unclean election or a quorum recovery ends that until the new leader has committed a version.
     pub fn is_verified(&self, partition: &PartitionRecord) -> bool {
-        self.manifest.is_none() || Some(self.leader_epoch) >= partition.last_unclean_epoch()
+        !self.may_be_outdated && !self.predates_unclean_election(partition)
+    }
+
+    /// Returns whether it may have records that an unclean election has given up.
+    pub fn predates_unclean_election(&self, partition: &PartitionRecord) -> bool {
+        self.manifest.is_some() && Some(self.leader_epoch) < partition.last_unclean_epoch()
     }
 }
 

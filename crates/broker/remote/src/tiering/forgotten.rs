@@ -1,0 +1,54 @@
+//! Finds the remote logs of topics that the metadata does not show as tiered, because the controllers
+//! were restored from a copy that is older than that config.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{LeaderEpoch, PartitionId};
+
+use super::edit::adopt_newer;
+use crate::context::{Context, RemoteError};
+
+/// The leader epoch in which each partition was last looked up in the bucket.
+type Checked = BTreeMap<PartitionId, LeaderEpoch>;
+
+pub(crate) async fn run(cx: &Context) {
+    let mut checked = Checked::new();
+    loop {
+        cx.sleep_ms(cx.config.task_interval_ms).await;
+        if cx.era().is_some() {
+            cx.conclude("history", check_new_leaders(cx, &mut checked).await);
+        }
+    }
+}
+
+/// Goes on after an error in one partition, and returns the first.
+async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), RemoteError> {
+    checked.retain(|id, _| cx.broker.leads(*id));
+    let (image, mut logs) = (cx.broker.image(), cx.broker.led_logs(|_| true));
+    let pointer = |id| image.remote_log(id).unwrap_or_default();
+    logs.retain(|log| {
+        log.remote.is_none()
+            && pointer(log.id).start < log.local_start
+            && checked.get(&log.id) != Some(&log.leader_epoch)
+    });
+    if logs.is_empty() {
+        return Ok(());
+    }
+    let (topics, mut result) = (BTreeSet::from_iter(cx.bucket.topics().await?), Ok(()));
+    for log in logs {
+        let is_given_up = cx
+            .broker
+            .topic_settings(&image, &log.topic)
+            .config
+            .remote_log_delete_on_disable;
+        if topics.contains(&log.id.topic_id)
+            && !is_given_up
+            && let Err(error) = adopt_newer(cx, &log, &pointer(log.id)).await
+        {
+            result = result.and(Err(error));
+        } else {
+            checked.insert(log.id, log.leader_epoch);
+        }
+    }
+    result
+}
