@@ -290,3 +290,13 @@ def test_a_broker_without_the_url_fails_the_health_check(rig: Rig) -> None:
     site.cluster.reconfigure(1, {"ottla.remote.storage.url": ""})
     site.cluster.start()
     assert "ottla.remote.storage.url" in site.health()
+
+
+def test_an_erasure_deadline_that_needs_uploads_fails_the_health_check(rig: Rig) -> None:
+    site = rig.start(brokers=1)
+    topic = Topic(site, TIERED | {"cleanup.policy": "compact", "max.compaction.lag.ms": "2000"})
+    topic.fill(1500)
+    topic.settle()
+    topic.configure({"remote.log.copy.disable": "true", "local.retention.bytes": "-2"})
+    topic.append("k0=replaced")
+    until("the report", lambda: f"max.compaction.lag.ms of {topic.topic}" in site.health())

@@ -194,7 +194,7 @@ impl Tiering {
             pass.run(cx, &mut edit).await?;
         }
         edit.commit().await?;
-        lost.map_or(Ok(()), |error| Err(error.into()))
+        lost.map_or_else(|| check_erasure(&log, &settings), |error| Err(error.into()))
     }
 
     /// Uploads at most one segment. Returns whether there may be another.
@@ -303,6 +303,26 @@ fn current(
     let log = log.ok_or_else(|| RemoteError::Interrupted("the leadership has ended".to_owned()))?;
     let settings = cx.broker.topic_settings(&cx.broker.image(), &log.topic);
     Ok((log, settings))
+}
+
+/// Fails if records that will not be uploaded may replace some in the bucket, which have a deadline.
+fn check_erasure(log: &LedLog, settings: &TopicSettings) -> Result<(), RemoteError> {
+    let remote = remote_log(log);
+    let has_deadline = settings
+        .log
+        .compaction
+        .is_some_and(|compaction| compaction.max_lag_ms.is_some());
+    if has_deadline
+        && !settings.is_uploaded
+        && remote.start < remote.end
+        && remote.end < log.high_watermark
+    {
+        return Err(RemoteError::Refused(format!(
+            "max.compaction.lag.ms of {} does not hold for its records in the bucket while its uploads are off",
+            log.topic
+        )));
+    }
+    Ok(())
 }
 
 /// Returns whether nothing is to be uploaded any more, and the brokers have all records.
