@@ -5,9 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from features.bucket.rig import Rig, until
+from features.bucket.rig import BACKUP, Rig, Site, until
 from features.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
 from features.mirror.rig import Mirror, Start
+from features.transactions.partition import COMPACT, GroupOffset
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
 
 pytestmark = pytest.mark.full
 
@@ -30,3 +33,31 @@ def test_a_copy_that_is_wholly_in_the_bucket_notices_a_diverged_source(start: St
     topic.append("more")
     mirror.run("resume")
     mirror.reports("problems", "diverged")
+
+
+def test_the_backup_goes_on_while_a_compacted_copy_is_behind(source: Site, rig: Rig) -> None:
+    topic, here = Topic(source, COMPACT), rig.start(BACKUP, brokers=1)
+    topic.append("a=replaced")
+    topic.fill(1000)
+    topic.append("a=last")
+    topic.compact_until("a gap", lambda: "a=replaced" not in topic.read())
+    mirror = Mirror(source, here, topic, options="--throttle 1000")
+    until("the first records", lambda: 0 < (mirror.status()["lag_records"] or 0) < 1000)
+    rig.next_point()
+    assert mirror.status()["lag_records"] > 0
+
+
+def test_a_restored_standby_returns_to_its_cut(source: Site, rig: Rig) -> None:
+    topic, here, producer = Topic(source), rig.start(BACKUP, brokers=1), Producer(source, V2).start()
+    keys, group = topic.fill(100), GroupOffset(topic)
+    group.commit(42)
+    mirror = Mirror(source, here, topic, options="--throttle 30000").wait()
+    topic.fill(3000, "later", producer)
+    producer.commit()
+    until("records beyond the cut", lambda: topic.at(here).offset(committed=False) >= 300)
+    rig.next_point()
+    here.destroy()
+    mirror.here = rig.start(rig.restoring(), brokers=1)
+    mirror.promote("--force")
+    (copy := topic.at(mirror.here)).wait_stable()
+    assert (copy.keys(), GroupOffset(copy, group.group).stable()) == (keys, 42)

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::future::join_all;
 use tracing::warn;
 
-use ottla_bucket::{BucketError, Part, Point, names};
+use ottla_bucket::{BucketError, Part, PartitionPoint, Point, names};
 use ottla_config::BACKUP_RETENTION_MS;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{Image, PartitionRecord, PointId, Record};
@@ -331,7 +331,7 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
             let record = image.partition(partition.id);
             record.is_some_and(|record| {
                 (record.leader(), record.leader_epoch()) == (Some(broker), partition.leader_epoch)
-            })
+            }) && reaches_mirror_cut(image, partition)
         });
         known.extend(part.partitions.iter().map(|partition| partition.id));
         failed.extend(unknown);
@@ -352,6 +352,16 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
         .partitions()
         .filter(|(id, record)| !known.contains(id) && !is_new(id, record));
     (parts, missing.map(|(id, _)| id).collect())
+}
+
+/// Returns false if a partition lacks records of its mirror's cut, which a restored standby needs (P-65).
+fn reaches_mirror_cut(image: &Image, partition: &PartitionPoint) -> bool {
+    let topic = image.mirrored.get(&partition.id.topic_id);
+    let has_cut = topic.is_some_and(|topic| image.mirror_cut(&topic.mirror).time.is_some());
+    !has_cut
+        || image
+            .mirror_bounds(partition.id)
+            .is_none_or(|bounds| bounds.end <= partition.end)
 }
 
 fn erasure_conflicts(cx: &Context, image: &Image) -> Vec<String> {

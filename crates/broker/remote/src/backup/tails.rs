@@ -199,8 +199,15 @@ impl Tails {
             }
         }
         chain.touched = chain.touched.max(remote.touched);
-        // Compaction must not have removed a value in favor of a record beyond the cut.
-        if chain.touched > end || log.reader.generation() != live.generation() {
+        // Compaction must not have removed a value in favor of a record beyond the cut. A mirror also
+        // has its source's mark, which can be beyond all records here, and which a restore hands on.
+        let status = cx.broker.replica_status(log.id).ok_or_else(has_changed)?;
+        let compacted = if chain.touched > status.log_end_offset {
+            log.reader.cleaner_marks().clean
+        } else {
+            chain.touched
+        };
+        if compacted > end || log.reader.generation() != live.generation() {
             return Err(has_changed());
         }
         Ok(chain)

@@ -4,7 +4,7 @@
 //! * Producer ids and leader epochs continue far beyond the point's, since the original went on after it.
 //! * The result depends only on the point, the configuration and [`Restored`], so a restore can resume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
@@ -14,7 +14,7 @@ use ottla_metadata::{
     BrokerRecord, ConfigResource, DirectoryEpoch, MirrorCut, MirrorState, PartitionRecord, Record,
     RemoteLog, Restoration, RestoreSource, Restored,
 };
-use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
 
 use crate::context::RemoteError;
 
@@ -133,12 +133,12 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                 }
                 Some(Record::Mirror(name, mirror))
             }
-            // The metadata is newer than the records, so its cut may be beyond them.
-            Record::MirrorCut(name, cut) => {
+            Record::MirrorCut(name, cut) if !has_cut(point, &name) => {
                 Some(Record::MirrorCut(name, MirrorCut { time: None, ..cut }))
             }
             Record::Topic { .. }
             | Record::RemoveTopic { .. }
+            | Record::MirrorCut(..)
             | Record::MirroredTopic(..)
             | Record::Acl(_)
             | Record::Quotas(_)
@@ -176,6 +176,30 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
         .chain(logs)
         .chain([Record::ProducerIds { next }])
         .collect()
+}
+
+/// Returns whether a point has all records below the cut of a mirror. An incomplete one may lack some.
+fn has_cut(point: &Point, mirror: &str) -> bool {
+    let ends = BTreeMap::from_iter(
+        point
+            .partitions()
+            .map(|(_, partition)| (partition.id, partition.end)),
+    );
+    point
+        .image
+        .topics_of_mirror(mirror)
+        .all(|(topic_id, topic)| {
+            (0..)
+                .map(PartitionIndex)
+                .zip(&topic.bounds)
+                .all(|(partition, bounds)| {
+                    let end = ends.get(&PartitionId {
+                        topic_id,
+                        partition,
+                    });
+                    bounds.end <= end.copied().unwrap_or_default().max(bounds.start)
+                })
+        })
 }
 
 /// Returns a broker that has not started yet.
