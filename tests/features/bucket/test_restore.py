@@ -43,6 +43,7 @@ def test_the_same_nodes_come_back_from_a_directory_after_losing_their_disks(rig:
     site.cluster.start()
     _check(site, written, more=10)
     _check(site, written)
+    assert "is not restored until" not in site.logs()
 
 
 @on(MINIO)
@@ -106,6 +107,7 @@ def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     before = rig.store.digests()
     proxy.requests.clear()
     drill = rig.start(rig.restoring() | {"ottla.restore.mode": None})
+    assert "a restore drill makes none" in drill.health()
     _check(drill, written, more=2000)
     _check(drill, written)
     drill.operator.run(f"topic delete-records {next(iter(written)).topic} --all --yes")

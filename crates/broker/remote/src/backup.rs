@@ -25,6 +25,8 @@ use protocol::{Call, Report, Step, decode_reply};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long the brokers of a restored cluster get to start.
+const BROKERS_START_MS: u64 = 30_000;
 /// A leader change spoils a cut, and the next one usually works.
 const ATTEMPTS: usize = 3;
 
@@ -41,14 +43,18 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
     let Some(interval_ms) = cx.config.backup_interval_ms else {
         return;
     };
-    let mut rounds = None;
+    let (mut rounds, started) = (None, cx.broker.clock().now());
     loop {
         let began = cx.broker.clock().now();
         member.drop_abandoned_cut(began);
         let image = cx.broker.image();
         if !cx.is_in_charge(&image) || is_being_restored(&image) {
             rounds = None;
-            cx.conclude("backup", check_intervals(&image).and(check_restore(&image)));
+            let mut result = check_intervals(&image);
+            if began.ms_since(started) > BROKERS_START_MS {
+                result = result.and(check_restore(&image));
+            }
+            cx.conclude("backup", result);
             cx.sleep_ms(interval_ms.min(200)).await;
             continue;
         }
@@ -182,6 +188,14 @@ impl<'a> Rounds<'a> {
             incomplete_partitions: point.missing.len(),
             erasure_conflicts: point.erasure_conflicts.len(),
         };
+        let result = point.missing.first().map_or(Ok(()), |id| {
+            let topic = point.image.topic_name(id.topic_id).unwrap_or_default();
+            Err(RemoteError::Interrupted(format!(
+                "the restore points are incomplete: they lack {} partitions, such as {topic}-{}",
+                point.missing.len(),
+                id.partition
+            )))
+        });
         let brokers = Vec::from_iter(point.image.live_brokers().map(|broker| broker.broker_id));
         self.previous = Some(point);
         // A broker that misses this shows an older point until the next round.
@@ -189,7 +203,7 @@ impl<'a> Rounds<'a> {
             self.call_all(&brokers, Call::Published(self.status), STEP_TIMEOUT)
                 .await,
         );
-        Ok(())
+        result
     }
 
     /// Takes a cut, and has the brokers upload it.

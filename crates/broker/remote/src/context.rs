@@ -91,6 +91,8 @@ pub(crate) struct State {
     pub(crate) is_alone: bool,
     pub(crate) is_copy: bool,
     pub(crate) backup: BackupStatus,
+    /// When this broker last heard of a new complete point, or else when it started.
+    pub(crate) backed_up_at: MonotonicMs,
     pub(crate) tasks: BTreeMap<&'static str, Attempts>,
     /// When the problem of each task was last logged.
     logged: BTreeMap<&'static str, MonotonicMs>,

@@ -190,6 +190,11 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     if let Some(own) = own.filter(|own| is_first && image.bucket != Some(own.claim_id)) {
         cx.change(RemoteCommand::UseBucket(own.claim_id)).await?;
     }
+    if own.is_some() && cx.broker.image().bucket.is_none() {
+        return Err(RemoteError::Interrupted(
+            "the claim on the bucket is not in the metadata yet".to_owned(),
+        ));
+    }
     cx.era().ok_or_else(|| {
         RemoteError::Refused(match owner.filter(|owner| !is_own(&owner)) {
             Some(owner) if Some(&owner.cluster_id) == image.cluster_id.as_ref() => {

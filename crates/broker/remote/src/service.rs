@@ -20,6 +20,12 @@ use crate::{
     tiering::{Tiering, forgotten},
 };
 
+/// The backup is stale after this many intervals without a complete point, and the time for a failover.
+const STALE_INTERVALS: u64 = 3;
+const STALE_GRACE_MS: u64 = 30_000;
+const DRILL_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
+    or restore on empty disks with ottla.restore.mode=takeover";
+
 struct Inner {
     cx: Context,
     member: Member,
@@ -62,6 +68,7 @@ impl Remote {
             peers,
             state: Default::default(),
         };
+        cx.state.lock().backed_up_at = cx.broker.clock().now();
         Some(Remote(Arc::new(Inner {
             cx,
             member: Member::default(),
@@ -131,6 +138,17 @@ impl Remote {
         if !cx.config.is_writable && image.restored.is_none() {
             let problem = "this cluster was not restored: set ottla.restore.url on the controllers too, and empty their disks";
             status.problems.push(problem.to_owned());
+        }
+        if let Some(interval_ms) = cx.config.backup_interval_ms {
+            let age_ms = cx.broker.clock().now().ms_since(state.backed_up_at);
+            if is_drill {
+                status.problems.push(DRILL_MAKES_NO_BACKUP.to_owned());
+            } else if age_ms.saturating_sub(STALE_GRACE_MS) / STALE_INTERVALS >= interval_ms {
+                status.problems.push(format!(
+                    "backup: no complete restore point for {} s",
+                    age_ms / 1_000
+                ));
+            }
         }
         if status.problems.is_empty() && era.is_none() && !is_drill {
             status

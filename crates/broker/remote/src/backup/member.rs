@@ -70,7 +70,13 @@ impl Member {
                 report.unknown.extend(cut.unknown);
                 return Ok(report);
             }
-            Call::Published(status) => cx.state.lock().backup = status,
+            Call::Published(status) => {
+                let mut state = cx.state.lock();
+                if status.incomplete_partitions == 0 {
+                    state.backed_up_at = cx.broker.clock().now();
+                }
+                state.backup = status;
+            }
         }
         Ok(Report::default())
     }
