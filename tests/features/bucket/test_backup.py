@@ -209,3 +209,23 @@ def test_a_takeover_erases_the_topics_that_were_created_after_its_point(rig: Rig
     site = rig.start(rig.restoring(point=point) | {"ottla.backup.retention.ms": "2000"})
     until("the erasure", lambda: not rig.store.holds(b"abandoned"))
     assert kept.at(site).keys() == written
+
+
+def test_an_offline_partition_holds_up_only_the_restore_of_its_own_topic(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    topic, offline = Topic(site, {"retention.ms": "3600000"}), Topic(site, {"min.insync.replicas": "1"}, replicas=[3])
+    offline.fill(1)
+    rig.next_point()
+    site.cluster.kill(3)
+    written, count = topic.fill(100), len(rig.store.names("points/"))
+    until("incomplete points", lambda: len(rig.store.names("points/")) > count + 5)
+    until("the report", lambda: f"such as {offline.topic}-0" in site.health())
+    last = str(rig.points()[-1].time_ms)
+    assert last in rig.backup("verify", code=1).stderr
+    assert last in rig.refusal(rig.restoring("drill"))
+    assert last in site.operator.run(f"backup restore-topic {offline.topic} --as old", 1)
+
+    site.operator.run(f"backup restore-topic {topic.topic} --as copy --wait")
+    site.cluster.restart(3)
+    assert len(topics.wait_in_sync(site.cluster, "copy")[0].replicas) == 3
+    assert (topic.at(site, "copy").keys(), topic.at(site, "copy").configs()["retention.ms"]) == (written, "-1")

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use ottla_format::BUCKET_POINT;
 use ottla_metadata::{Image, PointId, RemoteLog, codec};
-use ottla_types::{LeaderEpoch, Offset, PartitionId, WallClockMs};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     bucket::{Bucket, DECODED_BYTES_MAX, compress},
@@ -72,21 +72,6 @@ impl Bucket {
             .iter()
             .filter_map(|name| names::parse_point(name))
             .collect())
-    }
-
-    /// Returns the newest point that is not after `time`, and is complete unless `any` is set.
-    ///
-    /// # Errors
-    /// `Unavailable` if the store cannot be listed.
-    pub async fn find_point(
-        &self,
-        time: Option<WallClockMs>,
-        any: bool,
-    ) -> Result<Option<PointId>, BucketError> {
-        let fits = |point: &PointId| {
-            (point.is_complete || any) && time.is_none_or(|time| point.time <= time)
-        };
-        Ok(self.points().await?.into_iter().rfind(fits))
     }
 
     /// Downloads a restore point, without the records to which it refers.

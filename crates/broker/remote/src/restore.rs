@@ -1,9 +1,11 @@
 //! Restores a cluster or a topic from a point (ADR 49).
 
+mod choice;
 pub(crate) mod download;
 mod metadata;
 mod records;
 pub(crate) mod topic;
 
+pub use choice::Points;
 pub use metadata::prepare_restoration;
 pub use records::verify;

@@ -108,8 +108,8 @@ impl Remote {
         Some(encode_reply(reply))
     }
 
-    /// Creates the topic `target` from `source` in the newest complete point up to `time`, and returns
-    /// that point. Each partition has no leader until its records are downloaded.
+    /// Creates the topic `target` from `source` in the newest point up to `time` that has all of it, and
+    /// returns that point. Each partition has no leader until its records are downloaded.
     ///
     /// # Errors
     /// There is no such point or topic, `target` cannot be created, or the bucket cannot be read.

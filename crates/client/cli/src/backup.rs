@@ -49,7 +49,7 @@ enum BackupCommand {
     /// Download and check all that the newest complete restore point needs
     #[command(after_help = EXAMPLES)]
     Verify(BucketArguments),
-    /// Create a topic from the newest complete restore point
+    /// Create a topic without retention from the newest restore point
     #[command(after_help = RESTORE_EXAMPLES)]
     RestoreTopic(RestoreArguments),
 }
@@ -205,6 +205,9 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
     let (source, target) = (&arguments.source, &arguments.target);
     let begun = session.admin.restore_topic(source, target, arguments.time);
     let time = show_timestamp(begun.await?);
+    eprintln!(
+        "ottla: {target} has no retention: set retention.ms and retention.bytes when its records may expire"
+    );
     let state = if arguments.wait {
         wait_for_download(session, target).await?;
         "restored"

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ottla_bucket::{Bucket, BucketError, OpenError};
 use ottla_cli::{BucketArguments, BucketReport, Reading, RestorePoint};
 use ottla_config::{ConfigErrors, ServerConfig};
+use ottla_remote::{Points, RemoteError};
 use ottla_server::ExitReason;
 
 /// The options are secret, so they have no argument, which other users of the machine could see.
@@ -24,6 +25,8 @@ pub(crate) enum ReadError {
     Open(#[from] OpenError),
     #[error(transparent)]
     Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
 }
 
 pub(crate) fn read(
@@ -33,8 +36,7 @@ pub(crate) fn read(
     let (url, options) = locate(arguments)?;
     let store = ottla_bucket::open(url.trim_end_matches('/'), &options)?;
     let bucket = Bucket::new(store, CACHE_BYTES);
-    let report = ottla_bucket::runtime().block_on(inspect(&bucket, arguments.time, reading));
-    Ok(report?)
+    ottla_bucket::runtime().block_on(inspect(&bucket, arguments.time, reading))
 }
 
 /// Returns the URL and the options of the bucket.
@@ -56,11 +58,11 @@ async fn inspect(
     bucket: &Bucket,
     time_ms: Option<i64>,
     reading: Reading,
-) -> Result<BucketReport, BucketError> {
+) -> Result<BucketReport, ReadError> {
     let mut ids = bucket.points().await?;
     ids.retain(|id| time_ms.is_none_or(|limit| id.time.0 <= limit));
-    if reading == Reading::Verify {
-        ids = Vec::from_iter(ids.into_iter().rfind(|id| id.is_complete));
+    if reading == Reading::Verify && !ids.is_empty() {
+        ids = vec![Points(ids).newest_complete()?];
     }
     let points = ids.iter().map(|id| RestorePoint {
         time_ms: id.time.0,

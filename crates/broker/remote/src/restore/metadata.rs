@@ -16,6 +16,7 @@ use ottla_metadata::{
 };
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
 
+use super::Points;
 use crate::context::RemoteError;
 
 /// At least this many producer ids are skipped: those of a hundred controller failovers.
@@ -35,18 +36,20 @@ pub async fn prepare_restoration(
     let id = match begun {
         Some(begun) => begun.point,
         None => {
-            let found = bucket
-                .find_point(config.time, config.accepts_incomplete)
-                .await?;
-            let newest = bucket.find_point(config.time, true).await?;
-            if let Some(newest) = newest.filter(|newest| Some(*newest) > found) {
+            let points = Points::up_to(bucket, config.time).await?;
+            let newest = points.recent().next().ok_or_else(|| points.refusal())?;
+            let found = if config.accepts_incomplete {
+                newest
+            } else {
+                points.newest_complete()?
+            };
+            if newest != found {
                 tracing::warn!(
                     time = newest.time.0,
                     "skipping newer points that are incomplete: see ottla.restore.incomplete.enable"
                 );
             }
-            let reason = "the bucket has no restore point that fits: see `ottla backup list`";
-            found.ok_or_else(|| RemoteError::Refused(reason.to_owned()))?
+            found
         }
     };
     let point = bucket.get_point(id).await?;

@@ -8,18 +8,22 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 
+use ottla_broker::ClusterConfigs;
 use ottla_bucket::{Bucket, BucketError, Point};
 use ottla_coordinator::transaction::{TxnRecord, TxnState};
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{
-    Command, ConfigResource, CreateTopic, Outcome, PointId, RemoteCommand, RestoreSource,
+    Command, ConfigResource, CreateTopic, Image, Outcome, PointId, RemoteCommand, RestoreSource,
 };
 use ottla_records::{batches, decode_records, end_transaction_marker, stamp};
 use ottla_types::{
     LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, WallClockMs,
 };
 
-use super::records::{self, Cursor, Sink};
+use super::{
+    Points,
+    records::{self, Cursor, Sink},
+};
 use crate::context::{Context, RemoteError, is_drill};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,27 +40,25 @@ pub(crate) async fn begin(
     if cx.era().is_none() && !is_drill(&cx.broker.image()) {
         return Err(refused(&"the bucket is not this cluster's"));
     }
-    let id = cx.bucket.find_point(time, false).await?;
-    let id = id.ok_or_else(|| {
-        refused(&"the bucket has no restore point that fits: see `ottla backup list`")
-    })?;
-    let image = cx.bucket.get_point(id).await?.image;
+    let Point { id, image, .. } = find_point(&cx.bucket, source, time).await?;
     let lacks = || {
         refused(&format!(
             "the restore point has no topic {source}: choose an earlier time"
         ))
     };
     let topic = image.topic(source).ok_or_else(lacks)?;
-    let configs = image
-        .configs_of(&ConfigResource::Topic(source.to_owned()))
-        .cloned()
-        .unwrap_or_default();
+    let current = cx.broker.image();
+    let configs = configs(cx, &image, source);
     let factor = topic
         .partitions
         .values()
         .map(|record| record.replication_factor())
         .max();
-    let factor = factor.min(Some(cx.broker.image().live_brokers().count()));
+    let factor = if is_drill(&current) {
+        factor.min(Some(current.brokers.len()))
+    } else {
+        factor
+    };
     let unique = cx.bucket.new_object(0).unique;
     let command = RemoteCommand::RestoreTopic {
         source: RestoreSource {
@@ -89,6 +91,58 @@ pub(crate) async fn begin(
         Outcome::Refused(error) => Err(error.into()),
         other => Err(refused(&format!("unexpected outcome {other:?}"))),
     }
+}
+
+/// Returns the newest point that has all of a topic, and the decisions about its transactions.
+async fn find_point(
+    bucket: &Bucket,
+    topic: &str,
+    time: Option<WallClockMs>,
+) -> Result<Point, RemoteError> {
+    let points = Points::up_to(bucket, time).await?;
+    for id in points.recent() {
+        let point = bucket.get_point(id).await?;
+        let mut missing = point
+            .missing
+            .iter()
+            .filter_map(|id| point.image.topic_name(id.topic_id));
+        if !missing.any(|name| name == topic || name == TRANSACTIONS_TOPIC) {
+            return Ok(point);
+        }
+    }
+    Err(points.refusal())
+}
+
+/// Returns the configs that give a new topic the settings that `topic` had in `then`, but no retention:
+/// that may be what deleted the records.
+fn configs(cx: &Context, then: &Image, topic: &str) -> BTreeMap<String, String> {
+    let own = then.configs_of(&ConfigResource::Topic(topic.to_owned()));
+    let factor = then
+        .topic(topic)
+        .and_then(|topic| topic.partitions.values().next())
+        .map_or(1, |record| record.replication_factor());
+    let effective = |image: &Image| {
+        let entries = ClusterConfigs::new(image, &cx.server).describe_topic(own, factor);
+        BTreeMap::from_iter(
+            entries
+                .into_iter()
+                .filter_map(|entry| Some((entry.name, entry.value?))),
+        )
+    };
+    let (mut configs, now) = (effective(then), effective(&cx.broker.image()));
+    configs.retain(|key, value| now.get(key) != Some(value));
+    configs.extend(own.cloned().unwrap_or_default());
+    let has_no_uploads = ClusterConfigs::new(then, &cx.server)
+        .topic(own)
+        .remote_log_copy_disable;
+    for key in ["retention.ms", "retention.bytes"] {
+        configs.insert(key.to_owned(), "-1".to_owned());
+        // The local limits of such a topic must equal the whole.
+        if has_no_uploads {
+            configs.remove(&format!("local.{key}"));
+        }
+    }
+    configs
 }
 
 /// The transactions of one partition that have no marker yet.
