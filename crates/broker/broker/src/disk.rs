@@ -212,6 +212,14 @@ impl Space {
         self.appended_bytes.load(Ordering::Relaxed) >= limit
     }
 
+    /// Returns whether a mirror or a restore may append. They stop early, so that their backlog
+    /// blocks no producer.
+    pub(crate) fn has_room_for_copy(&self, produce_free_bytes_min: u64) -> bool {
+        let limit = !self.inverted_limits[Writer::Producer as usize].load(Ordering::Relaxed);
+        let room = limit.saturating_sub(self.appended_bytes.load(Ordering::Relaxed));
+        room > produce_free_bytes_min / 4
+    }
+
     pub(crate) fn on_appended(&self, bytes: usize) {
         self.appended_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use ottla_types::MonotonicMs;
 
 use crate::{
     clock_monitor::ClockMonitor,
-    disk::{Disk, Writer, with_slack},
+    disk::{Disk, with_slack},
     disk_faults::on_disk_changed,
     handle::Shared,
     mailbox::Input,
@@ -61,8 +61,10 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
     let clock = &shared.clock;
     while !disk.log_dir.failed() {
         let (trash, now, begun) = (Arc::clone(&disk.trash), clock.now(), clock.instant());
-        // On a full disk, deleted segments do not wait for `file.delete.delay.ms`.
-        let is_full = disk.space.is_blocked(Writer::Producer);
+        // On a nearly full disk, deleted segments do not wait for `file.delete.delay.ms`.
+        let is_full = !disk
+            .space
+            .has_room_for_copy(shared.config.server.storage.produce_free_bytes_min);
         let step = move || {
             if is_full {
                 trash.empty()
@@ -165,7 +167,7 @@ async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
 /// nearly full disk does not make leaderships flap.
 #[derive(Debug, Default)]
 struct SpaceLimits {
-    /// Whether each [`Writer`] is blocked.
+    /// Whether each [`crate::disk::Writer`] is blocked.
     blocked: [bool; 3],
     /// When a write last failed with ENOSPC, and the free bytes at the first check afterwards.
     denied: Option<(MonotonicMs, Option<u64>)>,
@@ -222,6 +224,7 @@ fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMa
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::Writer;
 
     const MINIMA: [u64; 3] = [1_000, 400, 300];
 
@@ -245,6 +248,7 @@ mod tests {
         let space = crate::disk::Space::default();
         assert!(!space.is_blocked(Writer::Producer));
         space.set([100, 700, 800]);
+        assert!(space.has_room_for_copy(396) && !space.has_room_for_copy(400));
         space.on_appended(100);
         assert!(space.is_blocked(Writer::Producer) && !space.is_blocked(Writer::Follower));
         space.on_appended(600);

@@ -350,6 +350,12 @@ impl Partition {
         now: Now,
         step: Download,
     ) -> Result<Offset, CopyError> {
+        let is_bulk =
+            matches!(step, Download::Pulled(_) | Download::Append(_)) && !self.metadata.is_internal;
+        let free_bytes_min = env.config.server.storage.produce_free_bytes_min;
+        if is_bulk && !self.disk().space.has_room_for_copy(free_bytes_min) {
+            return Err(CopyError::DiskFull);
+        }
         let writer = self.metadata.replica_writer();
         match step {
             Download::Pulled(pulled) => return self.on_pulled(env, now, &pulled),
