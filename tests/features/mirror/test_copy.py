@@ -266,10 +266,11 @@ def test_an_undeleted_copy_has_all_records_and_no_open_transaction(source: Site,
 def test_other_topics_can_be_selected(source: Site, here: Site) -> None:
     first, second = Topic(source), Topic(source)
     keys = first.fill(1)
-    second.fill(1)
+    second.fill(10)
+    (group := GroupOffset(second)).commit(9)
     mirror = Mirror(source, here, first).wait()
     mirror.run("alter", f"--topics {second.topic}")
-    mirror.check(second)
+    assert GroupOffset(mirror.check(second), group.group).stable() == 9
     first.fill(1)
     mirror.promote()
     assert first.at(here).keys() == keys

@@ -29,6 +29,8 @@ pub(crate) struct Groups {
     /// The copies that the source had in the last round. The others keep their groups' offsets.
     present: BTreeSet<TopicId>,
     skipped: BTreeMap<String, Skipped>,
+    /// The ends at which groups were held because they were further on the source.
+    held_at: Offsets,
 }
 
 impl Groups {
@@ -58,6 +60,7 @@ impl Groups {
             self.state.mark_changed();
             self.topics = topics;
         }
+        self.release_held(image);
         self.import(cx, mirror, image).await
     }
 
@@ -123,6 +126,37 @@ impl Groups {
             .values()
             .map(|transaction| transaction.producer.id);
         Ok((committed, ids.max()))
+    }
+
+    /// Has the groups imported again that were beyond an end which has moved since.
+    fn release_held(&mut self, image: &Image) {
+        let has_moved = |id: &PartitionId, end: &mut Offset| {
+            image
+                .mirror_bounds(*id)
+                .is_none_or(|bounds| bounds.end != *end)
+        };
+        let moved = Offsets::from_iter(self.held_at.extract_if(.., has_moved));
+        if moved.is_empty() {
+            return;
+        }
+        let by_source_id = image
+            .mirrored
+            .iter()
+            .filter(|(id, _)| self.topics.contains_key(id));
+        let by_source_id =
+            BTreeMap::from_iter(by_source_id.map(|(id, topic)| (topic.source_id, id)));
+        let end = |topic_id: Option<&TopicId>, partition| {
+            moved
+                .get(&PartitionId {
+                    topic_id: *topic_id?,
+                    partition,
+                })
+                .copied()
+        };
+        self.state.mark_beyond(
+            |name, partition| end(image.topic_ids.get(name), partition),
+            |id| end(by_source_id.get(&Some(id.topic_id)).copied(), id.partition),
+        );
     }
 
     fn require_all(&self) -> Result<(), MirrorError> {
@@ -213,7 +247,7 @@ impl Groups {
     }
 
     /// Returns the changes in mirrored partitions. No offset is beyond the cut.
-    fn changes(&self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
+    fn changes(&mut self, mirror: &str, image: &Image) -> BTreeMap<String, GroupImport> {
         let topics = image
             .topics_of_mirror(mirror)
             .filter(|(_, topic)| is_data(&topic.source_name));
@@ -243,6 +277,15 @@ impl Groups {
             // The offset may be of an earlier topic with this name.
             let value = (self.state.offset(key))
                 .filter(|commit| commit.topic_id.is_none() || commit.topic_id == source_id);
+            if value.is_some_and(|commit| commit.offset > end) {
+                self.held_at.insert(
+                    PartitionId {
+                        topic_id,
+                        partition: *partition,
+                    },
+                    Offset::saturating(end),
+                );
+            }
             let offset = value.map(|commit| SourceOffset {
                 offset: commit.offset.min(end),
                 leader_epoch: commit.leader_epoch.filter(|_| commit.offset <= end),
@@ -265,7 +308,11 @@ impl Groups {
             let Some(end) = end_of(topic_id, id.partition) else {
                 continue;
             };
-            let share = self.state.shares.get(key).map(|share| share.up_to(end));
+            let share = self.state.shares.get(key);
+            if share.is_some_and(|share| share.end() > end) {
+                self.held_at.insert(PartitionId { topic_id, ..*id }, end);
+            }
+            let share = share.map(|share| share.up_to(end));
             if share.is_none() && !self.present.contains(&topic_id) {
                 continue;
             }

@@ -90,7 +90,7 @@ pub struct MirrorStatus {
     pub topics: Vec<TopicLag>,
     /// When the source was in the state that a forced promotion would return to.
     pub cut_time: Option<WallClockMs>,
-    /// What holds up a promotion.
+    /// What holds up a promotion, or has interrupted the round.
     pub waiting_for: Option<String>,
     /// What needs an operator.
     pub problems: Vec<String>,

@@ -252,8 +252,7 @@ impl Runner<'_> {
             .is_some_and(|since| since.elapsed() > PATIENCE);
         match error {
             Some(MirrorError::Interrupted(reason)) if !is_lasting => {
-                let is_promoting = matches!(self.mirror.state, MirrorState::Promoting(_));
-                status.waiting_for = is_promoting.then(|| format!("another attempt: {reason}"));
+                status.waiting_for = Some(format!("another attempt: {reason}"));
             }
             error => status.problems.extend(error.map(|error| error.to_string())),
         }

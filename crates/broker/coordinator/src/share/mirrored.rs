@@ -73,6 +73,11 @@ impl MirroredShare {
         Ok(Some(MirroredShare(window.start(), window.encode())))
     }
 
+    /// Returns the offset after the last record that has a state.
+    pub fn end(&self) -> Offset {
+        Window::decode(self.0, &self.1).end()
+    }
+
     /// Returns the start offset and the encoded state for a log that ends at `end`.
     pub fn up_to(&self, end: Offset) -> (Offset, Bytes) {
         let mut window = Window::decode(self.0, &self.1);

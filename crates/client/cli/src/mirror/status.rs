@@ -116,6 +116,8 @@ fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
         (Some(problem), _) => problem.as_str(),
         (None, Err(_)) => "its state is unknown to this version of Ottla",
         (None, Ok(MirrorStage::Promoted)) => return None,
+        // The groups may not be as far as the cut.
+        (None, Ok(MirrorStage::Copying)) if mirror.waiting_for.is_some() => "it was interrupted",
         (None, Ok(_)) if is_recent => return None,
         (None, Ok(MirrorStage::Paused)) => "it is paused",
         (None, Ok(MirrorStage::Copying | MirrorStage::Promoting)) => "it is catching up",
