@@ -133,6 +133,16 @@ def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site
     assert [GroupOffset(copy, it.group).stable() for it in (active, ahead)] == [3, 10]
 
 
+def test_a_commit_on_the_copy_outlasts_a_later_one_on_the_source(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.fill(10)
+    mirror, theirs = Mirror(source, here, topic), GroupOffset(topic)
+    (own := GroupOffset(mirror.check(topic), theirs.group)).commit(8)
+    theirs.commit(2)
+    mirror.reports("notices", f"the group {own.group} is in use here")
+    assert own.stable() == 8
+
+
 def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, here: Site) -> None:
     topic = Topic(source)
     topic.fill(10)

@@ -290,7 +290,6 @@ impl Groups {
                 offset: commit.offset.min(end),
                 leader_epoch: commit.leader_epoch.filter(|_| commit.offset <= end),
                 metadata: commit.metadata.clone(),
-                committed_at: commit.commit_timestamp,
             });
             if offset.is_none() && !self.present.contains(&topic_id) {
                 continue;

@@ -120,7 +120,7 @@ fn commit(group_id: &str, topics: Vec<CommitTopic>) -> CommitRequest {
     }
 }
 
-/// Returns false if a client of this cluster has committed one of the offsets later than the source's.
+/// Returns false if a client of this cluster has committed one of the offsets.
 /// Sets `is_behind` if the group has never committed an offset here that differs from the source's.
 async fn import_offsets(
     cx: &Context,
@@ -145,11 +145,7 @@ async fn import_offsets(
                 theirs,
                 own.partitions.pop().and_then(|fetched| fetched.committed),
             ) {
-                (Some(theirs), Some(own))
-                    if !own.is_mirrored && own.commit_timestamp >= theirs.committed_at =>
-                {
-                    is_whole = false;
-                }
+                (Some(_), Some(own)) if !own.is_mirrored => is_whole = false,
                 (Some(theirs), own) => {
                     *is_behind |=
                         own.is_none_or(|own| own.is_mirrored && own.offset != theirs.offset);

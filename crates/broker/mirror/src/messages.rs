@@ -160,7 +160,6 @@ fn encode_offset(offset: SourceOffset) -> proto::SourceOffset {
         offset: offset.offset,
         leader_epoch: offset.leader_epoch.map(LeaderEpoch::get),
         metadata: offset.metadata,
-        committed_at_ms: offset.committed_at.0,
     }
 }
 
@@ -169,7 +168,6 @@ fn decode_offset(offset: proto::SourceOffset) -> Result<SourceOffset, Malformed>
         offset: offset.offset,
         leader_epoch: offset.leader_epoch.map(convert::leader_epoch).transpose()?,
         metadata: offset.metadata,
-        committed_at: WallClockMs(offset.committed_at_ms),
     })
 }
 
@@ -293,7 +291,6 @@ mod tests {
             offset: 0,
             leader_epoch: Some(LeaderEpoch::ZERO),
             metadata: String::new(),
-            committed_at: WallClockMs(0),
         };
         let call = Call::Import {
             mirror: "m".to_owned(),

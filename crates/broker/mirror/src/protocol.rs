@@ -81,7 +81,6 @@ pub(crate) struct SourceOffset {
     pub(crate) offset: i64,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) metadata: String,
-    pub(crate) committed_at: WallClockMs,
 }
 
 /// What the last round of a mirror has found.
