@@ -12,7 +12,7 @@ from features.mirror.rig import KAFKA, OTTLA, Mirror, Start, consume, contents, 
 from features.registry import rest
 from features.share.queues import ACCEPT, REJECT, RELEASE, Member, Queue
 from features.transactions.brokers import unique
-from features.transactions.partition import GroupOffset, batch
+from features.transactions.partition import COMPACT, GroupOffset, batch
 from features.transactions.producer import Producer
 from features.transactions.protocol import V1, V2
 from harness import kafka, requests, topics
@@ -312,3 +312,32 @@ def test_a_promoted_standby_is_mirrored_back(start: Start) -> None:
     back.check(topic.at(second))
     back.promote()
     work(first)
+
+
+@of(KAFKA, OTTLA)
+@pytest.mark.parametrize("missed", ["tombstone", "abort"])
+def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site, here: Site, missed: str) -> None:
+    topic, producer = Topic(source, COMPACT), Producer(source, V2).start()
+    producer.send(topic, "a=gone")
+    if missed == "tombstone":
+        producer.commit()
+    mirror = Mirror(source, here, topic).wait()
+    # With this, the age of the copy gives no hint.
+    topic.at(here).configure({"delete.retention.ms": "86400000"})
+    mirror.pause()
+    if missed == "tombstone":
+        clients.produce(source.bootstrap, topic.topic, [clients.Record(b"a", None)])
+    else:
+        producer.abort()
+    topic.wait_stable()
+    end = topic.offset()
+    producer.send(topic, "b=kept")
+    producer.commit()
+    topic.compact_until("the removal", lambda: all(
+        record.offset >= end for found in topic.stored_batches() for record in found
+    ))
+    mirror.run("promote", "--no-wait")
+    mirror.reports("problems", "has missed a deletion or the end of a transaction")
+    here.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.reports("state", "promoted")
+    assert "a=gone" not in topic.at(here).read()

@@ -11,6 +11,7 @@
 //!
 //! Start with [`Mirrors`].
 
+mod comparison;
 mod context;
 mod cut;
 mod groups;
@@ -26,6 +27,7 @@ mod settings;
 mod source;
 mod survey;
 mod sync;
+mod table;
 mod topics;
 mod users;
 

@@ -77,20 +77,10 @@ pub(crate) async fn scan(
     mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<(), MirrorError> + Send,
 ) -> Result<(), MirrorError> {
     while !offsets.is_empty() {
-        let leader = cx
-            .broker
-            .image()
-            .partition(id)
-            .and_then(|record| record.leader());
-        let leader =
-            leader.ok_or_else(|| MirrorError::Interrupted("a copy has no leader".to_owned()))?;
-        let read = call(cx, leader, Call::Read(id, offsets.start, offsets.end)).await?;
-        let before = offsets.start;
-        if let Reply::Batches(bytes) = read {
-            for (header, batch) in batches(&bytes).map_while(Result::ok) {
-                visit(&header, batch)?;
-                offsets.start = header.next_offset();
-            }
+        let (bytes, before) = (read_copy(cx, id, offsets.clone()).await?, offsets.start);
+        for (header, batch) in batches(&bytes).map_while(Result::ok) {
+            visit(&header, batch)?;
+            offsets.start = header.next_offset();
         }
         if offsets.start <= before {
             break;
@@ -98,6 +88,27 @@ pub(crate) async fn scan(
         tokio::task::yield_now().await;
     }
     Ok(())
+}
+
+/// Returns the first batches of a copy that end within `offsets`, which must be committed.
+pub(crate) async fn read_copy(
+    cx: &Context,
+    id: PartitionId,
+    offsets: Range<Offset>,
+) -> Result<Bytes, MirrorError> {
+    let leader = cx
+        .broker
+        .image()
+        .partition(id)
+        .and_then(|record| record.leader());
+    let leader =
+        leader.ok_or_else(|| MirrorError::Interrupted("a copy has no leader".to_owned()))?;
+    match call(cx, leader, Call::Read(id, offsets.start, offsets.end)).await? {
+        Reply::Batches(bytes) => Ok(bytes),
+        _ => Err(MirrorError::Interrupted(format!(
+            "broker {leader} has sent no batches"
+        ))),
+    }
 }
 
 /// Why this broker cannot serve a call. The caller's message names the broker before this text.

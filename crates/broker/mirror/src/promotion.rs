@@ -15,6 +15,7 @@ use crate::{
     cut::changed_bounds,
     groups::Groups,
     member,
+    protocol::Progress,
     pull::is_same_batch,
     source::{Mark, Partitions, Source, partitions},
 };
@@ -92,6 +93,7 @@ pub(crate) async fn promote(
         ));
     }
     let image = cx.broker.image();
+    check_copy_has_cut(cx, name, &image).await?;
     let is_final = mode == PromotionMode::Planned;
     let (committed, producer_id) = groups.finish(cx, name, &image, is_final).await?;
     let (state, version) = (mirror.state, image.mirror_cut(name).version);
@@ -108,6 +110,20 @@ pub(crate) async fn promote(
     .await?;
     info!(mirror = name, ?mode, "promoted a mirror");
     Ok(())
+}
+
+/// Fails if a partition has lost records below the cut, as by an unclean election.
+async fn check_copy_has_cut(cx: &Context, name: &str, image: &Image) -> Result<(), MirrorError> {
+    let progress = member::progress(cx, name).await;
+    let is_short = |own: &&Progress| {
+        image
+            .mirror_bounds(own.id)
+            .is_some_and(|bounds| own.log_end_offset.max(bounds.start) < bounds.end)
+    };
+    progress.values().find(is_short).map_or(Ok(()), |own| {
+let topic = image.topic_name(own.id.topic_id).unwrap_or_default();
+Err(MirrorError::Refused(format!("{topic}-{} has lost records of the cut: resume the mirror, or accept an incomplete copy", own.id.partition)))
+})
 }
 
 async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), MirrorError> {

@@ -12,6 +12,7 @@ use ottla_metadata::{Image, Mirror, MirrorState, PromotionMode};
 use ottla_types::{PartitionId, WallClockMs};
 
 use crate::{
+    comparison::Comparisons,
     context::{Context, MirrorError},
     cut::{Candidate, Verdict},
     groups::Groups,
@@ -55,6 +56,7 @@ struct Runner<'a> {
     last_group: Option<String>,
     failing_since: Option<Instant>,
     settings: Synced,
+    comparisons: Comparisons,
 }
 
 /// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
@@ -70,6 +72,7 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
         last_group: None,
         failing_since: None,
         settings: Synced::default(),
+        comparisons: Comparisons::default(),
     };
     let mut source = Source::open(&mirror.options);
     loop {
@@ -174,6 +177,15 @@ impl Runner<'_> {
                 )
             }));
         if status.waiting_for.is_some() {
+            return Ok(());
+        }
+        for subject in self.comparisons.due(&image, &all, &progress)? {
+            status.waiting_for = Some(format!("the comparison of {}", subject.partition));
+            self.publish(status.clone(), Ok(()));
+            self.comparisons.compare(cx, source, &subject).await?;
+        }
+        if self.cut_at < self.comparisons.ended_at {
+            status.waiting_for = Some("a cut after the comparison".to_owned());
             return Ok(());
         }
         self.settings.expire();

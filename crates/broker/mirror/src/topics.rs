@@ -23,7 +23,7 @@ use crate::{
 const ADDED_MAX: usize = 2_000;
 /// A leader epoch is raised once the source's is this close.
 const EPOCH_MARGIN: i32 = 10_000;
-const COPY_AGAIN: &str = "delete the topic here to copy it again";
+pub(crate) const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
 /// Returns the name of a source topic's copy.
 pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {

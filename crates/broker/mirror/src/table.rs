@@ -1,0 +1,192 @@
+//! What a `read_committed` consumer of a compacted log ends up with: the last record of each key.
+//!
+//! Pure. Two logs have equal tables however far each is compacted, unless one has missed a tombstone or
+//! a marker that the other has removed.
+
+use std::{collections::BTreeMap, hash::BuildHasher, ops::Range};
+
+use ottla_records::{BatchError, BatchHeader, OpenBatch, end_transaction};
+use ottla_types::Offset;
+
+/// The keys whose hash leaves this remainder, so that a large log can be compared in several passes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRange {
+    remainder: u128,
+    modulus: u128,
+}
+
+impl KeyRange {
+    pub(crate) const ALL: KeyRange = KeyRange {
+        remainder: 0,
+        modulus: 1,
+    };
+
+    pub(crate) fn halves(self) -> [KeyRange; 2] {
+        let modulus = self.modulus.saturating_mul(2);
+        [self.remainder, self.remainder.saturating_add(self.modulus)]
+            .map(|remainder| KeyRange { remainder, modulus })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    offset: i64,
+    is_tombstone: bool,
+}
+
+/// By the hash of the key.
+type Entries = BTreeMap<u128, Entry>;
+
+pub(crate) struct Table<'a, S> {
+    hasher: &'a S,
+    keys: KeyRange,
+    offsets: Range<Offset>,
+    committed: Entries,
+    /// The records of each producer's open transaction.
+    open: BTreeMap<i64, Entries>,
+    /// How many more entries it takes.
+    room: usize,
+}
+
+/// Why a batch is not in a [`Table`], which is then useless.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TableError {
+    #[error("it has too many keys")]
+    Full,
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+}
+
+impl<'a, S: BuildHasher> Table<'a, S> {
+    /// Takes at most `entries_max` of the records in `offsets` and `keys`.
+    pub(crate) fn new(
+        hasher: &'a S,
+        keys: KeyRange,
+        offsets: Range<Offset>,
+        entries_max: usize,
+    ) -> Self {
+        Table {
+            hasher,
+            keys,
+            offsets,
+            committed: Entries::new(),
+            open: BTreeMap::new(),
+            room: entries_max,
+        }
+    }
+
+    /// Applies the log's next batch.
+    pub(crate) fn apply(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), TableError> {
+        if header.attributes.is_control() {
+            if let Some(marker) = end_transaction(batch)? {
+                self.end_transaction(header.producer_id, marker.commit);
+            }
+            return Ok(());
+        }
+        for record in OpenBatch::new(header, batch)?.records() {
+            let record = record?;
+            // Compaction removes records without a key.
+            let Some(key) = record.key else { continue };
+            let [high, low] = [0_u8, 1].map(|half| u128::from(self.hasher.hash_one((half, key))));
+            let hash = high << 64 | low;
+            if hash % self.keys.modulus != self.keys.remainder
+                || !self.offsets.contains(&Offset::saturating(record.offset))
+            {
+                continue;
+            }
+            let entries = if header.attributes.is_transactional() {
+                self.open.entry(header.producer_id).or_default()
+            } else {
+                &mut self.committed
+            };
+            let entry = Entry {
+                offset: record.offset,
+                is_tombstone: record.is_tombstone,
+            };
+            if entries.insert(hash, entry).is_none() {
+                self.room = self.room.checked_sub(1).ok_or(TableError::Full)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the offset of a record that counts in only one of the tables.
+    pub(crate) fn difference(&self, other: &Self) -> Option<i64> {
+        let only_in = |a: &Self, b: &Self| {
+            let live = a.committed.iter().filter(|(_, entry)| !entry.is_tombstone);
+            live.filter(|(hash, entry)| b.committed.get(hash) != Some(entry))
+                .map(|(_, entry)| entry.offset)
+                .min()
+        };
+        only_in(self, other).or_else(|| only_in(other, self))
+    }
+
+    fn end_transaction(&mut self, producer_id: i64, commit: bool) {
+        let (entries, before) = (
+            self.open.remove(&producer_id).unwrap_or_default(),
+            self.committed.len(),
+        );
+        self.room += entries.len();
+        for (hash, entry) in entries.into_iter().filter(|_| commit) {
+            let last = self.committed.entry(hash).or_insert(entry);
+            *last = entry.max(*last);
+        }
+        self.room -= self.committed.len() - before;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasherDefault, DefaultHasher};
+
+    use ottla_records::{BatchBuilder, stamp};
+    use ottla_types::LeaderEpoch;
+
+    use super::*;
+
+    type Hasher = BuildHasherDefault<DefaultHasher>;
+    const HASHER: &Hasher = &Hasher::new();
+
+    fn table(
+        keys: KeyRange,
+        entries_max: usize,
+        records: &[(i64, &str, Option<&str>)],
+    ) -> Result<Table<'static, Hasher>, TableError> {
+        let mut table = Table::new(HASHER, keys, Offset::ZERO..Offset::MAX, entries_max);
+        for &(offset, key, value) in records {
+            let mut builder = BatchBuilder::new(0);
+            builder.push(0, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+            let mut batch = builder.build();
+            stamp(&mut batch, Offset::saturating(offset), LeaderEpoch::ZERO);
+            table.apply(&BatchHeader::parse(&batch)?, &batch)?;
+        }
+        Ok(table)
+    }
+
+    #[test]
+    fn p65_only_a_missed_tombstone_makes_a_difference_and_in_exactly_one_pass() {
+        let log = [
+            (0, "a", Some("1")),
+            (1, "b", Some("1")),
+            (2, "a", None),
+            (3, "b", Some("2")),
+        ];
+        let differences = |copy: &[_]| {
+            let quarters = KeyRange::ALL
+                .halves()
+                .into_iter()
+                .flat_map(KeyRange::halves);
+            Vec::from_iter(quarters.filter_map(|keys| {
+                table(keys, 2, &log[3..])
+                    .unwrap()
+                    .difference(&table(keys, 2, copy).unwrap())
+            }))
+        };
+        assert!(differences(&log).is_empty());
+        assert_eq!(differences(&[log[0], log[3]]), [0]);
+        assert!(matches!(
+            table(KeyRange::ALL, 1, &log),
+            Err(TableError::Full)
+        ));
+    }
+}
