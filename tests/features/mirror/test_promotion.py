@@ -7,7 +7,7 @@ from confluent_kafka import Consumer
 
 from examples import clients
 from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.topic import Topic
+from features.bucket.topic import LATEST_TIERED, TIERED, Topic
 from features.mirror.rig import KAFKA, OTTLA, Mirror, Start, consume, contents, described, of
 from features.registry import rest
 from features.share.queues import ACCEPT, REJECT, RELEASE, Member, Queue
@@ -341,3 +341,30 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
     here.operator.run(f"topic delete {topic.topic} --yes")
     mirror.reports("state", "promoted")
     assert "a=gone" not in topic.at(here).read()
+
+
+def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
+    """Recreates a topic on the source, after which only partitions without transactions get further cuts."""
+    scratch.brokers.operator.run(f"topic delete {scratch.topic} --yes")
+    scratch.brokers.operator.run(f"topic create {scratch.topic} -p 1")
+    mirror.reports("problems", "recreated")
+
+
+@of(KAFKA, OTTLA)
+def test_a_stuck_topic_holds_back_only_partitions_with_transactions(source: Site, rig: Rig) -> None:
+    plain, early, late, scratch = copied = [Topic(source) for _ in range(4)]
+    (producer := Producer(source, V2).start()).send(early, "open at the cut")
+    mirror = Mirror(source, here := rig.start(brokers=1), *copied).wait()
+    plain.at(here).configure(TIERED)
+    _hold_cut(mirror, scratch)
+    for topic in (early, late):
+        producer.send(topic, "debit")
+        producer.send(scratch, "credit")
+        producer.commit()
+    keys = plain.fill(2500)
+    # Uploads stop at the cut.
+    until("the upload", lambda: plain.at(here).offset(LATEST_TIERED) >= 1_999)
+    mirror.promote("--force")
+    assert plain.at(here).keys()[:2000] == keys[:2000]
+    early.at(here).wait_stable()
+    assert early.at(here).read() == late.at(here).read() == []

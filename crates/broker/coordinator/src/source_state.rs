@@ -110,12 +110,15 @@ impl SourceState {
         Ok(())
     }
 
-    /// Returns whether a batch of `__transaction_state` begins or completes a commit.
+    /// Returns the states of transactions that a batch of `__transaction_state` stores.
     ///
     /// # Errors
     /// See [`SourceState::apply`].
-    pub fn has_commit(header: &BatchHeader, batch: &[u8]) -> Result<bool, ReplayError> {
-        let mut has_commit = false;
+    pub fn transactions_in(
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Vec<TxnMetadata>, ReplayError> {
+        let mut found = Vec::new();
         for record in decode_records(batch, DECODED_BYTES_MAX)? {
             let key = record.key.filter(|_| !header.attributes.is_control());
             let decoded = key.map(|key| TxnRecord::decode(&key, record.value.as_deref()));
@@ -123,10 +126,9 @@ impl SourceState {
                 .transpose()?
                 .flatten()
                 .and_then(|decoded| decoded.value);
-            has_commit |=
-                value.is_some_and(|transaction| transaction.state.decision() == Some(true));
+            found.extend(value);
         }
-        Ok(has_commit)
+        Ok(found)
     }
 
     /// Returns the transactions that are committed, but may lack markers.

@@ -4,8 +4,6 @@
 //! transactions again, with the schemas. Its coordinators cannot be paused, so a reading counts only
 //! if no commit began or ended in between.
 
-use std::collections::BTreeMap;
-
 use tokio::time::Instant;
 
 use ottla_coordinator::{SourceState, StateTopic};
@@ -15,7 +13,7 @@ use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId, WallClockMs};
 use crate::{
     context::{Context, MirrorError},
     member,
-    protocol::Progress,
+    protocol::Snapshot,
     source::{Mark, Offsets, Partitions, Source},
 };
 
@@ -25,8 +23,6 @@ const UNCHANGED_MS: u64 = 30_000;
 
 /// Readings that wait for the copy.
 pub(crate) struct Candidate {
-    /// Of the cut that it follows.
-    version: u64,
     pub(crate) time: WallClockMs,
     /// When its last reading ended.
     read_at: Instant,
@@ -45,14 +41,16 @@ pub(crate) enum Verdict {
     /// The copy is behind it.
     Waiting,
     Useless,
-    Committed,
+    /// The cut with this version is the source's state at the reading.
+    Committed {
+        version: u64,
+    },
 }
 
 impl Candidate {
     pub(crate) async fn read(
         cx: &Context,
         source: &Source,
-        version: u64,
         all: &Partitions,
     ) -> Result<Candidate, MirrorError> {
         let (image, time) = (cx.broker.image(), cx.broker.time().timestamp);
@@ -69,7 +67,6 @@ impl Candidate {
         }
         last.extend(transactions.clone());
         let mut candidate = Candidate {
-            version,
             time,
             read_at: Instant::now(),
             starts: source.offsets(all, Mark::Start).await?,
@@ -93,40 +90,34 @@ impl Candidate {
         Ok(candidate)
     }
 
-    /// Returns whether it can follow the cut with this version, while the source has these partitions.
-    pub(crate) fn fits(&self, version: u64, all: &Partitions) -> bool {
-        self.version == version && self.starts.keys().eq(all.keys())
+    /// Returns whether it was read for these partitions.
+    pub(crate) fn fits(&self, all: &Partitions) -> bool {
+        self.starts.keys().eq(all.keys())
     }
 
-    /// Commits the last reading that counts, if the copy has reached it.
+    /// Commits the last reading that counts, if the copy has reached it. `replaces` is the version of the last cut.
     pub(crate) async fn commit(
         &self,
         cx: &Context,
         name: &str,
         mirror: &Mirror,
-        asked_at: Instant,
-        progress: &BTreeMap<PartitionId, Progress>,
+        replaces: u64,
+        copy: &Snapshot,
     ) -> Result<Verdict, MirrorError> {
-        // Without a later fetch, the offsets could be those of records that have replaced the copy's.
-        let age = asked_at.saturating_duration_since(self.read_at);
-        let has = |(id, end): (&PartitionId, &Offset)| {
-            let own = progress
-                .get(id)
-                .filter(|own| own.matched_ago.is_some_and(|ago| ago < age));
-            own.is_some_and(|own| own.high_watermark >= *end)
-        };
+        let image = cx.broker.image();
+        // A partition without transactions may have gone ahead by itself.
+        let not_before_cut =
+            |id, end: Offset| end.max(image.mirror_bounds(id).unwrap_or_default().end);
+        let has = |(&id, &end)| copy.has(id, not_before_cut(id, end), self.read_at);
         if !(self.readings.iter()).all(|reading| reading.ends.iter().chain(&reading.after).all(has))
         {
             return Ok(Verdict::Waiting);
         }
         for reading in self.readings.iter().rev() {
-            let is_compacted = |(id, end): (&PartitionId, &Offset)| {
-                progress.get(id).is_some_and(|own| own.touched > *end)
-            };
+            let is_compacted = |(&id, &end)| copy.is_compacted_beyond(id, not_before_cut(id, end));
             if reading.ends.iter().any(is_compacted) || has_commit(cx, reading).await? {
                 continue;
             }
-            let image = cx.broker.image();
             let bounds = changed_bounds(&image, name, |id, old| Bounds {
                 start: self
                     .starts
@@ -137,13 +128,11 @@ impl Candidate {
                     .get(&id)
                     .map_or(old.stable, |stable| old.stable.max(*stable)),
                 // Of a topic that the source no longer has, all that was copied stays.
-                end: reading.ends.get(&id).copied().unwrap_or_else(|| {
-                    progress
-                        .get(&id)
-                        .map_or(old.end, |own| own.high_watermark.max(old.end))
-                }),
+                end: (reading.ends.get(&id))
+                    .or(copy.partitions.get(&id).map(|own| &own.high_watermark))
+                    .map_or(old.end, |end| old.end.max(*end)),
             });
-            let (replaces, time) = (self.version, Some(self.time));
+            let time = Some(self.time);
             let last = image.mirror_cut(name).time;
             if !bounds.is_empty()
                 || last.is_none_or(|last| last.0.abs_diff(self.time.0) > UNCHANGED_MS)
@@ -158,8 +147,11 @@ impl Candidate {
                     },
                 )
                 .await?;
+                return Ok(Verdict::Committed {
+                    version: replaces + 1,
+                });
             }
-            return Ok(Verdict::Committed);
+            return Ok(Verdict::Committed { version: replaces });
         }
         Ok(Verdict::Useless)
     }
@@ -170,8 +162,11 @@ async fn has_commit(cx: &Context, reading: &Reading) -> Result<bool, MirrorError
     for (&id, &after) in &reading.after {
         let before = reading.ends.get(&id).copied().unwrap_or_default();
         let visit = |header: &_, batch: &[u8]| {
-            let has_commit = SourceState::has_commit(header, batch);
-            found |= has_commit.map_err(|error| unreadable(StateTopic::Transactions, &error))?;
+            let states = SourceState::transactions_in(header, batch)
+                .map_err(|error| unreadable(StateTopic::Transactions, &error))?;
+            found |= states
+                .iter()
+                .any(|transaction| transaction.state.decision() == Some(true));
             Ok(())
         };
         member::scan(cx, id, before..after, visit).await?;

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use ottla_coordinator::{SourceState, StateTopic, transaction::ImportProducer};
+use ottla_coordinator::{
+    SourceState, StateTopic,
+    transaction::{ImportProducer, TxnMetadata},
+};
 use ottla_metadata::Image;
 use ottla_types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
 
@@ -34,6 +37,11 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
+    /// Returns the source's state at the cut of the last successful [`Groups::sync`].
+    pub(crate) fn state(&self) -> &SourceState {
+        &self.state
+    }
+
     /// Describes the groups and transactional ids that differ from the source's.
     pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
         self.skipped.iter().map(|(id, skipped)| match skipped {
@@ -109,16 +117,8 @@ impl Groups {
         }
         let mut committed = Vec::new();
         for transaction in self.state.committing() {
-            for (name, indexes) in &transaction.partitions {
-                let Some(&topic_id) = image.topic_ids.get(name) else {
-                    continue;
-                };
-                let ids = indexes.iter().map(|&partition| PartitionId {
-                    topic_id,
-                    partition,
-                });
-                committed.extend(ids.map(|id| (id, transaction.producer.id)));
-            }
+            committed
+                .extend(partitions_of(image, transaction).map(|id| (id, transaction.producer.id)));
         }
         let ids = self
             .state
@@ -130,12 +130,15 @@ impl Groups {
 
     /// Has the groups imported again that were beyond an end which has moved since.
     fn release_held(&mut self, image: &Image) {
-        let has_moved = |id: &PartitionId, end: &mut Offset| {
+        let has_moved = |(id, end): &(PartitionId, Offset)| {
             image
                 .mirror_bounds(*id)
                 .is_none_or(|bounds| bounds.end != *end)
         };
-        let moved = Offsets::from_iter(self.held_at.extract_if(.., has_moved));
+        let moved: Offsets;
+        (moved, self.held_at) = std::mem::take(&mut self.held_at)
+            .into_iter()
+            .partition(has_moved);
         if moved.is_empty() {
             return;
         }
@@ -323,6 +326,23 @@ impl Groups {
         }
         groups
     }
+}
+
+/// Returns the copies of the partitions in one of the source's transactions.
+pub(crate) fn partitions_of(
+    image: &Image,
+    transaction: &TxnMetadata,
+) -> impl Iterator<Item = PartitionId> {
+    let topics = transaction
+        .partitions
+        .iter()
+        .filter_map(|(name, indexes)| Some((*image.topic_ids.get(name)?, indexes)));
+    topics.flat_map(|(topic_id, indexes)| {
+        indexes.iter().map(move |&partition| PartitionId {
+            topic_id,
+            partition,
+        })
+    })
 }
 
 fn import_call(

@@ -16,6 +16,7 @@ mod context;
 mod cut;
 mod groups;
 mod import;
+mod independent;
 mod member;
 mod messages;
 mod promotion;

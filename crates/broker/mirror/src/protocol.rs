@@ -1,8 +1,9 @@
 //! The calls between the broker that runs a mirror and the others. `messages.rs` encodes them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use ottla_coordinator::transaction::ImportProducer;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, WallClockMs};
@@ -56,6 +57,35 @@ pub(crate) struct Progress {
     /// The time since a fetch showed that the source's log continues the copy, if the last one did.
     pub(crate) matched_ago: Option<Duration>,
     pub(crate) fault: Option<Fault>,
+}
+
+/// The progress of a mirror's partitions, as far as their leaders have responded.
+pub(crate) struct Snapshot {
+    pub(crate) asked_at: Instant,
+    pub(crate) partitions: BTreeMap<PartitionId, Progress>,
+}
+
+impl Snapshot {
+    /// Returns whether the copy has the records that the source had below `end` at `read_at`. Without a
+    /// later fetch, the offsets could be those of records that have replaced the copy's.
+    pub(crate) fn has(&self, id: PartitionId, end: Offset, read_at: Instant) -> bool {
+        let matched_ago = self.partitions.get(&id).and_then(|own| own.matched_ago);
+        self.is_continued(id, end)
+            && matched_ago.is_some_and(|ago| ago < self.asked_at.saturating_duration_since(read_at))
+    }
+
+    /// Returns whether the records below `end` are committed here, and the source is not known to lack them.
+    pub(crate) fn is_continued(&self, id: PartitionId, end: Offset) -> bool {
+        self.partitions.get(&id).is_some_and(|own| {
+            own.high_watermark >= end && matches!(own.fault, None | Some(Fault::Failing(_)))
+        })
+    }
+
+    pub(crate) fn is_compacted_beyond(&self, id: PartitionId, offset: Offset) -> bool {
+        self.partitions
+            .get(&id)
+            .is_some_and(|own| own.touched > offset)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

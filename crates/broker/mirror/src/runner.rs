@@ -8,7 +8,7 @@ use std::{
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
-use ottla_metadata::{Image, Mirror, MirrorState, PromotionMode};
+use ottla_metadata::{Image, Mirror, MirrorChange, MirrorState, PromotionMode};
 use ottla_types::{PartitionId, WallClockMs};
 
 use crate::{
@@ -16,8 +16,9 @@ use crate::{
     context::{Context, MirrorError},
     cut::{Candidate, Verdict},
     groups::Groups,
+    independent::Independent,
     member, promotion,
-    protocol::{MirrorStatus, Progress, TopicLag},
+    protocol::{MirrorStatus, Progress, Snapshot, TopicLag},
     source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
     sync::Synced,
     topics,
@@ -49,7 +50,10 @@ struct Runner<'a> {
     name: &'a str,
     mirror: &'a Mirror,
     memory: &'a mut Memory,
+    /// The version of the cut from which `candidate` and `independent` go on.
+    version: u64,
     candidate: Option<(Instant, Candidate)>,
+    independent: Option<Independent>,
     /// When the readings of the last cut began, and when the source last moved.
     cut_at: Option<Instant>,
     moved_at: Instant,
@@ -66,7 +70,9 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
         name,
         mirror,
         memory,
+        version: 0,
         candidate: None,
+        independent: None,
         cut_at: None,
         moved_at: Instant::now(),
         last_group: None,
@@ -130,9 +136,12 @@ impl Runner<'_> {
         let image = cx.broker.image();
         let all = present(&image, self.name, &listing);
         let ends = source.offsets(&all, Mark::End).await?;
-        let asked_at = Instant::now();
-        let progress = member::progress(cx, self.name).await;
-        status.topics = lags(&image, self.name, &ends, &progress);
+        let copy = Snapshot {
+            asked_at: Instant::now(),
+            partitions: member::progress(cx, self.name).await,
+        };
+        let progress = &copy.partitions;
+        status.topics = lags(&image, self.name, &ends, progress);
         if !is_pulling {
             return Ok(());
         }
@@ -142,17 +151,14 @@ impl Runner<'_> {
             partitions: &all,
         };
         let overtaken = &mut self.memory.overtaken;
-        topics::advance(cx, name, mirror, view, &progress, status, overtaken).await?;
+        topics::advance(cx, name, mirror, view, progress, status, overtaken).await?;
         self.settings.sync(cx, name, mirror, source, &listing).await;
+        let (version, last_cut_at) = (image.mirror_cut(name).version, self.cut_at);
+        if std::mem::replace(&mut self.version, version) != version {
+            (self.candidate, self.independent) = (None, None);
+        }
         if may_cut {
-            self.cut(
-                source,
-                image.mirror_cut(name).version,
-                &all,
-                asked_at,
-                &progress,
-            )
-            .await?;
+            self.cut(source, &all, &copy).await?;
         }
         let image = cx.broker.image();
         let moved = self.memory.groups.sync(cx, name, &image, &all).await;
@@ -161,6 +167,9 @@ impl Runner<'_> {
             self.moved_at = Instant::now();
         }
         self.last_group = moved?.or(self.last_group.take());
+        if self.cut_at == last_cut_at {
+            self.cut_independent(view, &copy).await?;
+        }
         let Some(mode) = mode else { return Ok(()) };
         let is_quiet = self.cut_at.is_some_and(|at| at >= self.moved_at + QUIET);
         status.waiting_for = open
@@ -179,7 +188,7 @@ impl Runner<'_> {
         if status.waiting_for.is_some() {
             return Ok(());
         }
-        for subject in self.comparisons.due(&image, &all, &progress)? {
+        for subject in self.comparisons.due(&image, &all, progress)? {
             status.waiting_for = Some(format!("the comparison of {}", subject.partition));
             self.publish(status.clone(), Ok(()));
             self.comparisons.compare(cx, source, &subject).await?;
@@ -210,19 +219,16 @@ impl Runner<'_> {
     async fn cut(
         &mut self,
         source: &Source,
-        version: u64,
         all: &Partitions,
-        asked_at: Instant,
-        progress: &BTreeMap<PartitionId, Progress>,
+        copy: &Snapshot,
     ) -> Result<(), MirrorError> {
-        let mut next = version;
         if let Some((at, candidate)) = self
             .candidate
             .take()
-            .filter(|(_, candidate)| candidate.fits(version, all))
+            .filter(|(_, candidate)| candidate.fits(all))
         {
             match candidate
-                .commit(self.cx, self.name, self.mirror, asked_at, progress)
+                .commit(self.cx, self.name, self.mirror, self.version, copy)
                 .await?
             {
                 Verdict::Waiting => {
@@ -230,23 +236,45 @@ impl Runner<'_> {
                     return Ok(());
                 }
                 Verdict::Useless => {}
-                Verdict::Committed => {
-                    // A version beyond the next is of other topics, and refuses the next candidate.
-                    next = self
-                        .cx
-                        .broker
-                        .image()
-                        .mirror_cut(self.name)
-                        .version
-                        .min(version + 1);
-                    (self.cut_at, self.memory.confirmed) = (Some(at), Some((next, candidate.time)));
+                Verdict::Committed { version } => {
+                    (self.version, self.independent) = (version, None);
+                    (self.cut_at, self.memory.confirmed) =
+                        (Some(at), Some((version, candidate.time)));
                 }
             }
         }
-        self.candidate = Some((
-            Instant::now(),
-            Candidate::read(self.cx, source, next, all).await?,
-        ));
+        self.candidate = Some((Instant::now(), Candidate::read(self.cx, source, all).await?));
+        Ok(())
+    }
+
+    /// Moves the partitions without transactions. The time of the cut stays that of the others.
+    async fn cut_independent(
+        &mut self,
+        view: topics::SourceView<'_>,
+        copy: &Snapshot,
+    ) -> Result<(), MirrorError> {
+        let (cx, name, image) = (self.cx, self.name, self.cx.broker.image());
+        let (replaces, time) = (self.version, image.mirror_cut(name).time);
+        if time.is_none() {
+            return Ok(());
+        }
+        let independent = self
+            .independent
+            .get_or_insert_with(|| Independent::new(&image, self.memory.groups.state()));
+        let bounds = independent.advance(cx, name, view, copy).await?;
+        if !bounds.is_empty() {
+            cx.change(
+                name,
+                self.mirror,
+                MirrorChange::Cut {
+                    replaces,
+                    time,
+                    bounds,
+                },
+            )
+            .await?;
+            self.version += 1;
+        }
         Ok(())
     }
 
