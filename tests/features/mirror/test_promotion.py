@@ -368,3 +368,4 @@ def test_a_stuck_topic_holds_back_only_partitions_with_transactions(source: Site
     assert plain.at(here).keys()[:2000] == keys[:2000]
     early.at(here).wait_stable()
     assert early.at(here).read() == late.at(here).read() == []
+    assert {it["topic"] for it in here.operator.json("stray list")} >= {early.topic, late.topic}

@@ -173,6 +173,14 @@ impl Replica {
         }
     }
 
+    /// Notes that the work for [`Effect::FitLog`] goes on in the background, so that it is not overdue.
+    /// The next tick requests it again.
+    pub fn on_fit_in_progress(&mut self, now: MonotonicMs) {
+        if let Role::Preparing(preparation) = &mut self.role {
+            preparation.since = now;
+        }
+    }
+
     fn next_fit(&self, assignment: &Assignment, epochs: &[EpochStart]) -> Option<Fit> {
         let role = if assignment.leader != Some(self.local) {
             NextRole::Follower

@@ -119,6 +119,24 @@ impl Divergence {
         Removal::after(delay_ms)
     }
 
+    /// Copies the records that a promotion cuts off, from `offset` on. Returns whether they may be
+    /// removed. They may if the copy fails, because the operator has accepted their loss, and only their
+    /// removal may free the disk.
+    pub(super) fn prepare_cut(&mut self, cx: Context<'_>, offset: Offset) -> bool {
+        let finished = self.tail_copy.as_ref().and_then(|copy| copy.result.get());
+        let Some(Err(error)) = finished else {
+            return self.set_aside(cx, offset, StrayKind::Truncated).is_none();
+        };
+        let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());
+        error!(%topic, %partition, %offset, %error, "removing the records beyond a mirror's cut without a copy");
+        let message = format!(
+            "broker {broker_id} removed {topic}-{partition} from offset {offset} on for a promotion, and could not keep a copy: {error}"
+        );
+        strays::record_event(cx.env, cx.log, StrayKind::PossibleLoss, message);
+        self.tail_copy = None;
+        true
+    }
+
     fn judge_tail(&self, cx: Context<'_>, frame: &FrameInput, from: Offset) -> Verdict {
         let marks = cx.replica.marks();
         let tail = Tail {
@@ -311,7 +329,7 @@ fn report_set_aside(cx: Context<'_>, copy: &TailCopy, directory: &str) {
     let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());
     let (first, last) = (copy.offsets.start, copy.offsets.end.get() - 1);
     warn!(%topic, %partition, %first, last, directory, kind = copy.kind.name(),
-        "leader lacks records that may have been acknowledged: kept them, see `ottla stray list`");
+        "truncating records that may have been acknowledged: kept them, see `ottla stray list`");
     let message = format!(
         "broker {broker_id} truncated offsets {first} to {last} of {topic}-{partition}, \
          which may have been acknowledged, and keeps them as a stray"

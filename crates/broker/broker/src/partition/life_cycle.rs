@@ -251,7 +251,13 @@ impl Partition {
             return;
         }
         match fit {
-            Fit::Truncate { to } => self.truncate(env, now, to),
+            Fit::Truncate { to } => {
+                let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
+                if !self.divergence.prepare_cut(cx, to) {
+                    return self.replica.on_fit_in_progress(now.at);
+                }
+                self.truncate(env, now, to);
+            }
             Fit::RestartAt { offset } => {
                 if offset == self.metadata.log_bounds(&self.settings).bucket_end {
                     let (topic, partition) = self.log.name();

@@ -182,6 +182,11 @@ fn next_offset_after_a_stall(rig: &mut Rig, records: &[ottla_metadata::Record]) 
     );
     rig.parts.disks[0].space.set_stalled(false);
     rig.tick(1);
+    // Records that are cut off are copied first.
+    while let Some(job) = rig.parts.disks[0].io_pool.take() {
+        job();
+    }
+    rig.tick(1);
     let request = rig.produce([batch(id(1, 0), (8, 0))]);
     rig.settle();
     offsets(request)
@@ -228,6 +233,7 @@ fn p65_a_promoted_leader_cuts_its_log_before_it_serves() {
     }));
     let records = topic(1, "t", 1, &later.try_into().unwrap());
     assert_eq!(next_offset_after_a_stall(&mut rig, &records), [1]);
+    assert_eq!(rig.parts.disks[0].log_dir.stray_count(), 1);
 }
 
 #[test]
