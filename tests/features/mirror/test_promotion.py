@@ -369,3 +369,16 @@ def test_a_stuck_topic_holds_back_only_partitions_with_transactions(source: Site
     early.at(here).wait_stable()
     assert early.at(here).read() == late.at(here).read() == []
     assert {it["topic"] for it in here.operator.json("stray list")} >= {early.topic, late.topic}
+
+
+def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Site, here: Site) -> None:
+    topic, scratch, group, producer = Topic(source), Topic(source), unique("queue"), Producer(source, V2).start()
+    mirror = Mirror(source, here, topic, scratch).wait()
+    here.operator.run(f"config set group/{group} share.auto.offset.reset=earliest")
+    _hold_cut(mirror, scratch)
+    topic.fill(5, "lost", producer)
+    producer.commit()
+    consume(here, "share", group, topic.topic, 5)
+    mirror.promote("--force")
+    topic.at(here).append(*(values := [f"new{it}" for it in range(10)]))
+    assert consume(here, "share", group, topic.topic, 1) == values

@@ -68,7 +68,7 @@ pub use request::{
 };
 pub use source_state::{OffsetKey, ReplayError, SourceState, StateTopic};
 pub use subscription::subscribed_topics;
-pub use topics::Topics;
+pub use topics::{LogCut, Topics};
 
 #[cfg(test)]
 mod scenarios;

@@ -1,6 +1,6 @@
 //! The group coordinator's view of the cluster metadata.
 
-use ottla_types::{PartitionIndex, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
 /// The group coordinator's view of the cluster's topics.
 pub trait Topics {
@@ -20,8 +20,22 @@ pub trait Topics {
     fn is_retained(&self, _topic_id: TopicId) -> bool {
         false
     }
+    /// Returns whether the promotion of a mirror has cut a log between two of its leader epochs.
+    fn cut_between(&self, _id: PartitionId, _earlier: LeaderEpoch, _later: LeaderEpoch) -> LogCut {
+        LogCut::None
+    }
     /// Returns the partition's previous topic id if its log was imported from a stray directory.
     fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
         None
     }
+}
+
+/// The result of [`Topics::cut_between`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogCut {
+    None,
+    /// The offsets from this one on have other records now.
+    At(Offset),
+    /// The partition is mirrored, and this broker's metadata lacks the later epoch.
+    Unknown,
 }

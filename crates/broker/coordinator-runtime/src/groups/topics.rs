@@ -1,8 +1,8 @@
 //! Resolves the group coordinator's topic lookups against the metadata image.
 
-use ottla_coordinator::Topics;
+use ottla_coordinator::{LogCut, Topics};
 use ottla_metadata::Image;
-use ottla_types::{PartitionIndex, TopicId};
+use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex, TopicId};
 
 pub(super) struct ImageTopics<'a>(pub(super) &'a Image);
 
@@ -17,6 +17,22 @@ impl Topics for ImageTopics<'_> {
 
     fn is_retained(&self, topic_id: TopicId) -> bool {
         self.0.retained_topics.contains_key(&topic_id)
+    }
+
+    fn cut_between(&self, id: PartitionId, earlier: LeaderEpoch, later: LeaderEpoch) -> LogCut {
+        // No copy is led in epoch 0, which marks offsets that were imported or reset.
+        let Some(record) = self.0.partition(id).filter(|_| earlier > LeaderEpoch::ZERO) else {
+            return LogCut::None;
+        };
+        match &record.inherited().promotion {
+            Some(promotion) if (earlier..later).contains(&promotion.last_epoch) => {
+                LogCut::At(promotion.bounds.end)
+            }
+            None if later > record.leader_epoch() && self.0.mirror_bounds(id).is_some() => {
+                LogCut::Unknown
+            }
+            Some(_) | None => LogCut::None,
+        }
     }
 
     fn former_topic_id(&self, name: &str, partition: PartitionIndex) -> Option<TopicId> {

@@ -6,9 +6,12 @@ use bytes::Bytes;
 
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
-use crate::Topics;
+use crate::{LogCut, Topics};
 
-use super::state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult};
+use super::{
+    mirrored::MirroredShare,
+    state::{ShareRecord, ShareState, StateEpoch, SyncItem, SyncResult},
+};
 
 /// The committed share partitions of one group.
 pub(crate) type Committed = BTreeMap<PartitionId, ShareState>;
@@ -105,10 +108,19 @@ impl ShareWrite<'_> {
             (SyncItem::Load(leader_epoch, _), Some(current))
                 if leader_epoch >= current.leader_epoch =>
             {
-                ShareState {
+                let mut next = ShareState {
                     leader_epoch,
                     ..current.clone()
+                };
+                match topics.cut_between(id, current.leader_epoch, leader_epoch) {
+                    LogCut::None => {}
+                    LogCut::At(end) => {
+                        (next.start_offset, next.runs) =
+                            MirroredShare::from(current.clone()).up_to(end)
+                    }
+                    LogCut::Unknown => return SyncResult::Fenced,
                 }
+                next
             }
             (SyncItem::Store(state), Some(current))
                 if (state.state_epoch, state.leader_epoch)
