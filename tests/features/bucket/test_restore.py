@@ -80,7 +80,8 @@ def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
     until("the registry", lambda: registry.error(f"GET /schemas/ids/{schema}") is None)
     assert state(site) == before
     assert (topic.at(site).keys(), GroupOffset(topic.at(site), group.group).stable()) == (keys[10:], 42)
-    assert registry.register("payments-value", rest.record(amount="long")) > schema
+    assert (first := registry.register("payments-value", rest.record(amount="long"))) > schema + 100_000
+    assert registry.register("refunds-value", rest.record(refund="long")) == first + 1
 
 
 def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(rig: Rig) -> None:

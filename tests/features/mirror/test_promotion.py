@@ -382,3 +382,17 @@ def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Sit
     mirror.promote("--force")
     topic.at(here).append(*(values := [f"new{it}" for it in range(10)]))
     assert consume(here, "share", group, topic.topic, 1) == values
+
+
+def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_again(start: Start) -> None:
+    source, here = start(extra=REGISTRY, brokers=1), start(extra=REGISTRY)
+    theirs, own, scratch = rest.nodes(source.cluster)[1], rest.nodes(here.cluster), Topic(source)
+    theirs.register("first-value", rest.record(first="long"))
+    assert Producer(source, V1).start().add_partition(Topic(source, topic=rest.TOPIC)) == Code.NONE
+    _hold_cut(mirror := Mirror(source, here).wait(), scratch)
+    lost = theirs.register("price-value", rest.record(price="long"))
+    until("the schema", lambda: own[2].error(f"GET /schemas/ids/{lost}") is None)
+    mirror.promote("--force")
+    own[1]("PUT /mode?force=true", {"mode": "READWRITE"})
+    assert own[1].register("weight-value", rest.record(weight="long")) != lost
+    assert [it("GET /subjects") for it in own.values()] == [["first-value", "weight-value"]] * 3

@@ -67,6 +67,10 @@ impl Host for BrokerHost {
         (is_complete || configured.is_some()).then_some(configured)
     }
 
+    fn restore_id(&self) -> Option<i64> {
+        Some(self.broker.image().restored?.first_producer_id.get())
+    }
+
     fn cluster_id(&self) -> Option<String> {
         self.broker.image().cluster_id.clone()
     }

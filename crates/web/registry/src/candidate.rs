@@ -278,7 +278,7 @@ impl<'a> Candidate<'a> {
             .map(|other| other.id);
         let id = id
             .or(known)
-            .or(state.id_max(context).checked_add(1))
+            .or_else(|| state.new_id(context))
             .ok_or_else(exhausted)?;
         Ok(Version {
             subject: subject.into(),

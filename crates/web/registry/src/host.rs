@@ -20,6 +20,9 @@ pub trait Host: Send + Sync {
     /// the brokers of a new cluster are still registering.
     fn replication_factor(&self) -> Option<Option<i16>>;
     fn cluster_id(&self) -> Option<String>;
+
+    /// Returns a number that is unique to the restore that this cluster came from, if it did.
+    fn restore_id(&self) -> Option<i64>;
 }
 
 /// The node cannot confirm that its metadata is current.

@@ -26,6 +26,7 @@ mod snapshot;
 mod state;
 mod store;
 mod subject;
+mod timeline;
 mod validator;
 
 pub use api::router;

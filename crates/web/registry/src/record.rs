@@ -3,11 +3,13 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::content::Version;
+use crate::{content::Version, timeline::Timeline};
 
 /// The subject of the NOOP record that preserves a context's highest id when its schemas are
 /// permanently deleted. Other registries ignore NOOP records.
 const ID_MAX_SUBJECT: &str = "__ottla_max_id";
+/// The subject of the NOOP record that says in which timeline a context has last skipped ids.
+const TIMELINE_SUBJECT: &str = "__ottla_timeline";
 
 /// A record key. Compaction compares bytes, so the fields are in Confluent's order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -90,6 +92,14 @@ impl Record {
             key: Key::new(KeyType::Schema, &version.subject, Some(version.version)),
             value: Value::Null,
         }
+    }
+
+    pub(crate) fn skipped_ids(context: &str, timeline: Timeline) -> Record {
+        Record::new(
+            KeyType::Noop,
+            &format!("{context}{TIMELINE_SUBJECT}"),
+            json!({"timeline": timeline}),
+        )
     }
 
     pub(crate) fn id_max(context: &str, id: i32) -> Record {

@@ -19,6 +19,7 @@ use crate::{
     record::{Key, KeyType, Record},
     settings::{self, Mode},
     subject::{context_of, qualify},
+    timeline::{self, Position, Timeline},
 };
 pub(crate) use charges::Charges;
 
@@ -28,6 +29,9 @@ pub(crate) struct State {
     pub(crate) topic_id: Option<TopicId>,
     /// The offset of the next record.
     pub(crate) position: i64,
+    pub(crate) last_record: Option<Position>,
+    /// The timeline in which the topic was read.
+    pub(crate) timeline: Timeline,
     /// The offset of the last record, if another registry wrote it.
     pub(crate) foreign_offset: Option<i64>,
     pub(crate) skipped_records: u64,
@@ -40,6 +44,8 @@ pub(crate) struct State {
     pub(crate) modes: HashMap<String, Mode>,
     index: BTreeMap<IndexKey, Arc<Version>>,
     id_max: HashMap<String, i32>,
+    /// The last timeline for which each context has skipped ids.
+    skipped_in: HashMap<String, Timeline>,
     /// Other registries' encodings of a key, which compaction treats as different keys.
     key_variants: HashMap<Key, Vec<Vec<u8>>>,
 }
@@ -133,6 +139,22 @@ impl State {
     /// Returns the highest id that was ever assigned in a context.
     pub(crate) fn id_max(&self, context: &str) -> i32 {
         self.id_max.get(context).copied().unwrap_or(0)
+    }
+
+    /// Returns an id that no schema of a context has had, or `None` if none is left.
+    pub(crate) fn new_id(&self, context: &str) -> Option<i32> {
+        let next = self.id_max(context).checked_add(1)?;
+        let skipped = if self.must_skip_ids(context) {
+            timeline::skipped_ids()
+        } else {
+            0
+        };
+        Some(next + skipped.min((i32::MAX - next) / 2))
+    }
+
+    /// Returns whether the ids after a context's highest may be those of lost schemas.
+    pub(crate) fn must_skip_ids(&self, context: &str) -> bool {
+        self.skipped_in.get(context).copied().unwrap_or_default() != self.timeline
     }
 
     /// Returns a config of the subject, else of its context, else the global one, else null.
@@ -242,6 +264,10 @@ impl State {
             }
             (KeyType::Noop, Some(fields)) => {
                 self.reserve_id(&subject, field(&fields, "maxId").unwrap_or(0));
+                if let Some(timeline) = field(&fields, "timeline") {
+                    self.skipped_in
+                        .insert(context_of(&subject).to_owned(), timeline);
+                }
             }
         }
         Ok(())

@@ -43,9 +43,12 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     let owner = call.request.caller.tenant();
     let version = candidate.into_version([id, number], owner, &|subject| call.can_see(subject))?;
     call.state.charges.check(owner, version.bytes())?;
-    Ok(call
-        .describe(&version)?
-        .after(vec![Record::schema(&version, false)]))
+    let (context, mut records) = (split(call.subject).0, vec![Record::schema(&version, false)]);
+    let has_new_id = id.is_none() && version.id > call.state.id_max(context);
+    if has_new_id && call.state.must_skip_ids(context) {
+        records.push(Record::skipped_ids(context, call.state.timeline));
+    }
+    Ok(call.describe(&version)?.after(records))
 }
 
 pub(super) fn look_up(call: &Call<'_>) -> Result<Reply> {

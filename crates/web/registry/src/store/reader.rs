@@ -15,6 +15,7 @@ use super::topic::{Topic, is_ours, owner};
 use crate::{
     error::{Code, Result},
     state::State,
+    timeline::{Position, Timeline},
 };
 
 /// Maximum size of the records that are applied in place, under the lock.
@@ -45,31 +46,59 @@ impl Reader {
     ) {
         // After a panic the state may have half of a change, so the first refresh loads it again.
         self.publish(Arc::default());
-        let mut waiters = Vec::new();
+        let (mut waiters, mut leader_epoch) = (Vec::new(), None);
         while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {
-            let result = self.refresh().await;
+            let result = self.refresh(&mut leader_epoch).await;
             for waiter in waiters.drain(..) {
                 let _ = waiter.send(result.clone());
             }
         }
     }
 
-    async fn refresh(&self) -> Result<()> {
+    /// `leader_epoch` is the last in which the log was known to have the records of the state.
+    async fn refresh(&self, leader_epoch: &mut Option<i32>) -> Result<()> {
         let Some(topic_id) = self.topic.id().await? else {
             self.publish(Arc::default());
             return Ok(());
         };
-        let end = self.topic.end_offset().await?;
-        if self.state().topic_id != Some(topic_id) || self.state().position > end {
-            return self.load(topic_id, end).await;
+        let end = self.topic.end().await?;
+        let timeline = Timeline::new(self.topic.host.restore_id(), end.leader_epoch);
+        let may_continue = (self.state().topic_id, self.state().timeline)
+            == (Some(topic_id), timeline)
+            && self.state().position <= end.offset;
+        if may_continue
+            && (*leader_epoch == end.leader_epoch || self.has_last_record(*leader_epoch).await?)
+        {
+            self.catch_up(topic_id, timeline, end.offset).await?;
+        } else {
+            self.load(topic_id, timeline, end.offset).await?;
         }
+        *leader_epoch = end.leader_epoch;
+        Ok(())
+    }
+
+    /// Returns whether a new leader has all records of the state, which the leader of `known_epoch` had. A
+    /// forced promotion removes some, and others may have their offsets by now.
+    async fn has_last_record(&self, known_epoch: Option<i32>) -> Result<bool> {
+        let Some(last) = self
+            .state()
+            .last_record
+            .filter(|last| last.leader_epoch <= known_epoch)
+        else {
+            return Ok(false);
+        };
+        let (records, _) = self.read(last.offset).await?;
+        Ok(records.first().map(Position::of) == Some(last))
+    }
+
+    async fn catch_up(&self, topic_id: TopicId, timeline: Timeline, end: i64) -> Result<()> {
         // Large changes go to a copy, which is published when it is complete.
         let (mut copy, mut position) = (None, self.state().position);
         while position < end {
             let (records, next) = self.read(position).await?;
             if has_gap(&records, position..next) {
                 // Compaction or DeleteRecords has overtaken this node, and may have removed tombstones that it needs.
-                return self.load(topic_id, end).await;
+                return self.load(topic_id, timeline, end).await;
             }
             if copy.is_some() || !self.apply_in_place(topic_id, &records, next) {
                 copy =
@@ -83,15 +112,16 @@ impl Reader {
         Ok(())
     }
 
-    async fn load(&self, topic_id: TopicId, mut end: i64) -> Result<()> {
+    async fn load(&self, topic_id: TopicId, timeline: Timeline, mut end: i64) -> Result<()> {
         let mut state = Arc::new(State::default());
         Arc::make_mut(&mut state).topic_id = Some(topic_id);
+        Arc::make_mut(&mut state).timeline = timeline;
         Arc::make_mut(&mut state).position = self.topic.start_offset().await?;
         while state.position < end {
             let (records, next) = self.read(state.position).await?;
             if has_gap(&records, state.position..next) {
                 // Compaction may have dropped a record in favour of one beyond `end`.
-                end = self.topic.end_offset().await?;
+                end = self.topic.end().await?.offset;
             }
             state = apply_to_copy(state, records, next).await?;
         }
@@ -182,6 +212,7 @@ fn apply(state: &mut State, records: &[ConsumerRecord], next: i64) {
             );
         }
         state.foreign_offset = foreign.then_some(last.offset);
+        state.last_record = Some(Position::of(last));
     }
     state.position = next;
 }

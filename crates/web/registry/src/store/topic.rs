@@ -16,6 +16,7 @@ use ottla_client::{
 use crate::{
     error::{Code, Result},
     host::Host,
+    timeline::Position,
 };
 
 /// Timeout of an operation on the topic, including retries.
@@ -75,16 +76,17 @@ impl Topic {
         }
     }
 
-    /// Returns the end of the committed records. The leader confirms its leadership first (P-42).
-    pub(super) async fn end_offset(&self) -> Result<i64> {
+    /// Returns the end of the committed records, in the current epoch.
+    /// The leader confirms its leadership first (P-42).
+    pub(super) async fn end(&self) -> Result<Position> {
         self.offset(OffsetSpec::Latest).await
     }
 
     pub(super) async fn start_offset(&self) -> Result<i64> {
-        self.offset(OffsetSpec::Earliest).await
+        Ok(self.offset(OffsetSpec::Earliest).await?.offset)
     }
 
-    async fn offset(&self, spec: OffsetSpec) -> Result<i64> {
+    async fn offset(&self, spec: OffsetSpec) -> Result<Position> {
         let wanted = [(self.partition.clone(), spec)].into();
         let mut found = self
             .admin()?
@@ -93,7 +95,12 @@ impl Topic {
         let offset = found
             .remove(&self.partition)
             .transpose()?
-            .and_then(|listed| listed.offset);
+            .and_then(|listed| {
+                Some(Position {
+                    offset: listed.offset?,
+                    leader_epoch: listed.leader_epoch,
+                })
+            });
         offset.ok_or_else(|| Code::Store.with("The schema registry's topic has no offsets."))
     }
 

@@ -1,0 +1,51 @@
+//! Notices that the registry's topic has gone back in time, so that no id gets a second meaning (P-64).
+//!
+//! Clients keep the ids of the schemas that were lost. So the first new id of each context in a new
+//! timeline is far beyond the highest known one, and a record notes that this was done.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use ottla_client::ConsumerRecord;
+
+/// A restore, a mirror and a quorum recovery each skip at least this many leader epochs.
+const SKIPPED_EPOCHS: i32 = 1_000_000;
+const SKIPPED_IDS_MIN: i32 = 100_000;
+
+/// A stretch of the topic's history in which it has lost no records. The default is the first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Timeline {
+    /// Leader epochs do not show a restore from before the topic was created.
+    restore_id: Option<i64>,
+    epoch_skips: i32,
+}
+
+impl Timeline {
+    pub(crate) fn new(restore_id: Option<i64>, leader_epoch: Option<i32>) -> Timeline {
+        Timeline {
+            restore_id,
+            epoch_skips: leader_epoch.unwrap_or(0) / SKIPPED_EPOCHS,
+        }
+    }
+}
+
+/// Returns how many ids a new timeline skips. It is random, because a point can be restored twice.
+pub(crate) fn skipped_ids() -> i32 {
+    SKIPPED_IDS_MIN + 16 * i32::from(Uuid::new_v4().as_fields().1)
+}
+
+/// An offset with its leader epoch, which together identify a record (KIP-320).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) offset: i64,
+    pub(crate) leader_epoch: Option<i32>,
+}
+
+impl Position {
+    pub(crate) fn of(record: &ConsumerRecord) -> Position {
+        Position {
+            offset: record.offset,
+            leader_epoch: record.leader_epoch,
+        }
+    }
+}
