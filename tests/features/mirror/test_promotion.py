@@ -388,7 +388,7 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
     source, here = start(extra=REGISTRY, brokers=1), start(extra=REGISTRY)
     theirs, own, scratch = rest.nodes(source.cluster)[1], rest.nodes(here.cluster), Topic(source)
     theirs.register("first-value", rest.record(first="long"))
-    assert Producer(source, V1).start().add_partition(Topic(source, topic=rest.TOPIC)) == Code.NONE
+    assert Producer(source, V1).start().add_partitions(rest.TOPIC) == [Code.NONE]
     _hold_cut(mirror := Mirror(source, here).wait(), scratch)
     lost = theirs.register("price-value", rest.record(price="long"))
     until("the schema", lambda: own[2].error(f"GET /schemas/ids/{lost}") is None)
@@ -396,3 +396,14 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
     own[1]("PUT /mode?force=true", {"mode": "READWRITE"})
     assert own[1].register("weight-value", rest.record(weight="long")) != lost
     assert [it("GET /subjects") for it in own.values()] == [["first-value", "weight-value"]] * 3
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_promoted: bool) -> None:
+    source, here = start(brokers=1), start(brokers=1)
+    source.operator.run("quota set --user alice consumer_byte_rate=5000000")
+    first, second = (Mirror(source, here, Topic(source)).wait() for _ in range(2))
+    if is_promoted:
+        second.promote("--force")
+    first.run("delete", "--yes")
+    assert here.operator.json("quota list") == source.operator.json("quota list")

@@ -135,6 +135,7 @@ impl Draft<'_> {
                     self.require_cut(name)?;
                 }
                 mirror.promoted = self.promote(name, committed);
+                self.release_shared_settings(&mirror);
                 (mirror.state, mirror.copied) = (MirrorState::Promoted, Default::default());
                 self.advance_counters(*producer_id, &[]);
                 self.skip_producer_ids(mirror.id);
@@ -192,10 +193,44 @@ impl Draft<'_> {
                 None => self.emit(Record::RemoveTopic { topic_id }),
             }
         }
+        if let Some((heir_name, mut heir)) = self.mirrors_sharing_access(&mirror).pop() {
+            heir.copied
+                .extend(mirror.copied.extract_if(.., |key, _| is_access(key)));
+            self.store_mirror(&heir_name, heir);
+        }
         let removals = Vec::from_iter(mirror.copied.keys().map(|key| (key.clone(), None)));
         self.sync_settings(name, &mut mirror.copied, &removals);
         self.emit(Record::Mirror(name.to_owned(), None));
         Ok(())
+    }
+
+    /// Returns the other unpromoted mirrors that copy the same ACLs, quotas and users. Of each setting,
+    /// only the first to copy it has a record.
+    fn mirrors_sharing_access(&self, mirror: &Mirror) -> Vec<(String, Mirror)> {
+        let source = |mirror: &Mirror| {
+            mirror
+                .options
+                .cluster_id
+                .clone()
+                .filter(|_| !mirror.options.skips_access)
+        };
+        let others = self.image.mirrors.iter().filter(|(_, other)| {
+            other.id != mirror.id
+                && !is_promoted(other)
+                && source(other).is_some()
+                && source(other) == source(mirror)
+        });
+        others
+            .map(|(name, other)| (name.clone(), Mirror::clone(other)))
+            .collect()
+    }
+
+    /// Makes the ACLs, quotas and users of a promoted mirror's source this cluster's own.
+    fn release_shared_settings(&mut self, promoted: &Mirror) {
+        for (name, mut other) in self.mirrors_sharing_access(promoted) {
+            other.copied.retain(|key, _| !is_access(key));
+            self.store_mirror(&name, other);
+        }
     }
 
     fn holds_source_state(&self, topic_id: TopicId) -> bool {
@@ -454,6 +489,10 @@ impl Draft<'_> {
         self.end_copy(topic_id, &bounds, &BTreeSet::new());
         !self.holds_source_state(topic_id)
     }
+}
+
+fn is_access(setting: &Setting) -> bool {
+    !matches!(setting, Setting::Config(..))
 }
 
 fn is_promoted(mirror: &Mirror) -> bool {
