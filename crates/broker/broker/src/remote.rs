@@ -87,6 +87,18 @@ impl LedLog {
         lineage::last_record_epoch(&self.local_epochs, self.local_start, self.log_end_offset)
     }
 
+    /// Returns whether the local log continues a remote one with these epochs and this end.
+    pub fn continues(&self, epochs: &[EpochStart], end: Offset) -> bool {
+        let last_epoch = lineage::last_record_epoch(epochs, Offset::ZERO, end);
+        last_epoch.is_some()
+            && lineage::contains(
+                &self.local_epochs,
+                self.local_start..self.log_end_offset,
+                last_epoch,
+                end,
+            )
+    }
+
     /// Returns the leader epochs of a remote log that had `uploaded`, and gains the local `offsets`.
     pub fn epochs_after_upload(
         &self,

@@ -26,6 +26,8 @@ pub struct TopicSettings {
     /// The part that storage needs.
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
+    /// Whether this broker may write to a bucket.
+    pub(crate) has_bucket: bool,
     /// Whether leaders upload the records, for tiering or for the backup.
     pub is_uploaded: bool,
     /// Whether uploaded records leave the brokers by `local.retention.*`.
@@ -54,6 +56,7 @@ impl TopicSettings {
             && !config.remote_log_copy_disable
             && !image.internal_topics.contains_key(topic);
         TopicSettings {
+            has_bucket: remote.is_some(),
             is_uploaded: is_tiered
                 || remote.is_some_and(|remote| remote.backup_interval_ms.is_some()),
             is_tiered,

@@ -4,6 +4,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
+use ottla_bucket::BucketError;
 use ottla_records::batches;
 use ottla_replication::lineage::{self, EpochStart, Position};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -14,8 +15,8 @@ use crate::{
     view::View,
 };
 
-/// How long a request waits for manifests. Their downloads go on, so a retry finds them.
-const MANIFEST_WAIT: Duration = Duration::from_secs(2);
+/// How long a request waits for the bucket. Its downloads go on, so a retry finds them.
+const BUCKET_WAIT: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 1 << 20;
 
 impl BrokerHandle {
@@ -42,7 +43,12 @@ impl BrokerHandle {
             return Ok(Bytes::new());
         }
         if start < view.log_start_offset {
-            let chunk = self.read_remote(id, &view, start).await?;
+            let deadline = self.clock().instant() + BUCKET_WAIT;
+            let chunk = self
+                .clock()
+                .timeout_at(deadline, self.read_remote(id, &view, start))
+                .await;
+            let chunk = chunk.map_err(|_| FetchError::Storage)??;
             let bytes_below = |offset: Offset| {
                 let all = batches(&chunk.batches).map_while(Result::ok);
                 let below =
@@ -70,16 +76,20 @@ impl BrokerHandle {
         view: &View,
         epoch: LeaderEpoch,
     ) -> Option<Arc<[EpochStart]>> {
-        if !may_end_in_bucket(view, epoch) {
+        let source = may_end_in_bucket(view, epoch).then(|| self.remote_source(id, view));
+        let Some((bucket, log, tenant)) = source.flatten() else {
             return Some(Arc::clone(&view.epochs));
-        }
-        let (bucket, log, tenant) = self.remote_source(id, view)?;
+        };
         let (clock, manifest) = (self.clock(), Box::pin(bucket.manifest(id, &log, &tenant)));
-        let manifest = clock
-            .timeout_at(clock.instant() + MANIFEST_WAIT, manifest)
+        let manifest = match clock
+            .timeout_at(clock.instant() + BUCKET_WAIT, manifest)
             .await
             .ok()?
-            .ok()?;
+        {
+            // Those records are lost, which the health check reports. The local ones must stay readable.
+            Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => Arc::default(),
+            manifest => manifest.ok()?,
+        };
         let offsets = view.first_offset()..Offset::MAX;
         Some(
             lineage::join(

@@ -14,7 +14,7 @@ use crate::{
     context::{Context, MirrorError},
     member,
     protocol::Snapshot,
-    source::{Mark, Offsets, Partitions, Source},
+    source::{Mark, Offsets, Partitions, Source, holds_schemas},
 };
 
 const READINGS_MAX: usize = 12;
@@ -60,7 +60,7 @@ impl Candidate {
             let step = match StateTopic::named(&partition.topic) {
                 Some(StateTopic::Transactions) => &mut transactions,
                 Some(_) => &mut groups,
-                None if image.internal_topics.contains_key(&*partition.topic) => &mut last,
+                None if holds_schemas(&image, &partition.topic) => &mut last,
                 None => &mut records,
             };
             step.insert(*id, partition.clone());

@@ -4,7 +4,8 @@
 //! * A partition moves only if the source's transaction log has not named it since the last whole cut,
 //!   as of a time at which the copy already had the records. So no transaction is split.
 //! * The schemas move at least as far as they were at that time.
-//! * Groups and log starts wait for a whole cut, so no consumer is ahead of what it has produced.
+//! * Groups, log starts and other compacted topics wait for a whole cut. Applications keep their
+//!   positions there, which must not be ahead of what they have produced.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::{
     groups::partitions_of,
     member,
     protocol::Snapshot,
-    source::{Mark, Offsets, Partitions, is_data},
+    source::{Mark, Offsets, Partitions, holds_schemas, is_data},
     topics::SourceView,
 };
 
@@ -141,6 +142,15 @@ impl Independent {
             self.searched.insert(id, end.max(start));
         }
         let mut ends = step.copied;
+        ends.retain(|id, _| {
+            all.get(id).is_some_and(|partition| {
+                cx.broker
+                    .topic_settings(image, &partition.topic)
+                    .log
+                    .compaction
+                    .is_none()
+            })
+        });
         ends.extend(&schemas);
         ends.retain(|id, end| {
             holds_records(id)
@@ -162,7 +172,7 @@ impl Independent {
 fn dependencies(image: &Image, view: SourceView<'_>) -> Option<Partitions> {
     let is_needed = |name: &str| match StateTopic::named(name) {
         Some(topic) => topic == StateTopic::Transactions,
-        None => image.internal_topics.contains_key(name),
+        None => holds_schemas(image, name),
     };
     let mut copies = view.partitions.clone();
     copies.retain(|_, partition| is_needed(&partition.topic));

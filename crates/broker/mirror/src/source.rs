@@ -236,3 +236,9 @@ pub(crate) fn partitions(
 pub(crate) fn is_data(source_name: &str) -> bool {
     StateTopic::named(source_name).is_none()
 }
+
+/// Also knows the usual name, for a registry that runs outside the cluster.
+pub(crate) fn holds_schemas(image: &Image, source_name: &str) -> bool {
+    source_name == "_schemas"
+        || (is_data(source_name) && image.internal_topics.contains_key(source_name))
+}

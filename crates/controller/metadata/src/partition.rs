@@ -35,6 +35,7 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId};
 pub(crate) use context::{Context, Electable, TopicRules};
 pub(crate) use elect::Election;
 pub(crate) use event::Event;
+pub use event::MISSED_CHANGES_MAX;
 pub use inherited::Inherited;
 pub(crate) use inherited::{InheritEvent, Undelete};
 use leadership::Leadership;

@@ -167,6 +167,10 @@ impl Partition {
         if !self.metadata.inheritance.may_lack_markers() || self.replica.leader().is_none() {
             return true;
         }
+        // The bucket may have other records at these offsets.
+        if self.metadata.remote.blocks_clients() {
+            return false;
+        }
         let Some(OpenLog { log, epochs, .. }) = self.log.get_open() else {
             // An unwritten log has no open transaction.
             return self.log.is_unwritten();

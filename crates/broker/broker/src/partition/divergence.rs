@@ -18,7 +18,7 @@ use ottla_replication::{
     tail::{Elections, LeaderLog, Tail, Verdict},
 };
 use ottla_rpc::replication as rpc;
-use ottla_storage::{LogTail, SetAsideError};
+use ottla_storage::{DiskError, LogTail, ReadError, SetAsideError};
 use ottla_types::{LeaderEpoch, Offset, StrayKind};
 
 use super::{context::Context, strays};
@@ -120,11 +120,22 @@ impl Divergence {
     }
 
     /// Copies the records that a promotion cuts off, from `offset` on. Returns whether they may be
-    /// removed. They may if the copy fails, because the operator has accepted their loss, and only their
-    /// removal may free the disk.
+    /// removed. If they are corrupt or the disk has no room, they may without a copy: the operator has
+    /// accepted their loss, and waiting would not help.
     pub(super) fn prepare_cut(&mut self, cx: Context<'_>, offset: Offset) -> bool {
-        let finished = self.tail_copy.as_ref().and_then(|copy| copy.result.get());
-        let Some(Err(error)) = finished else {
+        let wanted = cx
+            .log
+            .get()
+            .map(|log| (log.generation(), LogTail::of(log, offset).offsets()));
+        let copy = self
+            .tail_copy
+            .as_ref()
+            .filter(|copy| Some((copy.generation, copy.offsets.clone())) == wanted);
+        let Some(Err(
+            error @ (SetAsideError::Disk(DiskError::NoSpace)
+            | SetAsideError::Read(ReadError::Corrupt { .. })),
+        )) = copy.and_then(|copy| copy.result.get())
+        else {
             return self.set_aside(cx, offset, StrayKind::Truncated).is_none();
         };
         let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());

@@ -49,7 +49,10 @@ impl Remote {
         settings: &TopicSettings,
         has_producers: bool,
     ) -> RemoteChange {
+        let may_block = has_producers && settings.has_bucket;
+        // A quorum recovery may also have lost the config that tiered the topic.
         let is_needed = settings.is_uploaded
+            || (may_block && log.may_be_outdated)
             || log.manifest.is_some()
             || log.start > replica.marks().log_start_offset;
         let continues = record.leader() == Some(local) && replica.leader().is_some();
@@ -57,7 +60,7 @@ impl Remote {
         let goes_further = marks.log_start_offset < log.end && log.end < marks.log_end_offset;
         let verification = if log.is_verified(record) {
             Verification::Done
-        } else if has_producers && settings.is_uploaded && (log.may_be_outdated || !goes_further) {
+        } else if may_block && (log.may_be_outdated || !goes_further) {
             Verification::Blocking
         } else {
             Verification::Pending

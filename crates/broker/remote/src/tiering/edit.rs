@@ -6,7 +6,7 @@ use tracing::warn;
 
 use ottla_broker::{Download, LedLog, Verification};
 use ottla_bucket::{Aborted, BucketError, DataWriter, Manifest, Segment, names};
-use ottla_metadata::{RemoteCommand, RemoteLog};
+use ottla_metadata::{MISSED_CHANGES_MAX, RemoteCommand, RemoteLog};
 use ottla_records::{Attributes, BatchHeader, batches, emptied_batch, end_transaction_marker};
 use ottla_types::Offset;
 
@@ -45,6 +45,20 @@ impl<'a> Edit<'a> {
         }
         let is_unusable = is_missing || matches!(loaded, Err(BucketError::Corrupt { .. }));
         let begins_again = is_unusable && base.start >= local.local_start;
+        let version = names::next_number(base.version, era, cx.broker.time().timestamp);
+        if is_unusable && !begins_again && is_blocking(local) {
+            // Waiting would not help. The loss is reported, and the clients get the local records.
+            let log = RemoteLog {
+                end: base.end.min(local.local_start),
+                version,
+                leader_epoch: local.leader_epoch,
+                may_be_outdated: false,
+                ..base
+            };
+            let replaces = base.version;
+            cx.change(RemoteCommand::Commit { id, replaces, log })
+                .await?;
+        }
         let mut edit = Edit {
             cx,
             local,
@@ -64,8 +78,7 @@ impl<'a> Edit<'a> {
                 ..base
             };
         }
-        edit.manifest.log.version =
-            names::next_number(base.version, era, cx.broker.time().timestamp);
+        edit.manifest.log.version = version;
         edit.manifest.log.leader_epoch = local.leader_epoch;
         let settings = cx.broker.topic_settings(&cx.broker.image(), &local.topic);
         edit.manifest.log.is_tiered = settings.config.remote_storage_enable
@@ -107,14 +120,19 @@ impl<'a> Edit<'a> {
 
     /// Has a leader that continues at the end of the bucket append the markers that were lost with the
     /// records after it. Otherwise each producer's next marker would decide its earlier transaction too.
-    /// Fails with a transient error until they are committed.
+    /// Fails with a transient error until they are committed, if the ISR is large enough for that.
     pub(super) async fn restore_markers(&self) -> Result<(), RemoteError> {
         let (broker, local, end) = (&self.cx.broker, self.local, self.base.end);
-        if !is_blocking(local) || local.local_start != end || self.manifest.later_markers.is_empty()
-        {
+        let goes_on_at_end = local.local_start == end
+            || (local.log_end_offset == end && local.continues(&self.manifest.epochs, end));
+        if !is_blocking(local) || !goes_on_at_end || self.manifest.later_markers.is_empty() {
             return Ok(());
         }
-        let now = broker.time().timestamp;
+        let (now, image) = (broker.time().timestamp, broker.image());
+        let can_commit = image.partition(local.id).is_none_or(|record| {
+            record.isr().len()
+                >= image.min_insync_replicas(&local.topic, record.replication_factor())
+        });
         let markers = self.manifest.later_markers.iter();
         let batches = markers
             .map(|(id, marker)| {
@@ -125,9 +143,11 @@ impl<'a> Edit<'a> {
             .download(local.id, Download::LostMarkers { end, batches })
             .await
         {
-            Ok(log_end) if end < log_end && log_end <= local.high_watermark => Ok(()),
+            Ok(log_end) if end < log_end && (log_end <= local.high_watermark || !can_commit) => {
+                Ok(())
+            }
             _ => Err(RemoteError::Interrupted(format!(
-                "{}-{} serves no client until enough replicas have its transaction markers",
+                "{}-{} serves no client until it has its lost transaction markers",
                 local.topic, local.id.partition
             ))),
         }
@@ -300,15 +320,17 @@ pub(super) async fn adopt_newer(
         )
         .await?;
     // Without uploads, only tiering explains why the local log lacks records that were not deleted.
-    if found.log.end < local.local_start || (local.remote.is_none() && !found.log.is_tiered) {
+    let settings = cx.broker.topic_settings(&cx.broker.image(), &local.topic);
+    let is_wanted = settings.is_uploaded
+        || base.manifest.is_some()
+        || (found.log.is_tiered && !settings.drops_history(&found.log));
+    if found.log.end < local.local_start || !is_wanted {
         return Ok(());
     }
     warn!(topic = %local.topic, partition = %id.partition, end = %found.log.end, "the bucket has a newer manifest than the metadata, adopting it");
-    // As in an election, a log from a later epoch wins.
-    let is_longer = found.log.end > local.log_end_offset
-        && Some(found.log.leader_epoch) >= local.last_local_epoch();
+    let is_continued = is_blocking(local) && may_continue(local, &found);
     (found.log.version, found.log.leader_epoch) = (newest.version + 1, local.leader_epoch);
-    if is_longer && is_blocking(local) {
+    if is_continued {
         let (replaces, log) = (base.version, found.log);
         cx.change(RemoteCommand::Adopt { id, replaces, log })
             .await?;
@@ -326,6 +348,17 @@ pub(super) async fn adopt_newer(
     edit.drop_foreign().await?;
     edit.commit().await?;
     Err(has_changed())
+}
+
+/// Returns whether the first leader after a quorum recovery goes on from a manifest as it is.
+fn may_continue(local: &LedLog, found: &Manifest) -> bool {
+    // Another recovery, from the wrong disks, has skipped as many epochs as this one.
+    let is_before_recovery =
+        local.leader_epoch.get() - found.log.leader_epoch.get() > MISSED_CHANGES_MAX / 2;
+    // As in an election, the log from the later epoch wins.
+    let is_longer = found.log.end > local.log_end_offset
+        && Some(found.log.leader_epoch) >= local.last_local_epoch();
+    is_before_recovery && (is_longer || local.continues(&found.epochs, found.log.end))
 }
 
 /// Returns the end of the last of `chunk`'s batches within `offsets`, and an empty batch that ends with

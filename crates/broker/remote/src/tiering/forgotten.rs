@@ -36,13 +36,7 @@ async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), Re
     }
     let (topics, mut result) = (BTreeSet::from_iter(cx.bucket.topics().await?), Ok(()));
     for log in logs {
-        let is_given_up = cx
-            .broker
-            .topic_settings(&image, &log.topic)
-            .config
-            .remote_log_delete_on_disable;
         if topics.contains(&log.id.topic_id)
-            && !is_given_up
             && let Err(error) = adopt_newer(cx, &log, &pointer(log.id)).await
         {
             result = result.and(Err(error));

@@ -194,8 +194,12 @@ impl Draft<'_> {
             }
         }
         if let Some((heir_name, mut heir)) = self.mirrors_sharing_access(&mirror).pop() {
-            heir.copied
-                .extend(mirror.copied.extract_if(.., |key, _| is_access(key)));
+            let (access, configs) = mirror
+                .copied
+                .into_iter()
+                .partition(|(key, _)| is_access(key));
+            mirror.copied = configs;
+            heir.copied.extend(access);
             self.store_mirror(&heir_name, heir);
         }
         let removals = Vec::from_iter(mirror.copied.keys().map(|key| (key.clone(), None)));
@@ -229,6 +233,7 @@ impl Draft<'_> {
     fn release_shared_settings(&mut self, promoted: &Mirror) {
         for (name, mut other) in self.mirrors_sharing_access(promoted) {
             other.copied.retain(|key, _| !is_access(key));
+            other.options.skips_access = true;
             self.store_mirror(&name, other);
         }
     }

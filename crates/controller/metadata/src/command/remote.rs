@@ -33,8 +33,8 @@ pub enum RemoteCommand {
         replaces: u64,
         log: RemoteLog,
     },
-    /// Like `Commit`, for a remote log that ends beyond its leader's. The leadership begins anew, at the
-    /// end of the remote log, which stays unverified.
+    /// Like `Commit`, for a remote log that a quorum recovery has lost. It stays unverified, and the
+    /// leadership begins anew, so that a shorter local log continues at its end.
     Adopt {
         id: PartitionId,
         replaces: u64,

@@ -14,7 +14,7 @@ use super::{PartitionRecord, comparison};
 
 /// The number of changes to one partition that the survivor of a quorum may have missed. Beyond
 /// that, starting brokers still report the epochs in their logs.
-const MISSED_CHANGES_MAX: i32 = 1_000_000;
+pub const MISSED_CHANGES_MAX: i32 = 1_000_000;
 
 /// Everything that can change a partition.
 pub(crate) enum Event<'a> {
