@@ -6,7 +6,7 @@ use bytes::Buf;
 use uuid::Uuid;
 
 use ottla_records::{BatchError, BatchHeader, decode_records, end_transaction};
-use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::{
     OffsetCommitValue, OffsetsRecord,
@@ -153,28 +153,6 @@ impl SourceState {
     pub fn mark_changed(&mut self) {
         self.changed_offsets.extend(self.offsets.keys().cloned());
         self.changed_shares.extend(self.shares.keys().cloned());
-    }
-
-    /// Marks the offsets and share partitions as changed that are beyond the given ends.
-    pub fn mark_beyond(
-        &mut self,
-        end_by_name: impl Fn(&str, PartitionIndex) -> Option<Offset>,
-        end_by_id: impl Fn(PartitionId) -> Option<Offset>,
-    ) {
-        for (key @ (_, topic, partition), (_, commit)) in &self.offsets {
-            if commit
-                .as_ref()
-                .zip(end_by_name(topic, *partition))
-                .is_some_and(|(commit, end)| commit.offset > end.get())
-            {
-                self.changed_offsets.insert(key.clone());
-            }
-        }
-        for (key @ (_, id), share) in &self.shares {
-            if end_by_id(*id).is_some_and(|end| share.end() > end) {
-                self.changed_shares.insert(key.clone());
-            }
-        }
     }
 
     pub fn offset(&self, key: &OffsetKey) -> Option<&OffsetCommitValue> {

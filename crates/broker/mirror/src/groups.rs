@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use ottla_coordinator::{
-    SourceState, StateTopic,
+    OffsetKey, SourceState, StateTopic,
     transaction::{ImportProducer, TxnMetadata},
 };
 use ottla_metadata::Image;
@@ -32,8 +32,15 @@ pub(crate) struct Groups {
     /// The copies that the source had in the last round. The others keep their groups' offsets.
     present: BTreeSet<TopicId>,
     skipped: BTreeMap<String, Skipped>,
-    /// The ends at which groups were held because they were further on the source.
-    held_at: Offsets,
+    /// The groups that were further on the source than the cut, with the end that they wait for.
+    held_offsets: BTreeMap<OffsetKey, Awaited>,
+    held_shares: BTreeMap<(String, PartitionId), Awaited>,
+}
+
+#[derive(Clone, Copy)]
+struct Awaited {
+    id: PartitionId,
+    end: Offset,
 }
 
 impl Groups {
@@ -128,38 +135,22 @@ impl Groups {
         Ok((committed, ids.max()))
     }
 
-    /// Has the groups imported again that were beyond an end which has moved since.
+    /// Has the groups imported again whose position the cut has reached.
     fn release_held(&mut self, image: &Image) {
-        let has_moved = |(id, end): &(PartitionId, Offset)| {
-            image
-                .mirror_bounds(*id)
-                .is_none_or(|bounds| bounds.end != *end)
-        };
-        let moved: Offsets;
-        (moved, self.held_at) = std::mem::take(&mut self.held_at)
-            .into_iter()
-            .partition(has_moved);
-        if moved.is_empty() {
-            return;
+        fn reached<K: Clone>(held: &BTreeMap<K, Awaited>, image: &Image) -> Vec<K> {
+            let reached = held.iter().filter(|(_, awaited)| {
+                image
+                    .mirror_bounds(awaited.id)
+                    .is_none_or(|bounds| bounds.end >= awaited.end)
+            });
+            reached.map(|(key, _)| key.clone()).collect()
         }
-        let by_source_id = image
-            .mirrored
-            .iter()
-            .filter(|(id, _)| self.topics.contains_key(id));
-        let by_source_id =
-            BTreeMap::from_iter(by_source_id.map(|(id, topic)| (topic.source_id, id)));
-        let end = |topic_id: Option<&TopicId>, partition| {
-            moved
-                .get(&PartitionId {
-                    topic_id: *topic_id?,
-                    partition,
-                })
-                .copied()
-        };
-        self.state.mark_beyond(
-            |name, partition| end(image.topic_ids.get(name), partition),
-            |id| end(by_source_id.get(&Some(id.topic_id)).copied(), id.partition),
-        );
+        self.state
+            .changed_offsets
+            .extend(reached(&self.held_offsets, image));
+        self.state
+            .changed_shares
+            .extend(reached(&self.held_shares, image));
     }
 
     fn require_all(&self) -> Result<(), MirrorError> {
@@ -271,6 +262,7 @@ impl Groups {
         };
         let mut groups = BTreeMap::<String, GroupImport>::new();
         for key @ (group_id, name, partition) in &self.state.changed_offsets {
+            self.held_offsets.remove(key);
             let Some(&(topic_id, source_id)) = by_name.get(name) else {
                 continue;
             };
@@ -280,14 +272,15 @@ impl Groups {
             // The offset may be of an earlier topic with this name.
             let value = (self.state.offset(key))
                 .filter(|commit| commit.topic_id.is_none() || commit.topic_id == source_id);
-            if value.is_some_and(|commit| commit.offset > end) {
-                self.held_at.insert(
+            if let Some(commit) = value.filter(|commit| commit.offset > end) {
+                let (id, end) = (
                     PartitionId {
                         topic_id,
                         partition: *partition,
                     },
-                    Offset::saturating(end),
+                    Offset::saturating(commit.offset),
                 );
+                self.held_offsets.insert(key.clone(), Awaited { id, end });
             }
             let offset = value.map(|commit| SourceOffset {
                 offset: commit.offset.min(end),
@@ -304,6 +297,7 @@ impl Groups {
             ));
         }
         for key @ (group_id, id) in &self.state.changed_shares {
+            self.held_shares.remove(key);
             let Some(&topic_id) = by_source_id.get(&Some(id.topic_id)) else {
                 continue;
             };
@@ -311,8 +305,12 @@ impl Groups {
                 continue;
             };
             let share = self.state.shares.get(key);
-            if share.is_some_and(|share| share.end() > end) {
-                self.held_at.insert(PartitionId { topic_id, ..*id }, end);
+            if let Some(end) = share
+                .map(|share| share.end())
+                .filter(|theirs| *theirs > end)
+            {
+                let id = PartitionId { topic_id, ..*id };
+                self.held_shares.insert(key.clone(), Awaited { id, end });
             }
             let share = share.map(|share| share.up_to(end));
             if share.is_none() && !self.present.contains(&topic_id) {

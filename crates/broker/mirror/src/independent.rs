@@ -172,7 +172,14 @@ impl Independent {
 fn dependencies(image: &Image, view: SourceView<'_>) -> Option<Partitions> {
     let is_needed = |name: &str| match StateTopic::named(name) {
         Some(topic) => topic == StateTopic::Transactions,
-        None => holds_schemas(image, name),
+        // Schemas are never copied if this cluster has its own.
+        None => {
+            holds_schemas(image, name)
+                && image
+                    .topic_ids
+                    .get(name)
+                    .is_none_or(|id| image.mirrored.contains_key(id))
+        }
     };
     let mut copies = view.partitions.clone();
     copies.retain(|_, partition| is_needed(&partition.topic));
