@@ -76,9 +76,10 @@ impl Tiering {
             all.retain(|id, progress| {
                 progress.is_running || logs.binary_search_by_key(id, |log| log.id).is_ok()
             });
-            let mut starts = Vec::new();
+            let (mut starts, mut erasure) = (Vec::new(), Ok(()));
             for log in logs {
                 let settings = cx.broker.topic_settings(&image, &log.topic);
+                erasure = erasure.and_then(|()| check_erasure(&log, &settings));
                 starts.extend(
                     retention::local_start(&log, &settings)
                         .map(|start| (log.id, log.leader_epoch, start)),
@@ -100,6 +101,7 @@ impl Tiering {
                     progress.is_running = true;
                 }
             }
+            cx.conclude("erasure", erasure);
             let attempts = all
                 .values()
                 .flat_map(|progress| [&progress.uploads, &progress.maintenance]);
@@ -194,7 +196,7 @@ impl Tiering {
             pass.run(cx, &mut edit).await?;
         }
         edit.commit().await?;
-        lost.map_or_else(|| check_erasure(&log, &settings), |error| Err(error.into()))
+        lost.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Uploads at most one segment. Returns whether there may be another.

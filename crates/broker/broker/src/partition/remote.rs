@@ -57,7 +57,10 @@ impl Remote {
             || log.start > replica.marks().log_start_offset;
         let continues = record.leader() == Some(local) && replica.leader().is_some();
         let marks = replica.marks();
-        let goes_further = marks.log_start_offset < log.end && log.end < marks.log_end_offset;
+        // Its lost markers do not count, until they are committed.
+        let goes_further = !(continues && self.blocks_clients())
+            && marks.log_start_offset < log.end
+            && log.end < marks.log_end_offset;
         let verification = if log.is_verified(record) {
             Verification::Done
         } else if may_block && (log.may_be_outdated || !goes_further) {

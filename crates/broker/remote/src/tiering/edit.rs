@@ -46,18 +46,8 @@ impl<'a> Edit<'a> {
         let is_unusable = is_missing || matches!(loaded, Err(BucketError::Corrupt { .. }));
         let begins_again = is_unusable && base.start >= local.local_start;
         let version = names::next_number(base.version, era, cx.broker.time().timestamp);
-        if is_unusable && !begins_again && is_blocking(local) {
-            // Waiting would not help. The loss is reported, and the clients get the local records.
-            let log = RemoteLog {
-                end: base.end.min(local.local_start),
-                version,
-                leader_epoch: local.leader_epoch,
-                may_be_outdated: false,
-                ..base
-            };
-            let replaces = base.version;
-            cx.change(RemoteCommand::Commit { id, replaces, log })
-                .await?;
+        if is_unusable && !begins_again {
+            serve_without_history(cx, local, version).await?;
         }
         let mut edit = Edit {
             cx,
@@ -104,6 +94,10 @@ impl<'a> Edit<'a> {
             producer_id: transaction.producer_id,
         });
         let aborted = Vec::from_iter(aborted);
+        // Their markers may have been deleted before their upload.
+        if self.base.start >= self.base.end {
+            self.manifest.later_markers.clear();
+        }
         self.manifest.track_transactions(&writer, end, &aborted);
         self.manifest.epochs = local.epochs_after_upload(&self.manifest.epochs, offsets.start..end);
         let log = &mut self.manifest.log;
@@ -123,9 +117,9 @@ impl<'a> Edit<'a> {
     /// Fails with a transient error until they are committed, if the ISR is large enough for that.
     pub(super) async fn restore_markers(&self) -> Result<(), RemoteError> {
         let (broker, local, end) = (&self.cx.broker, self.local, self.base.end);
-        let goes_on_at_end = local.local_start == end
-            || (local.log_end_offset == end && local.continues(&self.manifest.epochs, end));
-        if !is_blocking(local) || !goes_on_at_end || self.manifest.later_markers.is_empty() {
+        let shares_records =
+            local.local_start == end || local.continues(&self.manifest.epochs, end);
+        if !is_blocking(local) || !shares_records || self.manifest.later_markers.is_empty() {
             return Ok(());
         }
         let (now, image) = (broker.time().timestamp, broker.image());
@@ -219,7 +213,13 @@ impl<'a> Edit<'a> {
         (log.clean, log.touched) = (log.clean.min(start), log.touched.min(start));
         let filler = self.filler_before(start).await?;
         let cut = filler.map_or(start, |segment| segment.start);
-        self.replace(cut..Offset::MAX, Vec::from_iter(filler)).await
+        let replaced = self.replace(cut..Offset::MAX, Vec::from_iter(filler)).await;
+        if let Err(RemoteError::Bucket(BucketError::Missing(_) | BucketError::Corrupt { .. })) =
+            replaced
+        {
+            serve_without_history(self.cx, local, self.manifest.log.version).await?;
+        }
+        replaced
     }
 
     /// Uploads a segment with one empty batch if no batch ends at `end`, as after compaction. Without
@@ -276,6 +276,28 @@ impl<'a> Edit<'a> {
             .change(RemoteCommand::Commit { id, replaces, log })
             .await
     }
+}
+
+/// Ends the wait of a leader whose manifest is damaged, so that clients get the local records. The
+/// caller reports the damage.
+async fn serve_without_history(
+    cx: &Context,
+    local: &LedLog,
+    version: u64,
+) -> Result<(), RemoteError> {
+    if !is_blocking(local) {
+        return Ok(());
+    }
+    let base = remote_log(local);
+    let log = RemoteLog {
+        end: base.end.min(local.local_start),
+        version,
+        leader_epoch: local.leader_epoch,
+        may_be_outdated: false,
+        ..base
+    };
+    let (id, replaces) = (local.id, base.version);
+    cx.change(RemoteCommand::Commit { id, replaces, log }).await
 }
 
 fn is_blocking(local: &LedLog) -> bool {
