@@ -144,8 +144,13 @@ def test_a_paused_mirror_shows_its_lag_and_reports_overtaking_retention(source: 
     assert (topic.at(here).offset(), here.metric("ottla_mirror_problems")) == (10, 0)
     topic.delete_records(150)
     mirror.run("resume")
+    mirror.reports("problems", f"{topic.topic} before they were copied")
+    here.crash()
+    mirror.run("promote", "--no-wait")
+    mirror.reports("waiting_for", "the problems to be solved")
+    mirror.run("accept-gaps")
+    mirror.reports("state", "promoted")
     mirror.check(topic)
-    mirror.reports("notices", f"{topic.topic} before they were copied")
 
 
 def test_a_throttle_holds_until_it_is_removed(source: Site, here: Site) -> None:

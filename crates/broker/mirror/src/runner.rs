@@ -1,9 +1,6 @@
 //! The rounds of one mirror, which the first broker runs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
@@ -39,8 +36,6 @@ const LINE_CHARS_MAX: usize = 1 << 10;
 #[derive(Default)]
 pub(crate) struct Memory {
     groups: Groups,
-    /// The topics in which the source has deleted records before they were copied.
-    overtaken: BTreeSet<String>,
     /// The version of the last cut, and the last time at which the source was seen in its state.
     confirmed: Option<(u64, WallClockMs)>,
 }
@@ -124,6 +119,10 @@ impl Runner<'_> {
         };
         let source = source.map_err(Clone::clone)?;
         let image = cx.broker.image();
+        let with_gap = image
+            .topics_of_mirror(name)
+            .filter(|(_, topic)| topic.has_gap);
+        status.problems.extend(with_gap.map(|(_, topic)| format!("the source has deleted records of {} before they were copied: `ottla mirror accept-gaps {name}` accepts that", topic.source_name)));
         let expected = Vec::from_iter(
             image
                 .topics_of_mirror(self.name)
@@ -150,8 +149,7 @@ impl Runner<'_> {
             listing: &listing,
             partitions: &all,
         };
-        let overtaken = &mut self.memory.overtaken;
-        topics::advance(cx, name, mirror, view, progress, status, overtaken).await?;
+        topics::advance(cx, name, mirror, view, progress, status).await?;
         self.settings.sync(cx, name, mirror, source, &listing).await;
         let (version, last_cut_at) = (image.mirror_cut(name).version, self.cut_at);
         if std::mem::replace(&mut self.version, version) != version {
@@ -306,10 +304,6 @@ impl Runner<'_> {
             .map(|(_, time)| time);
         status.cut_time = cut.time.map(|time| time.max(confirmed.unwrap_or(time)));
         status.notices.extend(self.settings.notices.iter().cloned());
-        let overtaken = self.memory.overtaken.iter();
-        status.notices.extend(overtaken.map(|topic| {
-            format!("the source has deleted records of {topic} before they were copied")
-        }));
         status.notices.extend(self.memory.groups.notices());
         for lines in [&mut status.problems, &mut status.notices] {
             let more = lines.drain(lines.len().min(LINES_MAX)..).count();

@@ -200,7 +200,6 @@ pub(crate) async fn advance(
     view: SourceView<'_>,
     progress: &BTreeMap<PartitionId, Progress>,
     status: &mut MirrorStatus,
-    overtaken: &mut BTreeSet<String>,
 ) -> Result<(), MirrorError> {
     let SourceView {
         source,
@@ -231,7 +230,6 @@ pub(crate) async fn advance(
             .filter(|start| *start > own.log_end_offset);
         if let Some(start) = start {
             warn!(mirror = name, %partition, from = %own.log_end_offset, to = %start, "the source has deleted records before they were copied");
-            overtaken.insert(partition.topic.to_string());
         }
         if start.is_some() || epoch.get().saturating_add(EPOCH_MARGIN) > own.leader_epoch.get() {
             advanced.push((*id, start, epoch));

@@ -87,6 +87,9 @@ enum MirrorCommand {
     /// Continue copying, or cancel a promotion that has not finished
     #[command(after_help = PAUSE_EXAMPLES)]
     Resume(Named),
+    /// Accept that the source has deleted records before they were copied
+    #[command(after_help = "Examples:\n  ottla mirror accept-gaps old")]
+    AcceptGaps(Named),
     /// Stop copying for good, and make the topics writable
     Promote(promote::PromoteArguments),
     /// Delete a mirror, and its topics and settings unless it has been promoted
@@ -156,6 +159,14 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
                 &open().await?,
                 request(&options.name, MirrorAction::Pause),
                 "paused",
+            )
+            .await
+        }
+        MirrorCommand::AcceptGaps(options) => {
+            send(
+                &open().await?,
+                request(&options.name, MirrorAction::AcceptGaps),
+                "gaps accepted",
             )
             .await
         }

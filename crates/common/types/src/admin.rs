@@ -27,6 +27,8 @@ named_enum!(
         Pause = "pause",
         /// Continues copying, which also cancels a promotion.
         Resume = "resume",
+        /// Accepts the loss of the records that the source deleted before they were copied.
+        AcceptGaps = "accept-gaps",
         /// Begins a promotion.
         Promote = "promote",
         /// Deletes the mirror, and its topics unless they were promoted.

@@ -102,6 +102,9 @@ pub struct MirroredTopic {
     pub source_id: Option<TopicId>,
     /// By partition index.
     pub bounds: Vec<Bounds>,
+    /// Whether the source has deleted records before they were copied, and no operator has accepted that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_gap: bool,
 }
 
 /// The source's offsets of one partition at the last cut.

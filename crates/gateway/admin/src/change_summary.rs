@@ -79,6 +79,7 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
                 format!("create mirror {name}: {}", options.bootstrap.join(","))
             }
             MirrorChange::SetState(state) => format!("set mirror {name} to {state:?}"),
+            MirrorChange::AcceptGaps => format!("accept the gaps of mirror {name}"),
             MirrorChange::Delete(_) => format!("delete mirror {name}"),
             _ => format!("alter mirror {name}"),
         }],

@@ -115,6 +115,7 @@ impl Draft<'_> {
                 mirror.state = *state;
             }
             MirrorChange::Advance(partitions) => self.advance_mirrored(name, partitions)?,
+            MirrorChange::AcceptGaps => self.accept_gaps(name),
             MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror.copied, settings),
             MirrorChange::Cut {
                 replaces,
@@ -294,6 +295,7 @@ impl Draft<'_> {
                     source_name: source.source_name.clone(),
                     source_id: source.source_id,
                     bounds: Vec::new(),
+                    has_gap: false,
                 };
                 (self.create_copy(name, mirror, source, count, live)?, topic)
             }
@@ -402,6 +404,7 @@ impl Draft<'_> {
             {
                 (bounds.start, bounds.stable, bounds.end) =
                     (start, start.max(bounds.stable), start);
+                topic.has_gap = !self.holds_source_state(id.topic_id);
                 self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
                 time = None;
             }
@@ -409,6 +412,17 @@ impl Draft<'_> {
         }
         self.next_cut(name, time);
         Ok(())
+    }
+
+    fn accept_gaps(&mut self, name: &str) {
+        let with_gap = self
+            .image
+            .topics_of_mirror(name)
+            .filter(|(_, topic)| topic.has_gap);
+        for (id, mut topic) in Vec::from_iter(with_gap.map(|(id, topic)| (id, topic.clone()))) {
+            topic.has_gap = false;
+            self.emit(Record::MirroredTopic(id, Some(topic)));
+        }
     }
 
     fn cut_mirror(

@@ -32,6 +32,8 @@ pub enum MirrorChange {
     AddTopics(Vec<SourceTopic>),
     /// Moves partitions past records that the source has deleted, or leader epochs that it has reached.
     Advance(Vec<(PartitionId, Option<Offset>, LeaderEpoch)>),
+    /// Clears [`crate::MirroredTopic::has_gap`] of all topics.
+    AcceptGaps,
     /// Applies the source's values of these settings. `None` removes one.
     Sync(Vec<(Setting, Option<SettingValue>)>),
     /// Refused unless the cut still has the version `replaces`. Unlisted topics keep their bounds.

@@ -57,6 +57,7 @@ pub(crate) async fn alter(
         }
         (MirrorAction::Pause, _) => MirrorChange::SetState(MirrorState::Paused),
         (MirrorAction::Resume, _) => MirrorChange::SetState(MirrorState::Copying),
+        (MirrorAction::AcceptGaps, _) => MirrorChange::AcceptGaps,
         (MirrorAction::Promote, _) => match request.mode.parse() {
             Ok(mode) => MirrorChange::SetState(MirrorState::Promoting(mode)),
             Err(_) => return reject(ErrorCode::InvalidRequest, "unknown mode"),
