@@ -23,6 +23,7 @@ T = TypeVar("T")
 INTERVAL_MS = 500
 #: Server properties that make uploads, retention and compaction prompt.
 SETTINGS = queues.SETTINGS | {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "500"}
+HOLD = "ottla.restore.retention.hold"
 BACKUP = {"ottla.backup.interval.ms": str(INTERVAL_MS)}
 
 
@@ -107,7 +108,7 @@ class Rig:
     def restoring(self, mode: str = "takeover", point: Point | None = None) -> dict[str, str]:
         """Returns the server properties that restore a point, by default the newest."""
         time = {"ottla.restore.time": str(point.time_ms)} if point else {}
-        return BACKUP | {"ottla.restore.url": self.store.url, "ottla.restore.mode": mode} | time
+        return BACKUP | {"ottla.restore.url": self.store.url, "ottla.restore.mode": mode, HOLD: "false"} | time
 
     def refusal(self, extra: Mapping[str, str] | None = None) -> str:
         """Starts a cluster of one node, which must exit with an error, and returns its log."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, Site, on, until
+from features.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
 from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
 from features.registry import rest
 from features.transactions.partition import EARLIEST, GroupOffset
@@ -216,3 +216,20 @@ def test_a_consumer_learns_of_a_truncation_whose_offset_is_in_the_bucket(rig: Ri
     fetch = requests.fetch(topic.topic, offset=100)
     fetch["Topics"][0]["Partitions"][0]["LastFetchedEpoch"] = 0
     assert requests.only_partition(site.call(topic.leader, "Fetch", 12, **fetch))["DivergingEpoch"]["EndOffset"] == 50
+
+
+def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
+    site = rig.start(BACKUP, brokers=1)
+    site.operator.run(f"config set brokers {HOLD}=false")
+    topic = Topic(site, TIERED)
+    written = topic.fill(100)
+    rig.next_point()
+    site.destroy()
+    topic = topic.at(site := rig.start(rig.restoring() | {HOLD: None}, brokers=1))
+    topic.configure({"retention.ms": "1"})
+    until("a pass of retention", lambda: topic.offset(EARLIEST_LOCAL) == 100)
+    assert topic.keys() == written
+    assert f"{HOLD}=false" in site.health()
+    site.operator.run(f"config set brokers {HOLD}=false")
+    until("the expiry", lambda: topic.offset(EARLIEST) == 100)
+    site.operator.run("cluster health --wait 1m")

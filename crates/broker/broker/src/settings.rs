@@ -26,6 +26,8 @@ pub struct TopicSettings {
     /// The part that storage needs.
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
+    /// Whether retention is off, because the cluster was restored and no operator has released it.
+    pub is_retention_held: bool,
     /// Whether this broker may write to a bucket.
     pub(crate) has_bucket: bool,
     /// Whether leaders upload the records, for tiering or for the backup.
@@ -45,6 +47,8 @@ impl TopicSettings {
         if let Some(tune) = &broker.tune_log {
             tune(topic, overrides.as_deref(), &mut log);
         }
+        let is_retention_held = image.restored.is_some() && server.holds_retention(own, cluster);
+        log.cleanup_delete &= !is_retention_held;
         let is_drill = image
             .restored
             .is_some_and(|restored| restored.era.is_none());
@@ -56,6 +60,7 @@ impl TopicSettings {
             && !config.remote_log_copy_disable
             && !image.internal_topics.contains_key(topic);
         TopicSettings {
+            is_retention_held,
             has_bucket: remote.is_some(),
             is_uploaded: is_tiered
                 || remote.is_some_and(|remote| remote.backup_interval_ms.is_some()),

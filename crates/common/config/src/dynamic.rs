@@ -155,9 +155,10 @@ impl ServerConfig {
 
 /// Returns the level of `ottla.version` from which every node knows a dynamic config (ADR 35).
 pub fn level_of_key(name: &str) -> Level {
-    const SINCE_V2: [&str; 11] = [
+    const SINCE_V2: [&str; 12] = [
         CORDONED_LOG_DIRS,
         "ottla.balancer.",
+        crate::remote::RETENTION_HOLD,
         "errors.deadletterqueue.",
         "max.decompressed.message.bytes",
         "remote.copy.lag.",

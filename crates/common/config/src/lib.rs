@@ -80,7 +80,9 @@ pub use offset_reset::OffsetReset;
 pub use properties::{Property, parse_properties};
 pub use providers::{ClientPropertiesError, ProviderError, client_properties};
 pub use quorum::{QuorumConfig, ZooKeeperConfig};
-pub use remote::{BACKUP_RETENTION_MS, ParseTimeError, RemoteConfig, RestoreConfig, parse_time};
+pub use remote::{
+    BACKUP_RETENTION_MS, ParseTimeError, RETENTION_HOLD, RemoteConfig, RestoreConfig, parse_time,
+};
 pub use roles::Roles;
 pub use safety::SafetyKey;
 pub use server::{

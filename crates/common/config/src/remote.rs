@@ -11,6 +11,8 @@ use crate::{
 };
 
 pub const BACKUP_RETENTION_MS: &str = "ottla.backup.retention.ms";
+/// The key that stops retention in a restored cluster.
+pub const RETENTION_HOLD: &str = "ottla.restore.retention.hold";
 const URL: &str = "ottla.remote.storage.url";
 const RESTORE_URL: &str = "ottla.restore.url";
 const INTERVAL: &str = "ottla.backup.interval.ms";

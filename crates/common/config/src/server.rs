@@ -320,6 +320,18 @@ impl ServerConfig {
             .unwrap_or(self.storage.producer_id_expiration_ms)
     }
 
+    /// Returns the effective `ottla.restore.retention.hold`.
+    pub fn holds_retention(
+        &self,
+        dynamic_broker: Option<&BTreeMap<String, String>>,
+        cluster_default: Option<&BTreeMap<String, String>>,
+    ) -> bool {
+        let layers = self.layers(dynamic_broker, cluster_default);
+        !layers
+            .value(crate::remote::RETENTION_HOLD)
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+    }
+
     pub(crate) fn layers<'a>(
         &'a self,
         broker: Option<&'a BTreeMap<String, String>>,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use ottla_bucket::{Bucket, Point};
-use ottla_config::RestoreConfig;
+use ottla_config::{RETENTION_HOLD, RestoreConfig};
 use ottla_metadata::{
     BrokerRecord, ConfigResource, DirectoryEpoch, MirrorCut, MirrorState, PartitionRecord, Record,
     RemoteLog, Restoration, RestoreSource, Restored,
@@ -124,7 +124,8 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                     }
                     ConfigResource::ControllerFile | ConfigResource::BrokerFile(_) => false,
                 };
-                is_kept.then_some(record)
+                // A release of retention was for an earlier restore.
+                (is_kept && key != RETENTION_HOLD).then_some(record)
             }
             // The original may still be running it.
             Record::Mirror(name, mut mirror) => {
