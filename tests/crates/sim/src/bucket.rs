@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt as _;
 
-use ottla_bucket::testing::Fault;
+use ottla_bucket::{names, testing::Fault};
 
 use crate::{
     net::Place,
@@ -62,8 +62,29 @@ impl World {
         }
     }
 
+    /// Deletes the heartbeats of the lost controllers, as the health check asks the operator to (P-64).
+    fn accept_recovered_quorum(&mut self) {
+        let image = self.controllers.image();
+        if image.quorum.recoveries.is_empty() {
+            return;
+        }
+        self.objects
+            .store
+            .contents
+            .lock()
+            .objects
+            .retain(|name, _| {
+                !name.starts_with(names::HEARTBEATS)
+                    || names::parse_heartbeat(name)
+                        .is_none_or(|(_, position)| image.history.contains(position, image.index))
+            });
+    }
+
     /// Schedules the effect of a request and its reply. The effect outlives its broker.
     fn send_to_store(&mut self, node: usize, request: Request) -> Option<()> {
+        if self.faults_ended {
+            self.accept_recovered_quorum();
+        }
         let (params, rng) = (self.params.bucket?, &mut self.objects.rng);
         let [there, back] = [(); 2].map(|()| rng.between(100, params.delay));
         let longest = (100 * MS) << rng.below(6);

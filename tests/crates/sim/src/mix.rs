@@ -107,9 +107,8 @@ impl Mix {
             damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),
             self.loses_unflushed() && (rewinds_log || recovers_quorum),
             self.has(FaultKind::Unmount) && self.loses_records(),
-            // The bucket takes a recovered quorum for a copy of the controllers, until an operator
-            // decides (P-64).
-            recovers_quorum && self.has(Feature::Bucket),
+            // An imported stray lacks the records that were only in the bucket.
+            self.has(FaultKind::ImportStrays) && self.has(Feature::Bucket),
             // Progress is promised only while the other nodes are healthy (P-66).
             self.has(Feature::LoneFault) && has_other_faults,
             // The history names a record by its producer id and sequence.

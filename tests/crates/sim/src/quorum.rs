@@ -41,7 +41,12 @@ impl World {
                 .partition(id)
                 .is_some_and(|record| record.replicas() == known.replicas())
         });
+        // The log start offset of an uploaded partition is only in the metadata at first.
+        let knows_deletions = image
+            .all_remote_logs()
+            .all(|(id, log)| older.remote_log(id).unwrap_or_default().start == log.start);
         is_in_place
+            && knows_deletions
             && older.level() == image.level()
             && older.deleted_topics == image.deleted_topics
             && older.retained_topics == image.retained_topics

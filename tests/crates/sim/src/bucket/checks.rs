@@ -22,8 +22,17 @@ impl World {
     /// Checks the remote logs that a controller command has changed.
     pub(crate) fn check_remote_logs(&mut self) {
         let image = self.controllers.image();
-        let logs = Vec::from_iter(image.all_remote_logs());
-        (self.objects.logs).retain(|id, _| image.remote_log(*id).is_some());
+        // A recovered quorum may point to objects that are gone, until a leader has read the bucket.
+        let logs = Vec::from_iter(
+            image
+                .all_remote_logs()
+                .filter(|(_, log)| !log.may_be_outdated),
+        );
+        (self.objects.logs).retain(|id, _| logs.iter().any(|(known, _)| known == id));
+        for (id, log) in image.all_remote_logs() {
+            let confirmed = self.objects.confirmed(id).max(log.end.get());
+            self.objects.confirmed.insert(id, confirmed);
+        }
         for (id, log) in logs {
             if self
                 .objects
@@ -72,8 +81,6 @@ impl World {
         if next != log.end {
             self.violated("P-62", format!("{id}: {log:?} ends at {next}"));
         }
-        let confirmed = self.objects.confirmed(id).max(log.end.get());
-        self.objects.confirmed.insert(id, confirmed);
         self.objects.logs.insert(id, (log, needed));
         self.check_needed_objects();
         Ok(())
@@ -178,7 +185,9 @@ impl World {
         };
         let (log, start) = (image.remote_log(id).unwrap_or_default(), seen.log_start);
         let leads = seen.leads && seen.leader_epoch == record.leader_epoch().get();
-        if start > self.objects.confirmed(id) || (leads && start > log.end.get()) {
+        if start > self.objects.confirmed(id)
+            || (leads && !log.may_be_outdated && start > log.end.get())
+        {
             let message = format!("broker {} {id} starts at {start}, after {log:?}", node + 1);
             self.violated("P-62", message);
         }
