@@ -224,6 +224,9 @@ impl BrokerHandle {
         let Some(remote) = log.remote else {
             return Ok(None);
         };
+        if remote.blocks_clients() {
+            return Err(NotServed::NotLeader(None).into());
+        }
         let (start, high_watermark) = (remote.first_offset(log.local_start), log.high_watermark);
         let before = before.unwrap_or(high_watermark);
         if before > high_watermark {

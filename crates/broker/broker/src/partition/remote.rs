@@ -110,13 +110,16 @@ impl Remote {
             return Ok(start);
         };
         let (total, topic) = (&settings.log, &settings.config);
-        if total.cleanup_delete && is_own {
+        if total.cleanup_delete && is_own && !remote.blocks_clients() {
             // Older records in the bucket may have later timestamps.
             let is_whole = remote.first_offset(start) >= start;
             let retention_ms = total.retention_ms.filter(|_| is_whole);
             let expired = log.expired_offset(time, below, retention_ms, total.retention_bytes)?;
-            if is_whole || expired > start {
+            if expired > start {
                 Arc::make_mut(remote).expired = expired;
+            } else if is_whole {
+                // Not the local start: the bucket may have a history that the metadata has forgotten.
+                Arc::make_mut(remote).expired = Offset::ZERO;
             }
         }
         if settings.is_tiered {

@@ -256,7 +256,16 @@ impl World {
                 let log = logs.find(|log| end(log) < log.reader.closed_offset())?;
                 Some(format!("the upload of {} from {}", log.id, end(&log)))
             };
-            let missing = problem.or_else(download).or_else(upload)?;
+            let comparison = || {
+                let mut logs = broker.led_logs(|_| true).into_iter();
+                let log =
+                    logs.find(|log| log.remote.is_some_and(|remote| !remote.is_verified()))?;
+                Some(format!("the comparison of {} with the bucket", log.id))
+            };
+            let missing = problem
+                .or_else(download)
+                .or_else(upload)
+                .or_else(comparison)?;
             Some(format!("broker {} waits for {missing}", at.id))
         })
     }
