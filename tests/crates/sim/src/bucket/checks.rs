@@ -193,7 +193,7 @@ impl World {
         }
     }
 
-    fn is_uploaded(&self, id: PartitionId) -> bool {
+    pub(crate) fn is_uploaded(&self, id: PartitionId) -> bool {
         let configs = || {
             self.controllers
                 .image()

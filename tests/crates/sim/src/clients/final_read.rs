@@ -31,7 +31,10 @@ impl World {
     /// Returns the log start offset that clients see, given that of a local log.
     pub(crate) fn first_offset(&self, id: PartitionId, local_start: i64) -> i64 {
         let remote = self.controllers.image().remote_log(id);
-        remote.map_or(local_start, |log| log.start.get())
+        // A quorum recovery leaves an empty pointer on the other partitions.
+        remote
+            .filter(|_| self.is_uploaded(id))
+            .map_or(local_start, |log| log.start.get())
     }
 
     fn read_all(&mut self, node: usize, id: PartitionId, start: i64) -> Vec<BatchFacts> {
