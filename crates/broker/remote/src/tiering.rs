@@ -26,6 +26,7 @@ use crate::{
     context::{Attempts, Context, RemoteError, owner_of},
     source::{bytes_in, may_miss_tombstones, remote_log},
 };
+use compaction::Remaining;
 use edit::{Edit, may_be_forgotten};
 
 /// Each holds a segment in memory.
@@ -139,9 +140,13 @@ impl Tiering {
         id: PartitionId,
         mut progress: Progress,
     ) -> (PartitionId, Progress) {
+        let mut remaining = Remaining::Nothing;
         if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
             let audits = progress.passes.is_multiple_of(PASSES_PER_AUDIT);
-            let result = self.maintain(cx, id, audits).await;
+            let result = self
+                .maintain(cx, id, audits)
+                .await
+                .map(|left| remaining = left);
             progress.passes = result
                 .as_ref()
                 .map_or(0, |()| progress.passes.wrapping_add(1));
@@ -157,6 +162,10 @@ impl Tiering {
         };
         let result = uploads.await;
         progress.uploads.record(result);
+        // An erasure deadline cannot wait an interval for each key map.
+        if remaining == Remaining::Keys {
+            progress.maintained_at = None;
+        }
         (id, progress)
     }
 
@@ -171,7 +180,7 @@ impl Tiering {
         cx: &Context,
         id: PartitionId,
         audits: bool,
-    ) -> Result<(), RemoteError> {
+    ) -> Result<Remaining, RemoteError> {
         let slot = self.slot(cx, id).await;
         let ((log, settings), era) = (current(cx, id)?, cx.era());
         let mut lost = None;
@@ -185,7 +194,8 @@ impl Tiering {
         }
         let (log, _) = current(cx, id)?;
         retention::expire(cx, &log, &settings).await?;
-        let Some(era) = era else { return Ok(()) };
+        let mut remaining = Remaining::Nothing;
+        let Some(era) = era else { return Ok(remaining) };
         let (log, _) = current(cx, id)?;
         let mut edit = Edit::begin(cx, era, &log).await?;
         edit.drop_expired().await?;
@@ -193,10 +203,10 @@ impl Tiering {
             drop(slot);
             let tenant = owner_of(&cx.broker.image(), id.topic_id);
             let _turn = self.compactions.acquire(&tenant, 1).await;
-            pass.run(cx, &mut edit).await?;
+            remaining = pass.run(cx, &mut edit).await?;
         }
         edit.commit().await?;
-        lost.map_or(Ok(()), |error| Err(error.into()))
+        lost.map_or(Ok(remaining), |error| Err(error.into()))
     }
 
     /// Uploads at most one segment. Returns whether there may be another.

@@ -34,6 +34,14 @@ pub(super) struct Pass {
     span_ms_max: u64,
 }
 
+/// What a pass has left for the next one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remaining {
+    Nothing,
+    /// The key map was full before the end of the dirty range.
+    Keys,
+}
+
 /// Returns a pass if the dirty ratio, the maximum lag or an expired tombstone calls for one.
 pub(super) async fn plan(
     cx: &Context,
@@ -109,7 +117,11 @@ struct Output {
 }
 
 impl Pass {
-    pub(super) async fn run(self, cx: &Context, edit: &mut Edit<'_>) -> Result<(), RemoteError> {
+    pub(super) async fn run(
+        self,
+        cx: &Context,
+        edit: &mut Edit<'_>,
+    ) -> Result<Remaining, RemoteError> {
         let (version, mut compactor) = (edit.manifest.log.version, self.map(cx).await?);
         let (end, mut output) = (compactor.end(), Output::default());
         let mut replaced = self.segments[0].start..self.segments[0].start;
@@ -160,7 +172,12 @@ impl Pass {
         let manifest = &mut edit.manifest;
         (manifest.log.clean, manifest.log.touched) = (end, manifest.log.touched.max(end));
         manifest.next_horizon = compactor.next_horizon();
-        edit.replace(replaced, output.written).await
+        edit.replace(replaced, output.written).await?;
+        Ok(if self.dirty.start < end && end < self.dirty.end {
+            Remaining::Keys
+        } else {
+            Remaining::Nothing
+        })
     }
 
     /// Reads the keys of the dirty range, as far as they fit.
