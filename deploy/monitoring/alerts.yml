@@ -123,7 +123,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use the bucket."
+          summary: "{{ $labels.instance }} has a problem with the bucket, the backup or a restore."
           runbook: docs/operations/runbook.md#ottlabucketunusable
 
       - alert: OttlaBackupStale

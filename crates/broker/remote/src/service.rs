@@ -23,6 +23,8 @@ use crate::{
 /// The backup is stale after this many intervals without a complete point, and the time for a failover.
 const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
+const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records may expire, run \
+    `ottla config set brokers ottla.restore.retention.hold=false`";
 const DRILL_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
     or restore on empty disks with ottla.restore.mode=takeover";
 
@@ -39,7 +41,7 @@ pub struct Remote(Arc<Inner>);
 /// The sums are over the partitions that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// What keeps this broker from using the bucket; empty if it is known to work.
+    /// What needs an operator; empty if the bucket and the backup are known to work.
     pub problems: Vec<String>,
     /// Whether the cluster was restored without claiming the bucket, and so writes nothing.
     pub is_drill: bool,
@@ -149,6 +151,10 @@ impl Remote {
                     age_ms / 1_000
                 ));
             }
+        }
+        // A drill is not meant to last.
+        if !is_drill && cx.broker.topic_settings(&image, "").is_retention_held {
+            status.problems.push(RETENTION_IS_HELD.to_owned());
         }
         if status.problems.is_empty() && era.is_none() && !is_drill {
             status

@@ -474,7 +474,11 @@ impl fmt::Display for Problem {
             Problem::Partitions(status, _) => {
                 write!(f, "{count} partition{plural} {are} {}", status.label())
             }
-            Problem::Bucket(ids) => write!(f, "{} cannot use the bucket", nodes("broker", ids)),
+            Problem::Bucket(ids) => write!(
+                f,
+                "the bucket or the backup needs attention on {}",
+                nodes("broker", ids)
+            ),
             Problem::PossibleLoss(ids) => write!(
                 f,
                 "{} truncated records that may have been acknowledged (see `ottla stray list`)",

@@ -109,7 +109,7 @@ fn an_unusable_bucket_is_a_problem_but_no_reason_to_keep_a_node_running() {
     health.bucket_problems.extend(problems);
     assert_eq!(
         text(health.problems()),
-        "brokers 1 and 3 cannot use the bucket"
+        "the bucket or the backup needs attention on brokers 1 and 3"
     );
     assert_eq!(risks(&health, 1), "");
 }

@@ -16,8 +16,6 @@ use crate::Admin;
 
 /// How long the active controller gets to describe the voters. Their links are unknown after that.
 const VOTERS_TIMEOUT_MS: i32 = 1_000;
-const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records may expire, run \
-    `ottla config set brokers ottla.restore.retention.hold=false`";
 const NO_BUCKET: &str =
     "the cluster has records in a bucket, but ottla.remote.storage.url is not set";
 
@@ -71,18 +69,11 @@ pub(crate) async fn describe(
                 .with_name(name.to_owned().into())
         })
     });
-    let mut bucket_problems = match &Admin::of(cx).remote {
+    let bucket_problems = match &Admin::of(cx).remote {
         Some(remote) => remote.brief_status().problems,
         None if image.has_uploads() => vec![NO_BUCKET.to_owned()],
         None => Vec::new(),
     };
-    // A drill is not meant to last.
-    let is_takeover = image
-        .restored
-        .is_some_and(|restored| restored.era.is_some());
-    if is_takeover && broker.topic_settings(&image, "").is_retention_held {
-        bucket_problems.push(RETENTION_IS_HELD.to_owned());
-    }
     let strays = |count: fn(&LogDirInfo) -> usize| {
         i32::try_from(dirs.iter().map(count).sum::<usize>()).unwrap_or(i32::MAX)
     };

@@ -58,7 +58,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &RemoteMetrics) -> 
     )?;
     metrics! { encoder;
         gauge "ottla_remote_up" = i64::from(stats.status.problems.is_empty()),
-            "1 if this cluster can use the bucket, and this broker's last attempt worked.";
+            "1 if this broker has no problem with the bucket, the backup or a restore.";
         gauge "ottla_remote_size_bytes" = stats.status.size_bytes,
             "Size of the logs in the bucket of the partitions that this broker leads.";
         gauge "ottla_remote_segments" = stats.status.segments,
