@@ -14,6 +14,7 @@ use crate::{
     confirm::Confirm,
     failure::{Failure, Outcome},
     session::Session,
+    text::one_line,
 };
 
 const EXAMPLES: &str = "\
@@ -29,7 +30,7 @@ Examples:
 pub(super) struct PromoteArguments {
     /// Name of the mirror
     name: String,
-    /// Do without the source: return to the last consistent cut, and lose all later records
+    /// Do without the source: return to the last consistent cut, and give up the records beyond it
     #[arg(long)]
     force: bool,
     /// Take whatever has been copied, also parts of transactions, instead of the cut
@@ -57,6 +58,9 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
         lacks_cut = mode == PromotionMode::Forced
             && mirror.state.parse() != Ok(MirrorStage::Promoted)
             && cut_age(&mirror).is_none();
+        for problem in mirror.problems.iter().filter(|_| !mirror.unchecked) {
+            eprintln!("ottla: warning: {}", one_line(problem));
+        }
         let loss = loss(&mirror, arguments.accept_incomplete);
         arguments.confirm.require(&loss)?;
         if arguments.confirm.is_given() {
@@ -87,11 +91,11 @@ fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
         _ if accepts_incomplete => {
             "whatever has been copied, which may include parts of transactions".to_owned()
         }
-        Some(age) => format!("its last consistent cut, which is {age} old"),
+        Some(age) => format!("its last consistent cut, which is up to {age} old"),
         None => "its last consistent cut, whose age is unknown".to_owned(),
     };
     format!(
-        "promote mirror {} with {point}, and lose all later records",
+        "promote mirror {} with {point}, and give up the records beyond it",
         mirror.name
     )
 }

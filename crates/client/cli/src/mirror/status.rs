@@ -19,7 +19,8 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-AGE is that of the last consistent cut, to which a forced promotion would return. Exit code 1 means
+AGE is that of the last consistent cut, to which a forced promotion would return. Partitions
+without transactions or compaction can be further. Exit code 1 means
 that a mirror has a problem, or has not caught up within the time of --wait.
 
 Examples:
