@@ -188,7 +188,9 @@ impl<S: StateMachine> Handle<S> {
         response: PendingResponse<T, S::Error>,
     ) -> Result<T, S::Error> {
         // Dropping a request that could not be enqueued fails its response with `NotAvailable`.
-        drop(self.inbox.send_timeout(request, INBOX_TIMEOUT).await);
+        if let Err(mpsc::error::TrySendError::Full(request)) = self.inbox.try_send(request) {
+            drop(self.inbox.send_timeout(request, INBOX_TIMEOUT).await);
+        }
         response.wait().await
     }
 }

@@ -75,16 +75,9 @@ impl<S: StateMachine> Service<S> {
             config,
             clock.now(broker.time()),
         );
-        let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
         let (pauses, pause_requests) = mpsc::channel(1);
-        let topic = InternalTopic::new(Arc::clone(&broker), runtime.topic().clone());
-        let handle = Handle {
-            inbox,
-            pauses,
-            topic: Arc::new(topic),
-            metrics: Arc::default(),
-            budget: runtime.budget().clone(),
-        };
+        let (handle, requests) = Handle::new(Arc::clone(&broker), &runtime);
+        let handle = Handle { pauses, ..handle };
         let tasks = TaskGroup::new(&broker.supervisor(), shutdown.child_token());
         let driver = Driver {
             image_changes: broker.image_changes(),
@@ -113,6 +106,24 @@ impl<S: StateMachine> Service<S> {
     /// Call this before stopping the broker.
     pub async fn stop(self) {
         self.tasks.stop().await;
+    }
+}
+
+impl<S: StateMachine> Handle<S> {
+    /// Creates a handle for a driver of `runtime`, which must pass it the requests. It cannot pause.
+    pub fn new(
+        broker: Arc<dyn BrokerAccess>,
+        runtime: &Runtime<S>,
+    ) -> (Handle<S>, mpsc::Receiver<Request<S>>) {
+        let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
+        let handle = Handle {
+            inbox,
+            pauses: mpsc::channel(1).0,
+            topic: Arc::new(InternalTopic::new(broker, runtime.topic().clone())),
+            metrics: Arc::default(),
+            budget: runtime.budget().clone(),
+        };
+        (handle, requests)
     }
 }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, hash::RandomState};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use ottla_client::{IsolationLevel, TopicPartition};
+use ottla_client::TopicPartition;
 use ottla_metadata::{Bounds, Image};
 use ottla_records::batches;
 use ottla_types::{Offset, PartitionId};
@@ -114,7 +114,7 @@ impl Comparisons {
                 difference,
             },
         );
-        self.ended_at = Some(Instant::now());
+        self.ended_at = Some(cx.now());
         Ok(())
     }
 }
@@ -191,15 +191,11 @@ impl Subject<'_> {
         match side {
             Side::Copy => member::read_copy(cx, self.id, offset..self.bounds.end).await,
             Side::Source => {
-                let fetch = source.admin.fetch_batches(
-                    self.partition,
-                    offset.get(),
-                    FETCH_BYTES,
-                    IsolationLevel::ReadUncommitted,
-                );
-                fetch.await.map(|fetched| fetched.bytes).map_err(|error| {
-                    MirrorError::of_source(&format!("read {}", self.partition), &error)
-                })
+                let topic = source.topic(&self.partition.topic).await?;
+                Ok(source
+                    .read(&topic, self.partition, offset, FETCH_BYTES)
+                    .await?
+                    .batches)
             }
         }
     }

@@ -2,19 +2,25 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use ottla_broker::BrokerHandle;
 use ottla_client::AdminError;
 use ottla_config::ServerConfig;
-use ottla_coordinator_runtime::{
-    PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
-};
-use ottla_metadata::{Command, Image, Mirror, MirrorChange, MirrorCommand, Outcome};
-use ottla_types::PartitionId;
+use ottla_coordinator::transaction::TxnCoordinator;
+use ottla_coordinator_runtime::{Handle, groups::GroupsHandle};
+use ottla_metadata::{Command, Image, Mirror, MirrorChange, MirrorCommand, MirrorOptions, Outcome};
+use ottla_rpc::peer::{MirrorCall, MirrorReply};
+use ottla_tasks::Task;
+use ottla_types::{BrokerId, PartitionId};
 
-use crate::protocol::{Fault, MirrorStatus};
+use crate::{
+    client::SourceClient,
+    protocol::{Fault, MirrorStatus},
+};
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_BYTES: usize = 1 << 20;
@@ -52,12 +58,32 @@ impl MirrorError {
     }
 }
 
+/// The network, the executor and the randomness of one broker's mirrors.
+pub trait Host: Send + Sync + 'static {
+    /// Returns a client that connects to the source on first use.
+    ///
+    /// # Errors
+    /// The options are invalid on this broker.
+    fn connect(&self, options: &MirrorOptions) -> Result<Box<dyn SourceClient>, MirrorError>;
+
+    /// Delivers a call to [`crate::Mirrors::serve`] on another broker. `None` if that fails.
+    fn call(&self, broker: BrokerId, call: MirrorCall) -> BoxFuture<'static, Option<MirrorReply>>;
+
+    /// Runs a task until it ends, or the broker stops.
+    fn spawn(&self, task: Task);
+
+    /// Returns an id that no topic has had.
+    fn new_id(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+}
+
 pub(crate) struct Context {
     pub(crate) broker: BrokerHandle,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) groups: GroupsHandle,
-    pub(crate) transactions: TransactionsHandle,
-    pub(crate) peers: PeerStreams,
+    pub(crate) transactions: Handle<TxnCoordinator>,
+    pub(crate) host: Box<dyn Host>,
     /// When a fetch of each partition last worked, or else why they fail and since when.
     pub(crate) fetches: Mutex<BTreeMap<PartitionId, (Instant, Option<Fault>)>>,
     /// Of the mirrors that this broker runs.
@@ -76,6 +102,23 @@ pub(crate) fn fitting<T: serde::Serialize>(items: &[T]) -> usize {
 }
 
 impl Context {
+    pub(crate) fn now(&self) -> Instant {
+        self.broker.clock().instant()
+    }
+
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        self.broker.clock().sleep(duration).await;
+    }
+
+    /// Returns `None` if `future` takes longer than `limit`.
+    pub(crate) async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        self.broker
+            .clock()
+            .timeout_at(self.now() + limit, future)
+            .await
+            .ok()
+    }
+
     /// Commits a change, and waits until this broker's metadata has it.
     pub(crate) async fn change(
         &self,
@@ -83,7 +126,7 @@ impl Context {
         mirror: &Mirror,
         change: MirrorChange,
     ) -> Result<Outcome, MirrorError> {
-        let (name, id, deadline) = (name.to_owned(), mirror.id, Instant::now() + CALL_TIMEOUT);
+        let (name, id, deadline) = (name.to_owned(), mirror.id, self.now() + CALL_TIMEOUT);
         let command = Command::Mirror(MirrorCommand { name, id, change });
         let executed = self.broker.execute(command, deadline).await;
         let (index, outcome) =

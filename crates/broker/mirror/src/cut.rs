@@ -68,7 +68,7 @@ impl Candidate {
         last.extend(transactions.clone());
         let mut candidate = Candidate {
             time,
-            read_at: Instant::now(),
+            read_at: cx.now(),
             starts: source.offsets(all, Mark::Start).await?,
             stables: source.offsets(all, Mark::Stable).await?,
             readings: Vec::new(),
@@ -86,7 +86,7 @@ impl Candidate {
                 break;
             }
         }
-        candidate.read_at = Instant::now();
+        candidate.read_at = cx.now();
         Ok(candidate)
     }
 

@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::time::Instant;
-
 use ottla_coordinator::{
     OffsetKey, SourceState, StateTopic,
     transaction::{ImportProducer, TxnMetadata},
@@ -101,12 +99,8 @@ impl Groups {
         }
         let mut by_broker = BTreeMap::<BrokerId, Vec<_>>::new();
         for (id, state) in &self.state.transactions {
-            let deadline = Instant::now() + CALL_TIMEOUT;
-            let broker = cx
-                .transactions
-                .coordinator()
-                .find_coordinator(id, deadline)
-                .await;
+            let deadline = cx.now() + CALL_TIMEOUT;
+            let broker = cx.transactions.find_coordinator(id, deadline).await;
             let import = ImportProducer::new(id.clone(), state, is_final);
             by_broker
                 .entry(broker.map_err(|error| unavailable(&error))?)
@@ -220,7 +214,7 @@ impl Groups {
         for (group_id, mut group) in changes {
             let broker = cx
                 .groups
-                .find_coordinator(&group_id, Instant::now() + CALL_TIMEOUT)
+                .find_coordinator(&group_id, cx.now() + CALL_TIMEOUT)
                 .await;
             self.skipped.remove(&group_id);
             group.group_id = group_id;

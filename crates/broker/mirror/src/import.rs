@@ -40,7 +40,7 @@ pub(crate) async fn store(
             .iter()
             .map(|producer| producer.transactional_id.clone()),
     );
-    let results = cx.transactions.coordinator().call_all(producers).await;
+    let results = cx.transactions.call_all(producers).await;
     let mut skipped = Vec::new();
     for (id, result) in ids.into_iter().zip(results) {
         let Err(error) = result else { continue };

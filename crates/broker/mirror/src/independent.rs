@@ -99,7 +99,7 @@ impl Independent {
                 .map(|own| (own.id, own.high_watermark))
                 .collect(),
             needed: view.source.offsets(&needed, Mark::End).await?,
-            read_at: Instant::now(),
+            read_at: cx.now(),
         });
         Ok(bounds)
     }

@@ -4,6 +4,8 @@
 //! rounds (`runner.rs`): it follows the source's topics and settings, commits consistent cuts, imports
 //! the groups as of those, and carries out a promotion.
 //!
+//! Every task uses the broker's clock and a [`Host`], so the simulator runs the same code.
+//!
 //! # Invariants
 //! * The source is only read.
 //! * Log starts and group offsets follow the source only as far as the last cut, to which a forced
@@ -11,6 +13,7 @@
 //!
 //! Start with [`Mirrors`].
 
+mod client;
 mod comparison;
 mod context;
 mod cut;
@@ -32,7 +35,9 @@ mod table;
 mod topics;
 mod users;
 
-pub use context::MirrorError;
+pub use client::{DescribedConfigs, SourceClient};
+pub use context::{Host, MirrorError};
 pub use protocol::{MirrorStatus, TopicLag};
 pub use service::Mirrors;
+pub use source::connect_to_source;
 pub use survey::{Survey, SurveyedTopic, survey};

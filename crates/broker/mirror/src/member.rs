@@ -4,16 +4,12 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tokio::time::timeout;
 
 use ottla_broker::FetchError;
 use ottla_coordinator::GroupError;
 use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
-use ottla_rpc::{
-    convert::PeerFailure,
-    peer::{call::Body, reply},
-};
+use ottla_rpc::convert::PeerFailure;
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
@@ -32,13 +28,9 @@ pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<R
         if broker == cx.broker.broker_id() {
             return Some(serve(cx, call).await.map_err(PeerFailure::new));
         }
-        let reply = cx.peers.call_message(broker, Body::Mirror(call.into()));
-        let reply::Body::Mirror(reply) = reply.await? else {
-            return None;
-        };
-        decode_reply(reply).ok()
+        decode_reply(cx.host.call(broker, call.into()).await?).ok()
     };
-    let reply = timeout(CALL_TIMEOUT, reply).await.ok().flatten();
+    let reply = cx.within(CALL_TIMEOUT, reply).await.flatten();
     (reply.unwrap_or_else(|| Err(PeerFailure::new("it does not respond"))))
         .map_err(|reason| MirrorError::Interrupted(format!("broker {broker}: {reason}")))
 }
@@ -164,7 +156,7 @@ fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
     let progress = logs.into_iter().map(|log| {
         let last = fetches
             .get(&log.id)
-            .map(|(at, fault)| (at.elapsed(), fault.clone()));
+            .map(|(at, fault)| (cx.now() - *at, fault.clone()));
         let (age, fault) = last.unwrap_or((Duration::MAX, None));
         Progress {
             id: log.id,

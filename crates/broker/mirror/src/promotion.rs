@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use ottla_client::{IsolationLevel, TopicPartition};
+use ottla_client::{Topic, TopicPartition};
 use ottla_metadata::{Bounds, Image, Mirror, MirrorChange, PromotionMode};
 use ottla_records::{BatchHeader, batches};
 use ottla_types::{PartitionId, PartitionIndex};
@@ -18,6 +18,7 @@ use crate::{
     protocol::Progress,
     pull::is_same_batch,
     source::{Mark, Partitions, Source, partitions},
+    topics::SourceView,
 };
 
 const COMPARISONS_AT_A_TIME: usize = 16;
@@ -26,15 +27,15 @@ const COMPARISONS_AT_A_TIME: usize = 16;
 /// appended: by their CRC, and by the leader epoch of their predecessor.
 pub(crate) async fn verify(
     cx: &Context,
-    source: &Source,
     image: &Image,
-    all: &Partitions,
+    view: SourceView<'_>,
 ) -> Result<(), MirrorError> {
-    let comparisons = all.iter().filter_map(|(id, partition)| {
+    let comparisons = view.partitions.iter().filter_map(|(id, partition)| {
         let bounds = image
             .mirror_bounds(*id)
             .filter(|bounds| bounds.start < bounds.end)?;
-        Some(compare(cx, source, *id, partition, bounds))
+        let topic = view.listing.topics.get(&*partition.topic)?;
+        Some(compare(cx, view.source, topic, *id, partition, bounds))
     });
     stream::iter(Vec::from_iter(comparisons))
         .buffer_unordered(COMPARISONS_AT_A_TIME)
@@ -45,6 +46,7 @@ pub(crate) async fn verify(
 async fn compare(
     cx: &Context,
     source: &Source,
+    topic: &Topic,
     id: PartitionId,
     partition: &TopicPartition,
     bounds: Bounds,
@@ -55,13 +57,8 @@ async fn compare(
         Ok(())
     };
     member::scan(cx, id, last..bounds.end, keep).await?;
-    let theirs = source
-        .admin
-        .fetch_batches(partition, last.get(), 1, IsolationLevel::ReadUncommitted)
-        .await;
-    let theirs =
-        theirs.map_err(|error| MirrorError::of_source(&format!("read {partition}"), &error))?;
-    let theirs = batches(&theirs.bytes)
+    let theirs = source.read(topic, partition, last, 1).await?;
+    let theirs = batches(&theirs.batches)
         .map_while(Result::ok)
         .next()
         .map(|(header, _)| header);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use ottla_access::RateMeter;
 use ottla_broker::{Download, Pulled};
@@ -72,7 +72,7 @@ type Fetched = (BrokerId, Vec<(PartitionId, Cursor)>, usize);
 /// Runs until it is dropped.
 pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
     let source = loop {
-        match Source::open(options) {
+        match Source::open(cx, options) {
             Ok(source) => break source,
             // A key store may be missing on this broker only.
             Err(error) => {
@@ -80,9 +80,9 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
                 led.for_each(|id| set_fault(cx, id, Some(Fault::Failing(error.to_string()))));
             }
         }
-        tokio::time::sleep(BROKEN_RETRY).await;
+        cx.sleep(BROKEN_RETRY).await;
     };
-    let now = Instant::now();
+    let now = cx.now();
     let mut puller = Puller {
         cx,
         name,
@@ -114,19 +114,21 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         );
         let next = async {
             tokio::select! {
-                Some(fetched) = fetches.next() => puller.on_fetched(fetched),
+                biased;
                 Some(leaders) = lookups.next() => puller.on_leaders(leaders),
+                Some(fetched) = fetches.next() => puller.on_fetched(fetched),
                 else => std::future::pending().await,
             }
         };
-        let _ = timeout(if is_holding { SHORT_WAIT } else { RETRY }, next).await;
+        cx.within(if is_holding { SHORT_WAIT } else { RETRY }, next)
+            .await;
     }
 }
 
 impl<'a> Puller<'a> {
     /// Takes up the partitions that this broker has begun to lead, or whose last fetch has failed.
     fn adopt(&mut self) {
-        let (now, broker) = (Instant::now(), &self.cx.broker);
+        let (now, broker) = (self.cx.now(), &self.cx.broker);
         if now < self.adopt_at {
             return;
         }
@@ -178,7 +180,7 @@ impl<'a> Puller<'a> {
     fn look_up(
         &mut self,
     ) -> Option<impl Future<Output = Result<Arc<Metadata>, MirrorError>> + use<'a>> {
-        let now = Instant::now();
+        let now = self.cx.now();
         if !self.is_lost || now < self.look_up_at {
             return None;
         }
@@ -187,7 +189,7 @@ impl<'a> Puller<'a> {
         let topics = image.topics_of_mirror(self.name);
         let topics = Vec::from_iter(topics.map(|(_, topic)| Arc::from(topic.source_name.as_str())));
         Some(async move {
-            let leaders = source.admin.refresh_leaders(topics).await;
+            let leaders = source.client.refresh_leaders(topics).await;
             let leaders =
                 leaders.map_err(|error| MirrorError::of_source("find the leaders", &error))?;
             source.check_identity(&leaders).map(|()| leaders)
@@ -208,7 +210,7 @@ impl<'a> Puller<'a> {
     /// Returns a fetch for each source broker that has none, and whether a partition was held back.
     fn take_ready(&mut self) -> (BTreeMap<BrokerId, Vec<(PartitionId, Cursor)>>, bool) {
         let (mut ready, mut is_holding) = (BTreeMap::<_, Vec<_>>::new(), false);
-        if !self.meter.time_left(self.started.elapsed()).is_zero() {
+        if !self.meter.time_left(self.cx.now() - self.started).is_zero() {
             return (ready, true);
         }
         for (id, mut cursor) in std::mem::take(&mut self.idle) {
@@ -249,7 +251,7 @@ impl<'a> Puller<'a> {
     }
 
     fn on_fetched(&mut self, (leader, cursors, bytes): Fetched) {
-        let now = Instant::now();
+        let now = self.cx.now();
         self.idle.extend(cursors);
         for id in self.in_flight.remove(&leader).unwrap_or_default() {
             if !self.idle.contains_key(&id) {
@@ -277,7 +279,7 @@ async fn fetch(
     limits: FetchLimits,
 ) -> Fetched {
     let positions = Vec::from_iter(cursors.iter().map(|(_, cursor)| cursor.position.clone()));
-    let results = match source.admin.fetch_logs(leader, &positions, limits).await {
+    let results = match source.client.fetch_logs(leader, &positions, limits).await {
         Ok(results) => results,
         Err(error) => {
             let fault = Fault::Failing(MirrorError::of_source("fetch", &error).to_string());
@@ -478,6 +480,6 @@ fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
     let failing = fetches
         .get(&id)
         .filter(|(_, previous)| previous.is_some() && fault.is_some());
-    let since = failing.map_or_else(Instant::now, |&(since, _)| since);
+    let since = failing.map_or_else(|| cx.now(), |&(since, _)| since);
     fetches.insert(id, (since, fault));
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use ottla_metadata::{Image, Mirror, MirrorChange, MirrorState, PromotionMode};
@@ -69,26 +69,23 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
         candidate: None,
         independent: None,
         cut_at: None,
-        moved_at: Instant::now(),
+        moved_at: cx.now(),
         last_group: None,
         failing_since: None,
         settings: Synced::default(),
         comparisons: Comparisons::default(),
     };
-    let mut source = Source::open(&mirror.options);
+    let mut source = Source::open(cx, &mirror.options);
     loop {
-        let (began, mut status) = (Instant::now(), MirrorStatus::default());
+        let (began, mut status) = (cx.now(), MirrorStatus::default());
         let result = runner.round(source.as_ref(), &mut status).await;
         runner.publish(status, result);
-        source = source.or_else(|_| Source::open(&mirror.options));
-        sleep_until(
-            began
-                + match mirror.state {
-                    MirrorState::Promoting(_) => PROMOTING_INTERVAL,
-                    _ => INTERVAL,
-                },
-        )
-        .await;
+        source = source.or_else(|_| Source::open(cx, &mirror.options));
+        let interval = match mirror.state {
+            MirrorState::Promoting(_) => PROMOTING_INTERVAL,
+            _ => INTERVAL,
+        };
+        cx.sleep(interval.saturating_sub(cx.now() - began)).await;
     }
 }
 
@@ -136,7 +133,7 @@ impl Runner<'_> {
         let all = present(&image, self.name, &listing);
         let ends = source.offsets(&all, Mark::End).await?;
         let copy = Snapshot {
-            asked_at: Instant::now(),
+            asked_at: cx.now(),
             partitions: member::progress(cx, self.name).await,
         };
         let progress = &copy.partitions;
@@ -162,7 +159,7 @@ impl Runner<'_> {
         let moved = self.memory.groups.sync(cx, name, &image, &all).await;
         let open = obstacle(&image, &all, &ends);
         if moved != Ok(None) || open.is_some() || !may_cut {
-            self.moved_at = Instant::now();
+            self.moved_at = cx.now();
         }
         self.last_group = moved?.or(self.last_group.take());
         if self.cut_at == last_cut_at {
@@ -198,7 +195,7 @@ impl Runner<'_> {
         self.settings.expire();
         self.settings.sync(cx, name, mirror, source, &listing).await;
         self.settings.error.clone().map_or(Ok(()), Err)?;
-        promotion::verify(cx, source, &image, &all).await?;
+        promotion::verify(cx, &image, view).await?;
         self.promote(mode).await
     }
 
@@ -241,7 +238,7 @@ impl Runner<'_> {
                 }
             }
         }
-        self.candidate = Some((Instant::now(), Candidate::read(self.cx, source, all).await?));
+        self.candidate = Some((self.cx.now(), Candidate::read(self.cx, source, all).await?));
         Ok(())
     }
 
@@ -284,10 +281,10 @@ impl Runner<'_> {
         );
         self.failing_since = error
             .as_ref()
-            .map(|_| self.failing_since.unwrap_or_else(Instant::now));
+            .map(|_| self.failing_since.unwrap_or_else(|| self.cx.now()));
         let is_lasting = self
             .failing_since
-            .is_some_and(|since| since.elapsed() > PATIENCE);
+            .is_some_and(|since| self.cx.now() - since > PATIENCE);
         match error {
             Some(MirrorError::Interrupted(reason)) if !is_lasting => {
                 status.waiting_for = Some(format!("another attempt: {reason}"));

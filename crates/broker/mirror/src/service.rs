@@ -2,20 +2,23 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use tokio::{sync::Mutex, task::AbortHandle};
+use futures::{
+    FutureExt as _,
+    future::{AbortHandle, abortable},
+};
+use tokio::sync::Mutex;
 
 use ottla_broker::{BrokerHandle, cluster_job_broker};
 use ottla_client::Topic;
 use ottla_config::ServerConfig;
-use ottla_coordinator_runtime::{
-    PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
-};
+use ottla_coordinator::transaction::TxnCoordinator;
+use ottla_coordinator_runtime::{Handle, groups::GroupsHandle};
 use ottla_metadata::{Mirror, MirrorOptions};
 use ottla_rpc::peer::{MirrorCall, MirrorReply};
-use ottla_tasks::{Task, TaskGroup};
+use ottla_tasks::Task;
 
 use crate::{
-    context::{Context, MirrorError},
+    context::{Context, Host, MirrorError},
     member,
     messages::encode_reply,
     protocol::{Call, MirrorStatus, Reply},
@@ -49,10 +52,11 @@ impl Mirrors {
         broker: BrokerHandle,
         server: Arc<ServerConfig>,
         groups: GroupsHandle,
-        transactions: TransactionsHandle,
+        transactions: Handle<TxnCoordinator>,
+        host: Box<dyn Host>,
     ) -> Mirrors {
         Mirrors(Arc::new(Context {
-            peers: PeerStreams::new(broker.clone()),
+            host,
             broker,
             server,
             groups,
@@ -62,8 +66,8 @@ impl Mirrors {
         }))
     }
 
-    /// Spawns the tasks of each mirror in `tasks`, on the runtime that `runtime` returns, until it is dropped.
-    pub async fn run(&self, tasks: &TaskGroup, runtime: fn() -> &'static tokio::runtime::Handle) {
+    /// Starts and stops the tasks of each mirror, until it is dropped.
+    pub async fn run(&self) {
         let cx = &self.0;
         cx.broker.wait_live().await;
         let mut changes = cx.broker.image_changes();
@@ -98,27 +102,21 @@ impl Mirrors {
                     tasks: Vec::new(),
                 };
                 drop(old);
-                self.start(name, &mut running, tasks, runtime());
+                self.start(name, &mut running);
                 all.insert(name.clone(), running);
             }
             drop(before);
             cx.statuses
                 .lock()
                 .retain(|name, _| runs_rounds && all.contains_key(name));
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            cx.sleep(CHECK_INTERVAL).await;
             if all.is_empty() && changes.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    fn start(
-        &self,
-        name: &str,
-        running: &mut Running,
-        tasks: &TaskGroup,
-        runtime: &tokio::runtime::Handle,
-    ) {
+    fn start(&self, name: &str, running: &mut Running) {
         let parts = || {
             (
                 Arc::clone(&self.0),
@@ -129,21 +127,27 @@ impl Mirrors {
         if running.mirror.state.is_pulling() {
             let (cx, name, mirror) = parts();
             let task = async move { pull::run(&cx, &name, &mirror.options).await };
-            let task = Task::vital("mirror_pull", task);
-            running.tasks.push(tasks.spawn_on(task, runtime));
+            running.tasks.push(self.spawn("mirror_pull", task));
         }
         if running.runs_rounds {
             let ((cx, name, mirror), memory) = (parts(), Arc::clone(&running.memory));
             let task =
                 async move { runner::run(&cx, &name, &mirror, &mut *memory.lock().await).await };
-            let task = Task::vital_until_done("mirror_rounds", task);
-            running.tasks.push(tasks.spawn_on(task, runtime));
+            running.tasks.push(self.spawn("mirror_rounds", task));
         }
     }
 
-    /// Closes the streams to other brokers.
-    pub async fn stop(&self) {
-        self.0.peers.stop().await;
+    /// Runs endless work until it is aborted.
+    fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> AbortHandle {
+        let (work, handle) = abortable(work);
+        self.0
+            .host
+            .spawn(Task::vital_until_done(name, work.map(drop)));
+        handle
     }
 
     /// Serves a call of another broker. `None` if it is malformed.
@@ -161,7 +165,8 @@ impl Mirrors {
         name: &str,
         options: &MirrorOptions,
     ) -> Result<Option<String>, MirrorError> {
-        let (listing, mut survey) = inspect(&Source::open(options)?, &Target::of(&self.0)).await?;
+        let (listing, mut survey) =
+            inspect(&Source::open(&self.0, options)?, &Target::of(&self.0)).await?;
         let image = self.0.broker.image();
         let is_here =
             |(name, topic): (&String, &Topic)| image.topic_ids.get(name).copied() == topic.id;

@@ -163,7 +163,7 @@ async fn describe(
 ) -> Result<Vec<(String, BTreeMap<String, ConfigEntry>)>, MirrorError> {
     let mut all = Vec::new();
     for part in resources.chunks(RESOURCES_PER_REQUEST) {
-        let described = source.admin.describe_configs_of(part, None, false).await;
+        let described = source.client.describe_configs_of(part).await;
         for (resource, result) in
             described.map_err(|error| MirrorError::of_source("describe configs", &error))?
         {
@@ -186,7 +186,7 @@ async fn read_groups(
     settings: &mut Settings,
     notices: &mut Vec<String>,
 ) -> Result<(), MirrorError> {
-    let mut resources = match source.admin.list_config_resources().await {
+    let mut resources = match source.client.list_config_resources().await {
         Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => return Ok(()),
         Err(AdminError::Rejected(error)) if !error.code.is_retriable() => {
             notices.push(format!("group configs are not copied: {error}"));
@@ -253,7 +253,7 @@ async fn read_acls(
     settings: &mut Settings,
     notices: &mut Vec<String>,
 ) -> Result<(), MirrorError> {
-    let acls = match source.admin.acls().await {
+    let acls = match source.client.acls().await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => Vec::new(),
         acls => acls.map_err(|error| MirrorError::of_source("list the ACLs", &error))?,
     };
@@ -276,7 +276,7 @@ async fn read_quotas(
     settings: &mut Settings,
     notices: &mut Vec<String>,
 ) -> Result<(), MirrorError> {
-    let quotas = source.admin.quotas().await;
+    let quotas = source.client.quotas().await;
     for (parts, values) in
         quotas.map_err(|error| MirrorError::of_source("list the quotas", &error))?
     {

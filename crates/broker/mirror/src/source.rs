@@ -5,16 +5,22 @@ use std::{collections::BTreeMap, time::Duration};
 use regex::Regex;
 
 use ottla_client::{
-    Admin, ClientConfig, ClientSecurity, ErrorCode, IsolationLevel, Metadata, OffsetSpec,
-    Properties, Topic, TopicPartition,
+    Admin, BrokerError, ClientConfig, ClientSecurity, ErrorCode, FetchLimits, FetchedLog,
+    IsolationLevel, LogPosition, Metadata, OffsetSpec, Properties, Topic, TopicPartition,
 };
 use ottla_coordinator::StateTopic;
 use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions, MirroredTopic};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
-use crate::context::MirrorError;
+use crate::{
+    client::SourceClient,
+    context::{Context, MirrorError},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A source that reads from its bucket, or throttles the mirror, can respond without records.
+const READ_ATTEMPTS: usize = 10;
+const READ_WAIT: Duration = Duration::from_millis(500);
 /// Its records describe the source's own bucket.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -24,7 +30,7 @@ pub(crate) type Offsets = BTreeMap<PartitionId, Offset>;
 pub(crate) type Partitions = BTreeMap<PartitionId, TopicPartition>;
 
 pub(crate) struct Source {
-    pub(crate) admin: Admin,
+    pub(crate) client: Box<dyn SourceClient>,
     pub(crate) options: MirrorOptions,
     pattern: Option<Regex>,
 }
@@ -62,7 +68,14 @@ impl Listing {
 
 impl Source {
     /// Connects on first use.
-    pub(crate) fn open(options: &MirrorOptions) -> Result<Source, MirrorError> {
+    pub(crate) fn open(cx: &Context, options: &MirrorOptions) -> Result<Source, MirrorError> {
+        Source::new(cx.host.connect(options)?, options)
+    }
+
+    pub(crate) fn new(
+        client: Box<dyn SourceClient>,
+        options: &MirrorOptions,
+    ) -> Result<Source, MirrorError> {
         let compile = |pattern: &String| {
             Regex::new(pattern)
                 .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
@@ -71,7 +84,7 @@ impl Source {
                 })
         };
         Ok(Source {
-            admin: connect(&options.bootstrap, options, "")?,
+            client,
             pattern: options.topics.as_ref().map(compile).transpose()?,
             options: options.clone(),
         })
@@ -100,7 +113,7 @@ impl Source {
     /// A topic in `expected` is left out only if it does not exist, and not if it is hidden.
     pub(crate) async fn list(&self, expected: &[&str]) -> Result<Listing, MirrorError> {
         let describe = async |names| {
-            let described = self.admin.describe_topics(names).await;
+            let described = self.client.describe_topics(names).await;
             described.map_err(|error| MirrorError::of_source("list the topics", &error))
         };
         let mut all = describe(None).await?;
@@ -139,6 +152,70 @@ impl Source {
         Ok(listing)
     }
 
+    /// Returns the id and the leaders of a topic.
+    pub(crate) async fn topic(&self, name: &str) -> Result<Topic, MirrorError> {
+        let described = self.client.describe_topics(Some(&[name])).await;
+        let described =
+            described.map_err(|error| MirrorError::of_source("find the leaders", &error))?;
+        self.check_identity(&described)?;
+        described
+            .topic(name)
+            .cloned()
+            .ok_or_else(|| MirrorError::Interrupted(format!("the source has no topic {name}")))
+    }
+
+    /// Returns about `bytes` of the batches from `offset` on, and none only at the high watermark.
+    pub(crate) async fn read(
+        &self,
+        topic: &Topic,
+        partition: &TopicPartition,
+        offset: Offset,
+        bytes: i32,
+    ) -> Result<FetchedLog, MirrorError> {
+        let action = format!("read {partition}");
+        let interrupted = || MirrorError::Interrupted(format!("cannot {action} on the source"));
+        let leader = topic
+            .partitions
+            .get(&partition.partition)
+            .and_then(|listed| listed.leader)
+            .ok_or_else(interrupted)?;
+        let positions = [LogPosition {
+            partition: partition.clone(),
+            topic_id: topic.id,
+            offset: offset.get(),
+            last_epoch: None,
+        }];
+        let limits = FetchLimits {
+            bytes,
+            partition_bytes: bytes,
+            wait: READ_WAIT,
+        };
+        for _ in 0..READ_ATTEMPTS {
+            let fetched = self.client.fetch_logs(leader, &positions, limits).await;
+            match fetched
+                .map_err(|error| MirrorError::of_source(&action, &error))?
+                .pop()
+            {
+                Some(Ok(log)) if !log.batches.is_empty() || log.high_watermark <= offset.get() => {
+                    return Ok(log);
+                }
+                Some(Ok(_) | Err(ErrorCode::ThrottlingQuotaExceeded)) | None => {}
+                Some(Err(ErrorCode::OffsetOutOfRange)) => break,
+                Some(Err(code)) => {
+                    return Err(MirrorError::of_source(
+                        &action,
+                        &BrokerError {
+                            code,
+                            message: None,
+                        }
+                        .into(),
+                    ));
+                }
+            }
+        }
+        Err(interrupted())
+    }
+
     /// Returns an offset for each key, or fails.
     pub(crate) async fn offsets<K: Copy + Ord>(
         &self,
@@ -153,7 +230,7 @@ impl Source {
         let wanted = partitions
             .values()
             .map(|partition| (partition.clone(), spec));
-        let found = self.admin.list_offsets(wanted.collect(), isolation).await;
+        let found = self.client.list_offsets(wanted.collect(), isolation).await;
         let offset = |(key, partition): (&K, &TopicPartition)| {
             let action = || format!("list the offsets of {partition}");
             let listed = found.get(partition).map(Result::as_ref).transpose();
@@ -173,6 +250,14 @@ pub(crate) enum Mark {
     Start,
     Stable,
     End,
+}
+
+/// Returns a Kafka client for the brokers of a source, which connects on first use.
+///
+/// # Errors
+/// The client properties are invalid, or name a file that cannot be read.
+pub fn connect_to_source(options: &MirrorOptions) -> Result<Admin, MirrorError> {
+    connect(&options.bootstrap, options, "")
 }
 
 /// Creates a client. Properties that start with `prefix` override the others.

@@ -13,7 +13,7 @@ use ottla_types::Offset;
 use crate::{
     context::MirrorError,
     settings::{self, BY_DEFAULT, Target},
-    source::{Listing, Mark, Source, is_data},
+    source::{Listing, Mark, Source, connect_to_source, is_data},
     users,
 };
 
@@ -51,9 +51,10 @@ pub struct SurveyedTopic {
 /// # Errors
 /// The options are invalid, or the source's topics and offsets cannot be listed.
 pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
-    let source = Source::open(options)?;
+    let admin = connect_to_source(options)?;
+    let source = Source::new(Box::new(admin.clone()), options)?;
     let (listing, mut survey) = inspect(&source, &Target::default()).await?;
-    let admin = &source.admin;
+
     survey.groups = admin.list_groups().await.map_or(0, |groups| groups.len());
     survey.transactional_ids = admin
         .list_transactions()
@@ -188,7 +189,7 @@ async fn probe(
         wait: Default::default(),
     };
     let reason = match source
-        .admin
+        .client
         .fetch_logs(leader, &[position], limits)
         .await
         .map(|mut results| results.pop())

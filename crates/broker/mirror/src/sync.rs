@@ -41,11 +41,11 @@ impl Synced {
         source: &Source,
         listing: &Listing,
     ) {
-        let (began, (least, multiple)) = (Instant::now(), INTERVAL);
+        let (began, (least, multiple)) = (cx.now(), INTERVAL);
         if self.due.is_none_or(|due| due <= began) {
             self.error = self.send(cx, name, mirror, source, listing).await.err();
-            let pause = self.error.is_none().then(|| began.elapsed() * multiple);
-            self.due = Some(Instant::now() + least.max(pause.unwrap_or_default()));
+            let pause = self.error.is_none().then(|| (cx.now() - began) * multiple);
+            self.due = Some(cx.now() + least.max(pause.unwrap_or_default()));
         }
     }
 
@@ -74,7 +74,7 @@ impl Synced {
                 "the source has deleted a topic".to_owned(),
             ));
         }
-        let mut users = self.add_users(source, &mut settings).await?;
+        let mut users = self.add_users(cx, source, &mut settings).await?;
         if self.sent.as_ref() != Some(&settings) {
             let copied = image.mirrors.get(name).map(|mirror| &mirror.copied);
             let follows = |key: &&Setting| match key {
@@ -119,6 +119,7 @@ impl Synced {
     /// Returns the names of all the source's SCRAM users, also of those whose credentials are unreadable.
     async fn add_users(
         &mut self,
+        cx: &Context,
         source: &Source,
         settings: &mut Settings,
     ) -> Result<BTreeSet<String>, MirrorError> {
@@ -126,18 +127,13 @@ impl Synced {
             return Ok(BTreeSet::new());
         }
         let names = users::names(source).await?;
-        let known = match self
-            .users
-            .take()
-            .filter(|(read_at, known, _)| *known == names && read_at.elapsed() < USERS_INTERVAL)
-        {
-            Some(known) => known,
-            None => (
-                Instant::now(),
-                names.clone(),
-                users::read(&source.options).await?,
-            ),
-        };
+        let known =
+            match self.users.take().filter(|(read_at, known, _)| {
+                *known == names && cx.now() - *read_at < USERS_INTERVAL
+            }) {
+                Some(known) => known,
+                None => (cx.now(), names.clone(), users::read(&source.options).await?),
+            };
         let users = self.users.insert(known).2.clone().into_iter();
         settings.extend(users.map(|(name, user)| (Setting::User(name), SettingValue::User(user))));
         Ok(names)

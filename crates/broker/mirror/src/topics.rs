@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{info, warn};
-use uuid::Uuid;
 
 use ottla_client::{Topic, TopicPartition};
 use ottla_coordinator::StateTopic;
@@ -133,7 +132,7 @@ async fn describe(
         source.offsets(&all, Mark::Stable).await?,
     );
     let describe = |&(name, topic): &(&str, &Topic)| {
-        let unique = Uuid::new_v4();
+        let unique = cx.host.new_id();
         let mut configs = configs.remove(name).unwrap_or_default();
         if let Some(state) = StateTopic::named(name) {
             configs.retain(|key, _| key == "delete.retention.ms");

@@ -22,15 +22,12 @@ const DECODED_BYTES_MAX: usize = 64 << 20;
 pub(crate) type Users = BTreeMap<String, ScramUser>;
 
 pub(crate) async fn names(source: &Source) -> Result<BTreeSet<String>, MirrorError> {
-    match source.admin.scram_users().await {
+    match source.client.scram_users().await {
         Err(AdminError::Request(RequestError::UnsupportedVersion { .. })) => Ok(BTreeSet::new()),
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::UnsupportedVersion => {
             Ok(BTreeSet::new())
         }
-        listed => Ok(listed
-            .map_err(|error| MirrorError::of_source("list the users", &error))?
-            .into_keys()
-            .collect()),
+        listed => listed.map_err(|error| MirrorError::of_source("list the users", &error)),
     }
 }
 

@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 
+use futures::{FutureExt as _, future::BoxFuture};
+
 use ottla_broker::BrokerHandle;
-use ottla_coordinator_runtime::{groups::GroupsHandle, transactions::TransactionsHandle};
-use ottla_mirror::Mirrors;
-use ottla_tasks::Task;
+use ottla_coordinator_runtime::{
+    PeerStreams, groups::GroupsHandle, transactions::TransactionsHandle,
+};
+use ottla_metadata::MirrorOptions;
+use ottla_mirror::{Host, MirrorError, Mirrors, SourceClient, connect_to_source};
+use ottla_rpc::peer::{MirrorCall, MirrorReply, call::Body, reply};
+use ottla_tasks::{Task, TaskGroup};
+use ottla_types::BrokerId;
 
 use super::Node;
 
@@ -16,18 +23,43 @@ impl Node {
         groups: GroupsHandle,
         transactions: TransactionsHandle,
     ) -> Mirrors {
-        let mirrors = Mirrors::new(broker, Arc::clone(&self.config), groups, transactions);
-        let (own, services) = (mirrors.clone(), self.services.clone());
-        self.services.spawn(Task::restarted("mirrors", move || {
-            let (own, services) = (own.clone(), services.clone());
-            // The runtime starts its threads on first use.
-            async move { own.run(&services, ottla_bucket::runtime).await }
-        }));
-        let (own, stopped) = (mirrors.clone(), self.services.token().clone());
-        self.services.tracker().spawn(async move {
-            stopped.cancelled().await;
-            own.stop().await;
+        let host = Box::new(NodeHost {
+            streams: self.bulk_streams(&broker),
+            tasks: self.services.clone(),
         });
+        let (config, transactions) = (Arc::clone(&self.config), transactions.coordinator().clone());
+        let mirrors = Mirrors::new(broker, config, groups, transactions, host);
+        let own = mirrors.clone();
+        self.services.spawn(Task::restarted("mirrors", move || {
+            let own = own.clone();
+            async move { own.run().await }
+        }));
         mirrors
+    }
+}
+
+struct NodeHost {
+    streams: Arc<PeerStreams>,
+    tasks: TaskGroup,
+}
+
+impl Host for NodeHost {
+    fn connect(&self, options: &MirrorOptions) -> Result<Box<dyn SourceClient>, MirrorError> {
+        Ok(Box::new(connect_to_source(options)?))
+    }
+
+    fn call(&self, broker: BrokerId, call: MirrorCall) -> BoxFuture<'static, Option<MirrorReply>> {
+        let reply = self.streams.call_message(broker, Body::Mirror(call));
+        async {
+            let reply::Body::Mirror(reply) = reply.await? else {
+                return None;
+            };
+            Some(reply)
+        }
+        .boxed()
+    }
+
+    fn spawn(&self, task: Task) {
+        self.tasks.spawn_on(task, ottla_bucket::runtime());
     }
 }

@@ -16,20 +16,29 @@ impl Node {
         transactions: TransactionsHandle,
     ) -> Option<Remote> {
         let bucket = self.bucket.as_ref()?.bucket.clone();
-        let streams = Arc::new(PeerStreams::new(broker.clone()));
+
         let peers = Box::new(RemotePeers {
-            streams: Arc::clone(&streams),
+            streams: self.bulk_streams(&broker),
             transactions,
         });
         let remote = Remote::new(broker, bucket, Arc::clone(&self.config), peers)?;
         for task in remote.tasks() {
             self.services.spawn_on(task, ottla_bucket::runtime());
         }
-        let stopped = self.services.token().clone().cancelled_owned();
+        Some(remote)
+    }
+
+    /// Returns streams to the other brokers that delay no transaction, and close with the services.
+    pub(super) fn bulk_streams(&self, broker: &BrokerHandle) -> Arc<PeerStreams> {
+        let streams = Arc::new(PeerStreams::new(broker.clone()));
+        let (own, stopped) = (
+            Arc::clone(&streams),
+            self.services.token().clone().cancelled_owned(),
+        );
         self.services.tracker().spawn(async move {
             stopped.await;
-            streams.stop().await;
+            own.stop().await;
         });
-        Some(remote)
+        streams
     }
 }
