@@ -21,6 +21,8 @@ use crate::{
     world::World,
 };
 
+pub(crate) use self::checks::direct;
+
 impl World {
     /// Returns the configs that tier a topic, in a run with a bucket.
     pub(crate) fn tiering_configs(&self) -> BTreeMap<String, String> {
@@ -130,6 +132,8 @@ impl World {
                 request.effect.now_or_never();
                 world.objects.store.contents.lock().fault = Fault::None;
                 match operation {
+                    // Restores check the objects there.
+                    _ if world.params.mix.has_recovery() => {}
                     "put" => drop(world.check_point(&name)),
                     "delete" => world.check_deletion(),
                     _ => {}

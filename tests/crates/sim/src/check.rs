@@ -18,6 +18,9 @@ impl World {
     /// Checks the replicas of one node after its broker has run.
     pub(crate) fn check_node(&mut self, node: usize) {
         self.check_failed_disk(node);
+        if self.params.mix.has_recovery() {
+            return self.note_offsets(node);
+        }
         let has_refilled = self.count_cleaning(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
@@ -84,6 +87,35 @@ impl World {
             self.seen.insert(key, seen);
             self.check_transactions(node, &replica, before.leads);
             self.check_partition(node, replica.id, before.log_end);
+        }
+    }
+
+    /// Notes only what faults aim at. The checks of replicas know no logs that come from elsewhere.
+    fn note_offsets(&mut self, node: usize) {
+        let at = &self.nodes[node];
+        let (incarnation, replicas) = (
+            at.incarnation,
+            at.broker.as_ref().map(|broker| broker.replicas()),
+        );
+        for replica in replicas.unwrap_or_default() {
+            let (start, end) = (replica.log_start_offset.get(), replica.log_end_offset.get());
+            let seen = self.seen.entry((node, replica.id)).or_default();
+            let before = if seen.incarnation == incarnation {
+                seen.log_end
+            } else {
+                end
+            };
+            (seen.incarnation, seen.log_start, seen.log_end) = (incarnation, start, end);
+            seen.stored.marks = replica
+                .reader
+                .map(|reader| reader.cleaner_marks())
+                .unwrap_or_default();
+            if end < before {
+                self.trigger(FaultKind::PowerCutAfterTruncation, node);
+            }
+            if start == end && end != before {
+                self.trigger(FaultKind::StopAfterReset, node);
+            }
         }
     }
 

@@ -100,8 +100,10 @@ impl World {
             .push((index, Arc::new(applied.records)));
         self.update_survivor();
         self.track_retained(&before);
-        self.check_remote_logs();
-        self.check_decision(&before, &after);
+        if !self.params.mix.has_recovery() {
+            self.check_remote_logs();
+            self.check_decision(&before, &after);
+        }
         self.check_demotions(&command, &before, &after);
         self.controllers.sync(self.instant());
         for node in 0..self.nodes.len() {

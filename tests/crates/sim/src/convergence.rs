@@ -52,6 +52,9 @@ impl World {
         self.clients.stopping = true;
         self.end_maintenance();
         self.elect_as_operator();
+        if self.params.mix.has_recovery() {
+            return;
+        }
         let missing = self
             .remaining_demotion()
             .or_else(|| self.missing())

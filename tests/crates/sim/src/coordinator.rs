@@ -6,12 +6,13 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
+use tokio::sync::mpsc;
 
 use ottla_broker::driven::{DrivenClock, Job};
 use ottla_coordinator::Now;
 use ottla_coordinator_runtime::{
-    BrokerAccess, Call, DiskJob, Event, PendingResponse, Request, Runtime, StateMachine, Ticket,
-    Work,
+    BrokerAccess, Call, DiskJob, Event, Handle, PendingResponse, Request, Runtime, StateMachine,
+    Ticket, Work,
 };
 use ottla_types::{BrokerId, MonotonicMs};
 
@@ -30,6 +31,8 @@ pub(crate) struct DrivenCoordinator<S: StateMachine> {
     clock: Arc<DrivenClock>,
     disks: Vec<Disk>,
     requests: Vec<Request<S>>,
+    /// The requests of production code that has a [`Handle`].
+    inbox: Option<mpsc::Receiver<Request<S>>>,
     image_index: Option<u64>,
     /// Appends, leadership confirmations and disk jobs in flight.
     in_flight: Vec<BoxFuture<'static, Event<S>>>,
@@ -60,10 +63,18 @@ impl<S: StateMachine> DrivenCoordinator<S> {
             clock,
             disks,
             requests: Vec::new(),
+            inbox: None,
             image_index: None,
             in_flight: Vec::new(),
             tail: None,
         }
+    }
+
+    /// Returns a handle, which replaces any earlier one.
+    pub(crate) fn handle(&mut self) -> Handle<S> {
+        let (handle, inbox) = Handle::new(Arc::clone(&self.broker), &self.runtime);
+        self.inbox = Some(inbox);
+        handle
     }
 
     /// Queues a call for a later step of the runtime.
@@ -157,6 +168,8 @@ impl<S: StateMachine> DrivenCoordinator<S> {
         };
         self.in_flight.retain_mut(|work| !is_done(work));
         self.tail.take_if(is_done);
+        self.requests
+            .extend(std::iter::from_fn(|| self.inbox.as_mut()?.try_recv().ok()));
         if !self.requests.is_empty() {
             self.events
                 .push_back(Event::Requests(std::mem::take(&mut self.requests)));

@@ -149,8 +149,13 @@ impl<W> Queue<W> {
         self.events.insert((at, self.number), event);
     }
 
-    pub(crate) fn next(&mut self) -> Option<(Micros, Event<W>)> {
-        let ((at, _), event) = self.events.pop_first()?;
+    /// Returns the next event, unless that is after `until`.
+    pub(crate) fn next(&mut self, until: Micros) -> Option<(Micros, Event<W>)> {
+        let ((at, _), event) = self
+            .events
+            .first_entry()
+            .filter(|first| first.key().0 <= until)?
+            .remove_entry();
         Some((at, event))
     }
 }

@@ -21,9 +21,15 @@ const TICK: Micros = 20 * MS;
 impl World {
     /// Processes events until the cluster converges or an invariant is violated.
     pub(crate) fn run(&mut self) {
+        self.form(1);
         self.begin();
+        self.schedule_faults();
+        self.run_until(Micros::MAX);
+    }
+
+    pub(crate) fn run_until(&mut self, until: Micros) {
         while self.violations.is_empty() && !self.done {
-            let Some((at, event)) = self.queue.next() else {
+            let Some((at, event)) = self.queue.next(until) else {
                 return;
             };
             self.now = at.max(self.now);
@@ -35,32 +41,43 @@ impl World {
         }
     }
 
-    fn begin(&mut self) {
-        for feature in self.params.mix.features() {
-            self.trace.reach(feature.name());
-        }
+    /// Creates the metadata of a new cluster.
+    pub(crate) fn form(&mut self, number: u32) {
         let level = if self.params.mix.has(FaultKind::Upgrade) {
             Levels::STABLE.min
         } else {
             Levels::STABLE.max
         };
         self.commit(Command::Bootstrap {
-            cluster_id: "sim".to_owned(),
+            cluster_id: format!("sim{number}"),
             features: BTreeMap::from([(Level::FEATURE.to_owned(), level.0)]),
-            formation_id: uuid::Uuid::from_u128(1),
+            formation_id: uuid::Uuid::from_u128(number.into()),
         });
+    }
+
+    /// Starts the controllers and the brokers.
+    pub(crate) fn begin(&mut self) {
+        for feature in self.params.mix.features() {
+            self.trace.reach(feature.name());
+        }
         self.controllers_elected(self.controllers.term);
         self.set_defaults();
         for node in 0..self.nodes.len() {
             self.nodes[node].starting = true;
-            self.queue.put(0, Event::Start { node });
+            self.queue.put(self.now, Event::Start { node });
         }
+        self.queue.put(self.now, Event::Controller);
+    }
+
+    /// Schedules the faults of the plan, whose times count from now, and their end.
+    pub(crate) fn schedule_faults(&mut self) {
+        self.faults_ended = false;
         for number in 0..self.plan.len() {
             self.queue
-                .put(self.plan[number].at, Event::Fault { number });
+                .put(self.now + self.plan[number].at, Event::Fault { number });
         }
-        self.queue.put(0, Event::Controller);
-        self.queue.put(self.params.faults_until, Event::EndFaults);
+        self.queue
+            .put(self.now + self.params.faults_until, Event::EndFaults);
     }
 
     fn dispatch(&mut self, event: Event<World>) {

@@ -11,7 +11,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use ottla_sim::{Factor, Outcome, Params, run};
+use ottla_sim::{Factor, Outcome, Params, run, search_seed};
 
 use crate::coverage::Coverage;
 
@@ -79,6 +79,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
             if seed >= end && !(search.demand_coverage && lacks_coverage()) {
                 return;
             }
+            let seed = search_seed(seed);
             let params = Params::of(seed);
             if !search.with.iter().all(|factor| params.mix.has(*factor)) {
                 continue;

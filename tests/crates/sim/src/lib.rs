@@ -13,6 +13,8 @@
 //!    and may call each other.
 //! 4. `event_loop`, which passes each event to its actor.
 //!
+//! Above them, `recovery` runs several such clusters, with mirrors and restores between them.
+//!
 //! Start at [`run`]. See `docs/internals/simulation.md` for usage.
 
 mod admins;
@@ -39,6 +41,7 @@ mod late;
 mod ledger;
 mod link;
 mod loss;
+mod mirrors;
 mod mistakes;
 mod mix;
 mod nemesis;
@@ -51,6 +54,7 @@ mod process;
 mod progress;
 mod promises;
 mod quorum;
+mod recovery;
 mod restore;
 mod rewind;
 mod rng;
@@ -75,7 +79,7 @@ use std::{
 
 use ottla_invariants::Violation;
 
-pub use mix::{Factor, FaultKind, Feature, Mix};
+pub use mix::{Factor, FaultKind, Feature, Mix, Recovery, search_seed};
 pub use params::{Fault, Params};
 pub use shrink::shrink;
 
@@ -114,12 +118,16 @@ pub fn run(seed: u64, with_lines: bool) -> Outcome {
     run_plan(params, plan, with_lines)
 }
 
-/// Runs a cluster with the given parameters and fault plan.
+/// Runs a cluster with the given parameters and fault plan. A run with several clusters ignores the
+/// plan, and draws the faults of each as it goes.
 #[must_use]
 pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
     let mut world = World::new(params, plan, with_lines);
     // Report a panic in the code under test as a violation.
     let ran = catch_unwind(AssertUnwindSafe(|| {
+        if world.params.mix.has_recovery() {
+            return recovery::run(&mut world);
+        }
         world.run();
         // Keep the first violation at the end of the trace.
         if world.violations.is_empty() {

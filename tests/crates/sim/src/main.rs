@@ -97,7 +97,7 @@ fn replay(seed: u64, trace: bool, no_shrink: bool, lines: usize) -> bool {
     let mut outcome = run(seed, trace);
     if let Some(violation) = outcome.failed().cloned() {
         let plan = params.plan();
-        outcome = if no_shrink {
+        outcome = if no_shrink || params.mix.has_recovery() {
             run_plan(params, plan, true)
         } else {
             println!("fails: {violation}; minimizing the fault plan");

@@ -8,7 +8,20 @@ use std::collections::BTreeSet;
 
 use crate::rng::Rng;
 
-pub use self::factors::{Factor, FaultKind, Feature};
+pub use self::factors::{Factor, FaultKind, Feature, Recovery};
+
+/// The seeds from this one on have several clusters.
+const FIRST_RECOVERY_SEED: u64 = 1_000_000_000_000_000_000;
+
+/// Returns the seed that a search runs in place of `number`. One in three has several clusters.
+#[must_use]
+pub fn search_seed(number: u64) -> u64 {
+    if number.is_multiple_of(3) && number < FIRST_RECOVERY_SEED {
+        number + FIRST_RECOVERY_SEED
+    } else {
+        number
+    }
+}
 
 /// The features and kinds of faults that a run has turned on.
 #[derive(Clone, Debug, Default)]
@@ -30,12 +43,39 @@ impl Mix {
             drawn.extend(rng.pick(kinds).map(Factor::Fault));
         }
         // In random order, so that either side of a conflict wins in some seeds.
-        let mut mix = Mix::default();
+        let mut mix = if seed < FIRST_RECOVERY_SEED {
+            Mix::default()
+        } else {
+            Mix::of_recoveries(&mut rng)
+        };
         while !drawn.is_empty() {
             let factor = drawn.swap_remove(rng.index(drawn.len()));
             mix = mix.with(factor).unwrap_or(mix);
         }
         mix
+    }
+
+    /// Draws the recoveries of a run, and the features that matter most to them.
+    fn of_recoveries(rng: &mut Rng) -> Mix {
+        let always = [
+            Recovery::MOVES[rng.index(Recovery::MOVES.len())].into(),
+            Feature::Transactions.into(),
+        ];
+        let others = Recovery::ALL
+            .iter()
+            .copied()
+            .map(Factor::Recovery)
+            .chain([Feature::Compaction.into(), Feature::Bucket.into()]);
+        let drawn = always.into_iter().chain(others.filter(|_| rng.chance(250)));
+        drawn.fold(Mix::default(), |mix, factor| {
+            mix.with(factor).unwrap_or(mix)
+        })
+    }
+
+    /// Returns whether the run has several clusters, and the applications of `recovery/` as its clients.
+    #[must_use]
+    pub fn has_recovery(&self) -> bool {
+        matches!(self.0.last(), Some(Factor::Recovery(_)))
     }
 
     /// Adds a factor and the features that it requires. Returns `None` if that is a conflict.
@@ -100,7 +140,10 @@ impl Mix {
         ]
         .into_iter()
         .any(|feature| self.has(feature));
+        let needs_replica_checks = self.0.iter().any(|factor| factor.needs_replica_checks());
         let conflicts = [
+            // The model of a recovery knows only what clients see, and has its own ways to lose records.
+            self.has_recovery() && (needs_replica_checks || rewinds_log || self.loses_unflushed()),
             // These features do not exist at level 1.
             self.has(FaultKind::Upgrade) && needs_level_2,
             // No second durable copy is guaranteed, so no system survives these.
@@ -130,8 +173,35 @@ impl Factor {
                 Some(Feature::Bucket)
             }
             Factor::Fault(FaultKind::MoveReplica) => Some(Feature::SeveralDisks),
-            Factor::Feature(_) | Factor::Fault(_) => None,
+            Factor::Recovery(
+                Recovery::RestoreCluster
+                | Recovery::RestoreTopic
+                | Recovery::RestoreStandby
+                | Recovery::DamagedObject,
+            ) => Some(Feature::Backups),
+            Factor::Feature(_) | Factor::Fault(_) | Factor::Recovery(_) => None,
         }
+    }
+
+    /// Returns whether the factor is part of the clients or checks of a run with one cluster.
+    fn needs_replica_checks(self) -> bool {
+        let features = [
+            Feature::AcksOne,
+            Feature::NoIdempotence,
+            Feature::LateRetries,
+            Feature::History,
+            Feature::SizeRetention,
+            Feature::ShareGroup,
+            Feature::SwapCrashes,
+            Feature::LoneFault,
+        ];
+        let faults = [
+            FaultKind::RecreateTopic,
+            FaultKind::Undelete,
+            FaultKind::ImportStrays,
+            FaultKind::Upgrade,
+        ];
+        features.map(Factor::from).contains(&self) || faults.map(Factor::from).contains(&self)
     }
 }
 

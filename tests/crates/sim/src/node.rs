@@ -14,9 +14,9 @@ use ottla_broker::{
     driven::{DiskJob, DrivenBroker, DrivenClock},
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
-use ottla_coordinator::{Coordinator, transaction::TxnCoordinator};
+use ottla_coordinator::{Coordinator, StateTopic, transaction::TxnCoordinator};
 use ottla_link::{RequestId, Subject};
-use ottla_metadata::sessions::Beat;
+use ottla_metadata::{InternalTopicSpec, sessions::Beat};
 use ottla_storage::PRODUCER_BYTES;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
@@ -30,6 +30,7 @@ use crate::{
         bucket::{Client, SimRemote},
         clients::PendingRequest,
         faults::CorruptBatch,
+        mirrors::SimMirrors,
         transactions::SimShares,
     },
 };
@@ -68,6 +69,8 @@ pub(crate) struct Node {
     pub(crate) shares: Option<SimShares>,
     /// The uploads and backups, while the broker runs in a simulation with a bucket.
     pub(crate) remote: Option<SimRemote>,
+    /// The mirrors, while the broker runs in a simulation with several clusters.
+    pub(crate) mirrors: Option<SimMirrors>,
     pub(crate) clock: Arc<DrivenClock>,
     started: Micros,
     /// Drift of the node's monotonic clock, in parts per million.
@@ -128,6 +131,7 @@ impl Node {
             transactions: None,
             shares: None,
             remote: None,
+            mirrors: None,
             clock: Arc::new(DrivenClock::default()),
             started: 0,
             drift,
@@ -202,6 +206,7 @@ impl Node {
             .bucket
             .clone()
             .map(|bucket| (bucket, config.server.clone()));
+        let server = Arc::new(config.server.clone());
         let Ok(broker) = DrivenBroker::open(config, Arc::clone(&self.clock), self.incarnation)
         else {
             return false;
@@ -231,6 +236,20 @@ impl Node {
             groups.map(|groups| SimShares::new(broker.handle(), groups.runtime.topic().clone()));
         self.remote =
             remote.and_then(|remote| SimRemote::start(broker.handle(), remote, (client, work)));
+        let coordinators = self
+            .groups
+            .as_mut()
+            .zip(self.transactions.as_mut())
+            .filter(|_| params.mix.has_recovery());
+        self.mirrors = coordinators.map(|(groups, transactions)| {
+            SimMirrors::start(
+                broker.handle(),
+                server,
+                groups.handle(),
+                transactions.handle(),
+                self.incarnation,
+            )
+        });
         self.broker = Some(broker);
         true
     }
@@ -322,6 +341,16 @@ fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
             bucket.backup_retention_ms.to_string(),
         );
     }
+    if params.mix.has_recovery() {
+        let spec = |topic: StateTopic| InternalTopicSpec {
+            name: topic.name().to_owned(),
+            single_partition: false,
+            replication_factor: None,
+        };
+        config.internal_topics = [StateTopic::Offsets, StateTopic::Transactions]
+            .map(spec)
+            .into();
+    }
     config.replication_address = format!("broker-{id}");
     let log_dir = |disk: &Disk| LogDirConfig {
         path: disk.path.clone(),
@@ -378,8 +407,9 @@ fn tune_logs(config: &mut BrokerConfig, params: &Params) {
     if params.mix.has(Feature::ProducerLimit) {
         settings.producer_ids_max = params.producers_max;
     }
-    let compaction = params.compaction;
+    let (compaction, compacts_all) = (params.compaction, !params.mix.has_recovery());
     config.tune_log = Some(Arc::new(move |_, _, log| {
+        let compaction = compaction.filter(|_| compacts_all || log.compaction.is_some());
         *log = LogConfig {
             cleanup_delete: log.cleanup_delete,
             ..settings.clone()

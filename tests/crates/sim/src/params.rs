@@ -147,6 +147,9 @@ impl Params {
         if params.mix.has(Feature::LoneFault) {
             params.fit_lone_fault(rng);
         }
+        if params.mix.has_recovery() {
+            params.fit_recovery();
+        }
         params
     }
 
@@ -159,6 +162,16 @@ impl Params {
         // Each partition has a producer with acks=all.
         self.producers = self.acks_one_producers + usize::try_from(self.partitions).unwrap_or(1);
         self.pause_between_sends = self.pause_between_sends.max(48 * MS);
+    }
+
+    /// Shortens each period of faults, and keeps restore points until a takeover has fenced their owner.
+    fn fit_recovery(&mut self) {
+        self.faults_until /= 2;
+        self.brokers = self.brokers.min(4);
+        if let Some(bucket) = &mut self.bucket {
+            bucket.backup_ms *= 2;
+            bucket.backup_retention_ms += 15_000;
+        }
     }
 
     pub(crate) fn has_bucket(&self) -> bool {

@@ -82,6 +82,7 @@ impl World {
         self.poll_tasks(node);
         self.pump_shares(node);
         self.pump_bucket(node);
+        self.pump_mirrors(node);
         self.pump_groups(node);
         self.poll_outbox(node);
         self.send_commands(node);

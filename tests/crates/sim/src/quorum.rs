@@ -45,8 +45,12 @@ impl World {
         let knows_deletions = image
             .all_remote_logs()
             .all(|(id, log)| older.remote_log(id).unwrap_or_default().start == log.start);
+        // No operator imports strays there, or repeats the commands of a mirror.
+        let knows_setup = !self.params.mix.has_recovery()
+            || (older.topic_ids == image.topic_ids && older.mirrors == image.mirrors);
         is_in_place
             && knows_deletions
+            && knows_setup
             && older.level() == image.level()
             && older.deleted_topics == image.deleted_topics
             && older.retained_topics == image.retained_topics
@@ -58,8 +62,9 @@ impl World {
         let Some(survivor) = self.controllers.survivor.take() else {
             return;
         };
-        let forgets_topic =
-            self.has_topic() && survivor.image().partition(self.partitions[0]).is_none();
+        let forgets_topic = !self.params.mix.has_recovery()
+            && self.has_topic()
+            && survivor.image().partition(self.partitions[0]).is_none();
         if forgets_topic && self.has_degraded_node() {
             return; // An operator would not import a damaged log.
         }

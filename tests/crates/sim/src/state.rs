@@ -8,6 +8,7 @@ pub(crate) mod compaction;
 pub(crate) mod controllers;
 pub(crate) mod faults;
 pub(crate) mod groups;
+pub(crate) mod mirrors;
 pub(crate) mod progress;
 pub(crate) mod replicas;
 pub(crate) mod streams;

@@ -186,6 +186,7 @@ impl World {
     pub(crate) fn drop_tasks(&mut self, node: usize) {
         self.nodes[node].shares = None;
         self.nodes[node].remote = None;
+        self.nodes[node].mirrors = None;
         self.tasks
             .retain(|(place, _), _| *place != Place::Broker(node));
     }

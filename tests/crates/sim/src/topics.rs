@@ -29,6 +29,9 @@ impl World {
         let in_service = self.controllers.image().live_brokers().count();
         let first = self.topics.created == 0;
         let enough = if first { self.nodes.len() } else { 3 };
+        if self.params.mix.has_recovery() {
+            return;
+        }
         let due = first || self.topics.next.is_some_and(|at| self.now >= at);
         if !due || in_service < enough || self.controllers.active.is_none() {
             return;

@@ -47,6 +47,24 @@ impl Trace {
         *self.reached.entry(point).or_default() += 1;
     }
 
+    pub(crate) fn has_lines(&self) -> bool {
+        self.lines.is_some()
+    }
+
+    /// Moves what one of several clusters has traced into this trace.
+    pub(crate) fn absorb(&mut self, cluster: u32, other: &mut Trace) {
+        self.mix(&[other.hash]);
+        if let Some((own, theirs)) = self.lines.as_mut().zip(other.lines.as_mut()) {
+            own.extend(theirs.drain(..).map(|line| format!("[{cluster}] {line}")));
+        }
+        for (point, times) in std::mem::take(&mut other.reached) {
+            *self.reached.entry(point).or_default() += times;
+        }
+        for (message, times) in std::mem::take(&mut other.logged) {
+            *self.logged.entry(message).or_default() += times;
+        }
+    }
+
     pub(crate) fn hash(&self) -> u64 {
         self.hash
     }

@@ -5,7 +5,7 @@
 
 mod checks;
 mod consumer;
-mod handlers;
+pub(crate) mod handlers;
 mod producer;
 mod share;
 

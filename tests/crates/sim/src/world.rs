@@ -23,6 +23,7 @@ use crate::{
         controllers::Controllers,
         faults::{Backup, Losses},
         groups::Groups,
+        mirrors::{SourceCall, SourceLink},
         progress::Progress,
         replicas::ReplicaStates,
         streams::Conn,
@@ -58,6 +59,10 @@ pub(crate) struct World {
     pub(crate) tasks: BTreeMap<(Place, u64), Task>,
     pub(crate) compaction: Option<Compaction>,
     pub(crate) objects: Objects,
+    /// The requests of mirrors that are on their way to another cluster.
+    pub(crate) source_calls: Vec<SourceCall>,
+    /// How this cluster treats the requests of a mirror.
+    pub(crate) source_link: SourceLink,
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) seen: ReplicaStates,
     pub(crate) watch: Watch,
@@ -110,6 +115,8 @@ impl World {
             tasks: BTreeMap::new(),
             compaction: Compaction::new(&params),
             objects: Objects::new(params.seed),
+            source_calls: Vec::new(),
+            source_link: SourceLink::Open,
             partitions: Vec::new(),
             seen: ReplicaStates::new(),
             watch: Watch::default(),

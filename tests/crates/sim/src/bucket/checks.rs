@@ -14,7 +14,7 @@ use ottla_types::{Offset, PartitionId};
 use crate::{state::replicas::ReplicaState, world::World};
 
 /// Returns the result of a direct request to the store.
-pub(super) fn direct<T>(request: impl Future<Output = T>) -> T {
+pub(crate) fn direct<T>(request: impl Future<Output = T>) -> T {
     request.now_or_never().expect("the store responds at once")
 }
 

@@ -26,7 +26,10 @@ impl World {
             let Some(before) = self.seen.get(&(node, replica.id)) else {
                 continue;
             };
-            if before.incarnation == incarnation || before.unreadable {
+            if before.incarnation == incarnation
+                || before.unreadable
+                || self.params.mix.has_recovery()
+            {
                 continue;
             }
             let originals = self

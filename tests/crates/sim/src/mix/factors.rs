@@ -9,6 +9,8 @@ pub enum Factor {
     Feature(Feature),
     /// Occurs at the times in the fault plan.
     Fault(FaultKind),
+    /// Makes the run one of several clusters, which an operator moves the applications between.
+    Recovery(Recovery),
 }
 
 /// Defines an enum together with the list of its variants and their names in reports.
@@ -194,6 +196,42 @@ catalogue! {
     Upgrade = "upgrade",
 }
 
+catalogue! {
+    /// A way to get data from another cluster or from a backup, or an obstacle to that.
+    Recovery:
+    /// Mirrors the cluster, stops the applications and promotes the copy.
+    PlannedPromotion = "planned-promotion",
+    /// Mirrors the cluster, loses it and promotes the copy.
+    ForcedPromotion = "forced-promotion",
+    /// Replaces the cluster by one that is restored from its backup.
+    RestoreCluster = "restore-cluster",
+    /// Restores a topic beside the original.
+    RestoreTopic = "restore-topic",
+    /// Restores a standby from its own backup before it is promoted.
+    RestoreStandby = "restore-standby",
+    /// Pauses a mirror, or cuts it off from its source.
+    Backlog = "backlog",
+    /// Adds a topic to the selection of a mirror.
+    SelectTopic = "select-topic",
+    /// The source recreates a topic, or refuses the mirror's fetches of one.
+    StuckTopic = "stuck-topic",
+    /// A partition has no leader during the last cuts or restore points.
+    OfflinePartition = "offline-partition",
+    /// The source loses records that the mirror has copied.
+    UncleanElection = "unclean-election",
+    /// An uploaded segment is shortened or gets a wrong byte.
+    DamagedObject = "damaged-object",
+}
+
+impl Recovery {
+    /// A run has at least one of these.
+    pub(crate) const MOVES: &[Recovery] = &[
+        Recovery::PlannedPromotion,
+        Recovery::ForcedPromotion,
+        Recovery::RestoreCluster,
+    ];
+}
+
 impl Feature {
     /// Returns how often the feature is drawn. It is also on whenever another factor requires it.
     pub(super) fn per_thousand(self) -> u64 {
@@ -266,10 +304,12 @@ impl FaultKind {
 }
 
 impl Factor {
-    /// Returns all features, then all kinds of faults.
+    /// Returns all features, then all kinds of faults, then all kinds of recoveries.
     pub fn all() -> impl Iterator<Item = Factor> {
         let features = Feature::ALL.iter().copied().map(Factor::Feature);
-        features.chain(FaultKind::ALL.iter().copied().map(Factor::Fault))
+        features
+            .chain(FaultKind::ALL.iter().copied().map(Factor::Fault))
+            .chain(Recovery::ALL.iter().copied().map(Factor::Recovery))
     }
 
     /// Returns the name in reports and on the command line, which is also a coverage point.
@@ -278,6 +318,7 @@ impl Factor {
         match self {
             Factor::Feature(feature) => feature.name(),
             Factor::Fault(kind) => kind.name(),
+            Factor::Recovery(kind) => kind.name(),
         }
     }
 }
@@ -291,6 +332,12 @@ impl From<Feature> for Factor {
 impl From<FaultKind> for Factor {
     fn from(kind: FaultKind) -> Factor {
         Factor::Fault(kind)
+    }
+}
+
+impl From<Recovery> for Factor {
+    fn from(kind: Recovery) -> Factor {
+        Factor::Recovery(kind)
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct Compaction {
 impl Compaction {
     pub(crate) fn new(params: &Params) -> Option<Compaction> {
         Some(Compaction {
-            params: params.compaction?,
+            params: params.compaction.filter(|_| !params.mix.has_recovery())?,
             rng: Rng::new(params.seed ^ 0x6b65_7973),
             originals: Originals::default(),
             clocks_jump: params.mix.has(FaultKind::ClockJump),

@@ -1,7 +1,9 @@
 //! The broker side of transactional requests. These tasks replace the gateway's handlers and the
 //! gRPC calls between coordinators and partition leaders.
 
-use ottla_broker::{Acks, AppendCondition, ProduceEntry, ProduceError, Produced};
+use tokio::time::Instant;
+
+use ottla_broker::{Acks, AppendCondition, BrokerHandle, ProduceEntry, ProduceError, Produced};
 use ottla_coordinator::{
     CommitRequest, Coordinator, GroupError,
     transaction::{
@@ -14,7 +16,7 @@ use ottla_coordinator_runtime::{
     transactions::{marker_entry, marker_result},
 };
 use ottla_records::BatchHeader;
-use ottla_types::{BrokerId, LeaderEpoch, ProducerId};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionId, ProducerId};
 
 use crate::{
     net::Place,
@@ -26,7 +28,7 @@ use crate::{
 
 /// The way a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The request may or may not have taken effect, and can be repeated.
     Retriable,
     /// The producer cannot continue with its epoch.
@@ -34,13 +36,13 @@ pub(super) enum Failure {
 }
 
 /// A request handler that runs on one broker.
-pub(super) struct Handler {
-    pub(super) sim: Sim,
-    pub(super) node: usize,
+pub(crate) struct Handler {
+    pub(crate) sim: Sim,
+    pub(crate) node: usize,
 }
 
 impl Handler {
-    pub(super) async fn call<C: Call<TxnCoordinator>>(
+    pub(crate) async fn call<C: Call<TxnCoordinator>>(
         &self,
         call: C,
     ) -> Result<C::Response, Failure> {
@@ -58,7 +60,7 @@ impl Handler {
         })
     }
 
-    pub(super) async fn call_groups<C: Call<Coordinator>>(
+    pub(crate) async fn call_groups<C: Call<Coordinator>>(
         &self,
         call: C,
     ) -> Result<C::Response, Failure> {
@@ -73,7 +75,7 @@ impl Handler {
 
     /// Returns a leader epoch of the output topic, which an undelete raises. Fails while this broker
     /// knows no such topic.
-    pub(super) async fn output_epoch(&self) -> Result<LeaderEpoch, Failure> {
+    pub(crate) async fn output_epoch(&self) -> Result<LeaderEpoch, Failure> {
         let node = self.node;
         let look_up = move |world: &mut World| {
             let image = world.nodes[node].broker.as_ref()?.handle().image();
@@ -84,19 +86,39 @@ impl Handler {
     }
 
     /// Handles a Produce request for the only partition of `target`.
-    pub(super) async fn produce(
+    pub(crate) async fn produce(
         &self,
         target: AddPartitions,
         batch: Vec<u8>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Produced, Failure> {
+        self.append_batch(target.partitions[0], &batch, self.verify(target).await?)
+            .await
+    }
+
+    /// Returns the broker, and a deadline that is a second away.
+    pub(crate) async fn broker(&self) -> Result<(BrokerHandle, Instant), Failure> {
+        let node = self.node;
+        let look_up = move |world: &mut World| {
+            let at = &world.nodes[node];
+            Some((at.broker.as_ref()?.handle(), at.deadline(SECOND)))
+        };
+        self.sim.with(look_up).await.ok_or(Failure::Retriable)
+    }
+
+    pub(crate) async fn append_batch(
+        &self,
+        id: PartitionId,
+        batch: &[u8],
+        condition: AppendCondition,
+    ) -> Result<Produced, Failure> {
         let entry = ProduceEntry {
-            id: target.partitions[0],
-            header: BatchHeader::parse(&batch).map_err(|_| Failure::Fatal)?,
-            batch: batch[..].into(),
-            condition: self.verify(target).await?,
+            id,
+            header: BatchHeader::parse(batch).map_err(|_| Failure::Fatal)?,
+            batch: batch.into(),
+            condition,
         };
         match self.append(vec![entry]).await.pop() {
-            Some(Ok(_)) => Ok(()),
+            Some(Ok(produced)) => Ok(produced),
             Some(Err(
                 ProduceError::InvalidProducerEpoch
                 | ProduceError::InvalidTxnState
@@ -113,7 +135,7 @@ impl Handler {
     }
 
     /// Handles a TxnOffsetCommit request with one offset.
-    pub(super) async fn commit_offset(
+    pub(crate) async fn commit_offset(
         &self,
         target: AddPartitions,
         request: CommitRequest,
@@ -173,7 +195,7 @@ impl Handler {
         Ok(check)
     }
 
-    pub(super) async fn call_peer<T: 'static>(
+    pub(crate) async fn call_peer<T: 'static>(
         &self,
         peer: BrokerId,
         handle: impl AsyncFnOnce(Handler) -> T + 'static,
@@ -193,18 +215,13 @@ impl Handler {
             .await
     }
 
-    pub(super) async fn append(
+    pub(crate) async fn append(
         &self,
         entries: Vec<ProduceEntry>,
     ) -> Vec<Result<Produced, ProduceError>> {
-        let node = self.node;
-        let look_up = move |world: &mut World| {
-            let at = &world.nodes[node];
-            Some((at.broker.as_ref()?.handle(), at.deadline(SECOND)))
-        };
-        match self.sim.with(look_up).await {
-            Some((broker, deadline)) => broker.produce(entries, Acks::All, deadline).await,
-            None => Vec::new(),
+        match self.broker().await {
+            Ok((broker, deadline)) => broker.produce(entries, Acks::All, deadline).await,
+            Err(_) => Vec::new(),
         }
     }
 

@@ -270,7 +270,7 @@ impl Client {
     async fn produce(&mut self, number: usize) -> Option<()> {
         let (target, batch) = self.next_batch(number).await?;
         self.send(target.partitions[0], async move |broker| {
-            broker.produce(target, batch).await
+            broker.produce(target, batch).await.map(drop)
         })
         .await
     }

@@ -1,0 +1,349 @@
+//! The operator's steps that all recoveries share: waiting, commands, obstacles and checks.
+
+use std::{cell::Cell, collections::BTreeMap, rc::Rc};
+
+use uuid::Uuid;
+
+use ottla_client::TopicPartition;
+use ottla_coordinator::StateTopic;
+use ottla_invariants::Violation;
+use ottla_metadata::{Command, CreateTopic, DeleteTopic, Outcome, TopicRef};
+use ottla_types::{TopicId, WallClockMs};
+
+use super::{
+    applications::{self, FRAGILE, SharedModel, TABLE, TOPICS},
+    clusters::{Cluster, Clusters},
+    consumer,
+    groups::STATE_PARTITIONS,
+    model::{Claim, Log, View},
+};
+use crate::{
+    mix::{Factor, FaultKind, Recovery},
+    nemesis::End,
+    net::Place,
+    params::{HUNG, MS, Micros, Params, SECOND, true_time},
+    rng::Rng,
+    tasks::{Sim, until},
+    world::World,
+};
+
+/// How long any step may take. A period of faults lasts ten seconds at most.
+const PATIENCE: Micros = 100 * SECOND;
+/// A consumer can miss a tombstone that expires while it reads, but not each time.
+const READS_MAX: usize = 3;
+
+pub(super) type Checked<T> = Result<T, Violation>;
+
+pub(super) struct Operator<'a> {
+    params: Params,
+    pub(super) clusters: &'a Clusters,
+    pub(super) rng: Rng,
+    pub(super) model: SharedModel,
+    /// The cluster that the applications use.
+    pub(super) active: Rc<Cluster>,
+}
+
+impl<'a> Operator<'a> {
+    pub(super) fn new(params: Params, clusters: &'a Clusters) -> Operator<'a> {
+        Operator {
+            active: clusters.start(params.clone(), World::form),
+            rng: Rng::new(!params.seed),
+            model: SharedModel::default(),
+            params,
+            clusters,
+        }
+    }
+
+    pub(super) fn has(&self, factor: impl Into<Factor>) -> bool {
+        self.params.mix.has(factor)
+    }
+
+    /// Draws the parameters of another cluster with the same features.
+    pub(super) fn draw_params(&mut self) -> Params {
+        Params::with_mix(self.rng.draw(), self.params.mix.clone())
+    }
+
+    /// Traces a step, and counts it as a coverage point.
+    pub(super) fn reach(&self, point: &'static str) {
+        let trace = &mut self.active.world().trace;
+        trace.line(self.clusters.now(), || format!("OPERATOR {point}"));
+        trace.reach(point);
+    }
+
+    pub(super) async fn sleep(&self, duration: Micros) {
+        let end = self.clusters.now() + duration;
+        until(|| (self.clusters.now() >= end).then_some(())).await;
+    }
+
+    /// Lets a random time of up to `longest` pass.
+    pub(super) async fn idle(&mut self, longest: Micros) {
+        let duration = self.rng.below(longest);
+        self.sleep(duration).await;
+    }
+
+    /// Repeats `attempt` until it succeeds. If that takes too long, its last error violates R-19.
+    pub(super) async fn wait<T>(
+        &self,
+        what: &str,
+        mut attempt: impl AsyncFnMut() -> Result<T, String>,
+    ) -> Checked<T> {
+        let deadline = self.clusters.now() + PATIENCE;
+        loop {
+            match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(state) if self.clusters.now() > deadline => {
+                    return Err(Violation::new(
+                        "R-19",
+                        format!("the operator waits for {what}: {state}"),
+                    ));
+                }
+                Err(_) => self.sleep(50 * MS).await,
+            }
+        }
+    }
+
+    pub(super) async fn wait_until(
+        &self,
+        what: &str,
+        mut is_done: impl FnMut() -> bool,
+    ) -> Checked<()> {
+        self.wait(what, async || {
+            is_done().then_some(()).ok_or_else(String::new)
+        })
+        .await
+    }
+
+    /// Waits until a cluster has no faults, and all its brokers and replicas are back.
+    pub(super) async fn wait_for_calm(&self, cluster: &Cluster) -> Checked<()> {
+        self.wait("all replicas", async || {
+            let world = &mut *cluster.world();
+            let image = world.controllers.image();
+            let is_up = world.faults_ended
+                && image.live_brokers().count() >= 3
+                && world
+                    .nodes
+                    .iter()
+                    .all(|node| !node.starting && node.hand_over.is_none());
+            let behind = image.partitions().find(|(_, record)| {
+                record.leader().is_none() || record.isr().len() < record.replicas().len()
+            });
+            (is_up && behind.is_none())
+                .then_some(())
+                .ok_or_else(|| format!("{behind:?}"))
+        })
+        .await
+    }
+
+    /// Runs a client of `cluster` to its end.
+    pub(super) async fn run_client<T: 'static>(
+        &self,
+        cluster: &Cluster,
+        what: &str,
+        client: impl AsyncFnOnce(Sim) -> T + 'static,
+    ) -> Checked<T> {
+        let slot = Rc::new(Cell::new(None));
+        let result = Rc::clone(&slot);
+        cluster.world().spawn(Place::Clients, async move |sim| {
+            slot.set(Some(client(sim).await))
+        });
+        self.wait(what, async || result.take().ok_or_else(String::new))
+            .await
+    }
+
+    pub(super) async fn command(&self, cluster: &Cluster, command: Command) -> Outcome {
+        until(|| cluster.world().controllers.active).await;
+        cluster.world().commit(command).1
+    }
+
+    /// Creates the internal topics of a new cluster, once its brokers have started.
+    pub(super) async fn set_up(&self, cluster: &Cluster) -> Checked<()> {
+        self.wait_for_calm(cluster).await?;
+        for (number, topic) in (1..).zip([StateTopic::Offsets, StateTopic::Transactions]) {
+            cluster
+                .world()
+                .create_fixed_topic(topic.name(), number, STATE_PARTITIONS);
+        }
+        self.sleep(100 * MS).await;
+        Ok(())
+    }
+
+    pub(super) async fn create_topics(&mut self) -> Checked<()> {
+        self.set_up(&self.active).await?;
+        for (name, partitions) in TOPICS {
+            self.create_topic(name, partitions).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn create_topic(&mut self, name: &str, partitions: i32) {
+        let is_tiered = name != FRAGILE && self.rng.chance(700);
+        let mut configs = if is_tiered {
+            self.active.world().tiering_configs()
+        } else {
+            BTreeMap::new()
+        };
+        configs
+            .extend((name == TABLE).then(|| ("cleanup.policy".to_owned(), "compact".to_owned())));
+        configs.extend(
+            self.params
+                .page
+                .then(|| ("flush.messages".to_owned(), "1000000".to_owned())),
+        );
+        let (seed, is_alone) = (
+            self.rng.draw(),
+            name == FRAGILE && self.has(Recovery::OfflinePartition),
+        );
+        let topic = CreateTopic {
+            name: name.to_owned(),
+            topic_id: TopicId::new(Uuid::from_u64_pair(9, seed)).expect("the id is not reserved"),
+            partitions: Some(partitions),
+            replication_factor: Some(if is_alone { 1 } else { 3 }),
+            assignments: BTreeMap::new(),
+            configs,
+            seed,
+            owner: String::new(),
+        };
+        self.command(
+            &self.active,
+            Command::CreateTopics {
+                topics: vec![topic],
+                validate_only: false,
+            },
+        )
+        .await;
+    }
+
+    pub(super) async fn delete_topic(&self, cluster: &Cluster, name: &str) {
+        let topics = vec![DeleteTopic {
+            topic: TopicRef::Name(name.to_owned()),
+            delay: None,
+        }];
+        self.command(cluster, Command::DeleteTopics { topics })
+            .await;
+    }
+
+    /// Starts the applications under faults, and waits until they have written to every partition.
+    pub(super) async fn start_applications(&mut self) -> Checked<()> {
+        let end = |partition: &TopicPartition| self.model.borrow().end(partition);
+        let before = BTreeMap::from_iter(
+            applications::partitions().map(|partition| (partition.clone(), end(&partition))),
+        );
+        applications::start(&mut self.active.world(), &self.model);
+        self.active.inject_faults();
+        self.wait("the first records", async || {
+            before
+                .iter()
+                .find(|(partition, known)| end(partition) == **known)
+                .map_or(Ok(()), |(partition, _)| Err(partition.to_string()))
+        })
+        .await?;
+        self.idle(4 * SECOND).await;
+        Ok(())
+    }
+
+    /// Kills the only replica of the fragile topic for good. Returns false if that has more.
+    pub(super) async fn take_partition_offline(&self) -> Checked<bool> {
+        self.wait_for_calm(&self.active).await?;
+        let lone = |world: &World| {
+            let id = world.partition_id(FRAGILE, 0)?;
+            world.leader_of(id).filter(|_| {
+                world
+                    .controllers
+                    .image()
+                    .partition(id)
+                    .is_some_and(|record| record.replicas().len() == 1)
+            })
+        };
+        let Some(node) = lone(&self.active.world()) else {
+            return Ok(false);
+        };
+        self.reach(Recovery::OfflinePartition.name());
+        self.active.world().end(node, End::Kill, HUNG);
+        Ok(true)
+    }
+
+    /// Returns the time that a cut or a point with this timestamp claims, unless clocks are wrong.
+    pub(super) fn claimed_time(&self, time: WallClockMs) -> Micros {
+        if self.has(FaultKind::ClockJump) || self.has(FaultKind::WrongClockAtStart) {
+            return 0;
+        }
+        // The cluster's clock drifts with the monotonic ones.
+        (time.0 - true_time(0).0 - 2_000).max(0).unsigned_abs() * MS
+    }
+
+    pub(super) async fn read_log(
+        &self,
+        cluster: &Cluster,
+        partition: TopicPartition,
+    ) -> Checked<Log> {
+        self.run_client(
+            cluster,
+            &format!("a consumer of {partition}"),
+            async move |sim| consumer::read(&sim, &partition).await,
+        )
+        .await
+    }
+
+    /// Reads all partitions and groups, and holds them against the claim.
+    pub(super) async fn check(
+        &self,
+        cluster: &Cluster,
+        rule: &'static str,
+        claim: &Claim,
+    ) -> Checked<View> {
+        let mut failure = String::new();
+        for _ in 0..READS_MAX {
+            let mut view = View::default();
+            for partition in applications::partitions() {
+                view.logs
+                    .insert(partition.clone(), self.read_log(cluster, partition).await?);
+            }
+            let groups = Vec::from_iter(self.model.borrow().commits.keys().cloned());
+            for group in groups {
+                let what = format!("the position of {}", group.id);
+                view.positions.extend(
+                    self.run_client(cluster, &what, async move |sim| {
+                        Some((group.clone(), group.position(&sim).await?))
+                    })
+                    .await?,
+                );
+            }
+            match self.model.borrow().check(&view, claim) {
+                Ok(()) => return Ok(view),
+                Err(what) => failure = what,
+            }
+            if !failure.ends_with("tombstone") {
+                break;
+            }
+        }
+        Err(Violation::new(
+            rule,
+            format!("cluster {}: {failure}", cluster.number),
+        ))
+    }
+
+    /// Makes a cluster that has passed its check the active one, and destroys the former.
+    pub(super) fn move_to(&mut self, cluster: Rc<Cluster>, view: &View, claim: &Claim) {
+        self.model.borrow_mut().continue_from(view, claim);
+        // No cluster may issue a producer id of an earlier one (C-19).
+        let given = std::mem::take(&mut self.active.world().clients.producer_ids.given);
+        cluster.world().clients.producer_ids.given.extend(given);
+        self.active = cluster;
+    }
+
+    /// Checks that the last cluster has kept everything.
+    pub(super) async fn finish(&self) -> Checked<()> {
+        applications::stop(&mut self.active.world());
+        self.wait_for_calm(&self.active).await?;
+        self.check(
+            &self.active,
+            "P-2",
+            &Claim {
+                complete_at: Micros::MAX,
+                ..Claim::default()
+            },
+        )
+        .await
+        .map(drop)
+    }
+}

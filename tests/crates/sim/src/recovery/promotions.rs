@@ -1,0 +1,397 @@
+//! The operator mirrors the active cluster, gets past obstacles as the guide says, and promotes the copy (P-65).
+
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use ottla_broker::cluster_job_broker;
+use ottla_client::TopicPartition;
+use ottla_invariants::Violation;
+use ottla_metadata::{
+    Command, ElectLeaders, ElectionKind, MirrorChange, MirrorCommand, MirrorOptions, MirrorState,
+    Outcome, PromotionMode,
+};
+use ottla_mirror::MirrorStatus;
+
+use super::{
+    applications::{self, FRAGILE, TABLE},
+    clusters::Cluster,
+    model::{Claim, View},
+    operator::{Checked, Operator},
+};
+use crate::{
+    mix::{FaultKind, Feature, Recovery},
+    nemesis::End,
+    params::{MS, Micros, SECOND},
+    state::{mirrors::SourceLink, transactions::OUTPUT_TOPIC},
+    topics::TOPIC,
+    world::World,
+};
+
+const MIRROR: &str = "move";
+/// A topic without records, which the source can recreate.
+const SCRATCH: &str = "scratch";
+
+/// What `ottla mirror status` shows.
+#[derive(Debug)]
+struct Shown {
+    status: MirrorStatus,
+    age: Option<Micros>,
+}
+
+impl Operator<'_> {
+    /// Moves the applications to a mirror, by this kind of promotion if that is not refused.
+    pub(super) async fn migrate(&mut self, promotion: Recovery) -> Checked<()> {
+        let mut standby = self.create_standby().await?;
+        let mut complete_at = self.wait_caught_up(&standby).await?;
+        if self.has(Recovery::UncleanElection) {
+            self.elect_uncleanly().await?;
+        }
+        if self.has(Recovery::Backlog) {
+            self.build_backlog(&standby).await;
+            if self.rng.chance(500) {
+                complete_at = self.wait_caught_up(&standby).await?;
+            }
+        }
+        if self.has(Recovery::RestoreStandby) {
+            self.wait_for_backup(&standby).await?;
+            standby = self.restore(&standby, false).await?.0;
+            self.reach(Recovery::RestoreStandby.name());
+        }
+        let forced = match promotion {
+            Recovery::ForcedPromotion => self.force(&standby, complete_at).await?,
+            _ => None,
+        };
+        let claim = match forced {
+            Some(claim) => claim,
+            None => self.promote(&standby).await?,
+        };
+        let view = self.check(&standby, "P-65", &claim).await?;
+        if claim.complete_at == Micros::MAX {
+            self.compare_with_source(&view).await?;
+        }
+        self.change(&standby, MirrorChange::Delete(None)).await;
+        self.move_to(standby, &view, &claim);
+        self.reach(if claim.complete_at == Micros::MAX {
+            Recovery::PlannedPromotion.name()
+        } else {
+            promotion.name()
+        });
+        Ok(())
+    }
+
+    async fn create_standby(&mut self) -> Checked<Rc<Cluster>> {
+        let standby = self.clusters.start(self.draw_params(), World::form);
+        standby.source.replace(Rc::downgrade(&self.active));
+        self.set_up(&standby).await?;
+        let topics = self
+            .has(Recovery::SelectTopic)
+            .then(|| [OUTPUT_TOPIC, TABLE, FRAGILE].join("|"));
+        self.change(
+            &standby,
+            MirrorChange::Create(MirrorOptions {
+                topics,
+                ..MirrorOptions::default()
+            }),
+        )
+        .await;
+        standby.inject_faults();
+        applications::start_on_standby(&mut standby.world(), standby.number, &self.model);
+        if self.has(Recovery::SelectTopic) {
+            self.wait_caught_up(&standby).await?;
+            self.reach(Recovery::SelectTopic.name());
+            self.change(&standby, MirrorChange::SetOptions(MirrorOptions::default()))
+                .await;
+        }
+        Ok(standby)
+    }
+
+    /// Promotes the copy without loss.
+    async fn promote(&mut self, standby: &Cluster) -> Checked<Claim> {
+        applications::stop(&mut self.active.world());
+        applications::stop(&mut standby.world());
+        self.active.inject_faults();
+        standby.inject_faults();
+        self.set_state(standby, MirrorState::Promoting(PromotionMode::Planned))
+            .await;
+        self.wait("a planned promotion", async || {
+            if is_promoted(standby) {
+                Ok(())
+            } else {
+                Err(format!("{:?}", self.repair(standby).await))
+            }
+        })
+        .await?;
+        Ok(claim_of(standby, Micros::MAX))
+    }
+
+    /// Loses the source, and promotes the last cut. If there is none, the source comes back.
+    async fn force(&mut self, standby: &Cluster, complete_at: Micros) -> Checked<Option<Claim>> {
+        if self.has(Recovery::StuckTopic) || self.has(Recovery::OfflinePartition) {
+            self.hold_up_a_topic(standby).await?;
+        } else {
+            self.active.inject_faults();
+        }
+        standby.inject_faults();
+        self.idle(4 * SECOND).await;
+        self.active.world().source_link = SourceLink::Cut;
+        applications::stop(&mut self.active.world());
+        self.idle(2 * SECOND).await;
+        applications::stop(&mut standby.world());
+        let time = || standby.image(|image| image.mirror_cut(MIRROR).time);
+        if self
+            .set_state(standby, MirrorState::Promoting(PromotionMode::Forced))
+            .await
+            == Outcome::Done
+        {
+            self.wait("a forced promotion", async || {
+                (is_promoted(standby) || time().is_none())
+                    .then_some(())
+                    .ok_or_else(|| format!("{:?}", shown(standby)))
+            })
+            .await?;
+        }
+        if let Some(time) = time().filter(|_| is_promoted(standby)) {
+            return Ok(Some(claim_of(
+                standby,
+                complete_at.max(self.claimed_time(time)),
+            )));
+        }
+        if !self.has(FaultKind::DeleteRecords) && !self.has(FaultKind::RecoverQuorum) {
+            return Err(Violation::new(
+                "P-65",
+                "the mirror has lost its cut".to_owned(),
+            ));
+        }
+        self.reach("a forced promotion was refused");
+        let world = &mut *self.active.world();
+        world.source_link = SourceLink::Open;
+        (0..world.nodes.len()).for_each(|node| world.start(node));
+        Ok(None)
+    }
+
+    /// Keeps the mirror from copying one topic, and waits until the cut of the others has moved on.
+    async fn hold_up_a_topic(&mut self, standby: &Cluster) -> Checked<()> {
+        self.set_state(standby, MirrorState::Copying).await;
+        self.wait_for_calm(&self.active).await?;
+        self.wait_for_calm(standby).await?;
+        self.create_topic(SCRATCH, 1).await;
+        self.wait_caught_up(standby).await?;
+        if !self.take_partition_offline().await? {
+            self.reach(Recovery::StuckTopic.name());
+            if self.rng.chance(700) {
+                self.active.world().source_link = SourceLink::Denies(FRAGILE);
+            } else {
+                self.delete_topic(&self.active, SCRATCH).await;
+                self.create_topic(SCRATCH, 1).await;
+            }
+        }
+        self.sleep(3 * SECOND).await;
+        // Compaction of the source's transaction log can hide which partitions belong together.
+        let tied = (!self.has(Feature::Compaction)).then(|| TopicPartition::new(OUTPUT_TOPIC, 0));
+        for partition in tied.into_iter().chain([TopicPartition::new(TOPIC, 1)]) {
+            let end = self.model.borrow().end(&partition);
+            let id = standby
+                .world()
+                .partition_id(&partition.topic, partition.partition);
+            let has_moved = || {
+                standby.image(|image| {
+                    image.mirror_cut(MIRROR).time.is_none()
+                        || id
+                            .and_then(|id| image.mirror_bounds(id))
+                            .is_some_and(|bounds| bounds.end.get() >= end)
+                })
+            };
+            self.wait(&format!("the cut of {partition}"), async || {
+                has_moved()
+                    .then_some(())
+                    .ok_or_else(|| format!("{:?}", shown(standby)))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn build_backlog(&mut self, standby: &Cluster) {
+        self.reach(Recovery::Backlog.name());
+        if self.rng.chance(500) {
+            self.set_state(standby, MirrorState::Paused).await;
+        } else {
+            self.active.world().source_link = SourceLink::Cut;
+        }
+        self.idle(12 * SECOND).await;
+        self.active.world().source_link = SourceLink::Open;
+        self.set_state(standby, MirrorState::Copying).await;
+    }
+
+    /// Has a replica of the source lead that has missed the last seconds.
+    async fn elect_uncleanly(&mut self) -> Checked<()> {
+        let source = &self.active;
+        self.wait_for_calm(source).await?;
+        self.reach(Recovery::UncleanElection.name());
+        self.model
+            .borrow_mut()
+            .lossy
+            .insert(TopicPartition::new(TOPIC, 0));
+        let id = source.world().partitions[0];
+        let stale = source.world().leader_of(id).expect("the cluster is calm");
+        source.world().end(stale, End::Kill, 3 * SECOND);
+        self.sleep(2_900 * MS).await;
+        let nodes = 0..source.world().nodes.len();
+        nodes
+            .filter(|node| *node != stale)
+            .for_each(|node| source.world().end(node, End::Kill, 4 * SECOND));
+        self.sleep(3 * SECOND).await;
+        let request = ElectLeaders {
+            kind: ElectionKind::Unclean,
+            partitions: Some(vec![(TOPIC.to_owned(), id.partition)]),
+        };
+        self.command(source, Command::ElectLeaders { request })
+            .await;
+        self.wait_for_calm(source).await
+    }
+
+    /// Compares the partitions of which the model knows too little.
+    async fn compare_with_source(&self, view: &View) -> Checked<()> {
+        let lossy = self.model.borrow().lossy.clone();
+        for partition in lossy {
+            let theirs = self
+                .read_log(&self.active, partition.clone())
+                .await?
+                .records;
+            if let Some((offset, _)) = view.logs[&partition]
+                .records
+                .iter()
+                .find(|(offset, serial)| theirs.get(offset) != Some(serial))
+            {
+                return Err(Violation::new(
+                    "P-65",
+                    format!("offset {offset} of {partition} differs from the source's"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what `ottla mirror status --wait` does, and returns the time up to which all is copied.
+    async fn wait_caught_up(&self, standby: &Cluster) -> Checked<Micros> {
+        let began = self.clusters.now();
+        self.wait("the mirror to catch up", async || {
+            let (waited, shown) = (self.clusters.now() - began, self.repair(standby).await);
+            // The clocks of the two sides drift.
+            let is_done = shown.as_ref().is_some_and(|Shown { status, age }| {
+                status.problems.is_empty()
+                    && status.waiting_for.is_none()
+                    && age.is_some_and(|age| age + age / 20 + 100 * MS < waited)
+            });
+            is_done.then_some(began).ok_or_else(|| format!("{shown:?}"))
+        })
+        .await
+    }
+
+    /// Reads the status, and follows the advice in its problems.
+    async fn repair(&self, standby: &Cluster) -> Option<Shown> {
+        let (shown, before) = (shown(standby)?, standby.image(|image| image.index));
+        for problem in &shown.status.problems {
+            if problem.contains("accept-gaps") {
+                self.reach("a gap was accepted");
+                self.change(standby, MirrorChange::AcceptGaps).await;
+            } else if problem.contains("has recreated") {
+                self.delete_topic(standby, SCRATCH).await;
+            } else if problem.ends_with("to copy it again")
+                && let Some((topic, _)) = problem.split_once('-')
+            {
+                let may_differ = match topic {
+                    TOPIC => self.has(Recovery::UncleanElection),
+                    OUTPUT_TOPIC | FRAGILE => false,
+                    _ => self.has(Feature::Compaction),
+                };
+                if !may_differ {
+                    standby
+                        .world()
+                        .violated("P-65", format!("a good copy is to be deleted: {problem}"));
+                }
+                self.reach("a topic was copied again");
+                self.delete_topic(standby, topic).await;
+            }
+        }
+        if standby.image(|image| image.index) != before {
+            self.sleep(3 * SECOND).await;
+        }
+        Some(shown)
+    }
+
+    async fn set_state(&self, standby: &Cluster, state: MirrorState) -> Outcome {
+        self.change(standby, MirrorChange::SetState(state)).await
+    }
+
+    async fn change(&self, standby: &Cluster, change: MirrorChange) -> Outcome {
+        // The id decides where the cluster's producer ids begin.
+        let random = [(); 2].map(|()| standby.world().rng.draw());
+        let id = standby.image(|image| {
+            image
+                .mirrors
+                .get(MIRROR)
+                .map_or(Uuid::from_u64_pair(random[0], random[1]), |mirror| {
+                    mirror.id
+                })
+        });
+        self.command(
+            standby,
+            Command::Mirror(MirrorCommand {
+                name: MIRROR.to_owned(),
+                id,
+                change,
+            }),
+        )
+        .await
+    }
+}
+
+fn shown(standby: &Cluster) -> Option<Shown> {
+    let world = standby.world();
+    let runner = cluster_job_broker(world.controllers.image())?;
+    let node = world
+        .nodes
+        .iter()
+        .find(|node| node.id == runner && !node.paused)?;
+    let status = node
+        .mirrors
+        .as_ref()?
+        .mirrors
+        .own_statuses()
+        .remove(MIRROR)?;
+    let age = status
+        .lag_ms(node.broker.as_ref()?.handle().time().timestamp)
+        .map(|ms| ms * MS);
+    Some(Shown { status, age })
+}
+
+fn is_promoted(standby: &Cluster) -> bool {
+    standby.image(|image| image.mirrors[MIRROR].state == MirrorState::Promoted)
+}
+
+fn claim_of(standby: &Cluster, complete_at: Micros) -> Claim {
+    let end = |partition: TopicPartition| {
+        let id = standby
+            .world()
+            .partition_id(&partition.topic, partition.partition)?;
+        standby.image(|image| {
+            Some((
+                partition,
+                image
+                    .partition(id)?
+                    .inherited()
+                    .promotion
+                    .as_ref()?
+                    .bounds
+                    .end
+                    .get(),
+            ))
+        })
+    };
+    Claim {
+        ends: applications::partitions().filter_map(end).collect(),
+        complete_at,
+    }
+}
