@@ -106,6 +106,28 @@ pub enum Mutant {
     ControllerNeverResigns,
     /// MU-49: a stuck leader gives way to a replica outside the ELR.
     StuckLeaderYieldsToAny,
+    /// MU-50: a leader knows no epoch that is only in the bucket.
+    EpochsOnlyLocal,
+    /// MU-51: after a quorum recovery, a leader does not look for newer uploads.
+    NewerManifestIgnored,
+    /// MU-52: a mirror goes on at its end without comparing its last batch and epoch.
+    LastBatchNotCompared,
+    /// MU-53: a cut passes over records that the source had compacted, without a comparison.
+    CompactedCopyTrusted,
+    /// MU-54: a damaged segment is not uploaded again.
+    ObjectsNotAudited,
+    /// MU-55: a group that was ahead of the copy is not imported again.
+    HeldOffsetsForgotten,
+    /// MU-56: no partition moves beyond the last whole cut or complete point.
+    OnePartitionHoldsAll,
+    /// MU-57: the partitions of one transaction are cut at different times.
+    TransactionsTieNothing,
+    /// MU-58: a share group stays beyond the cut of a forced promotion.
+    ShareGroupNotMovedBack,
+    /// MU-59: retention applies at once in a restored cluster.
+    RetentionNotHeld,
+    /// MU-60: a restored standby has no cut.
+    RestoreDropsCut,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 43] = [
+    pub const ALL: [Mutant; 54] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -64,6 +64,17 @@ impl Mutant {
         Mutant::SlowWithoutComparison,
         Mutant::ControllerNeverResigns,
         Mutant::StuckLeaderYieldsToAny,
+        Mutant::EpochsOnlyLocal,
+        Mutant::NewerManifestIgnored,
+        Mutant::LastBatchNotCompared,
+        Mutant::CompactedCopyTrusted,
+        Mutant::ObjectsNotAudited,
+        Mutant::HeldOffsetsForgotten,
+        Mutant::OnePartitionHoldsAll,
+        Mutant::TransactionsTieNothing,
+        Mutant::ShareGroupNotMovedBack,
+        Mutant::RetentionNotHeld,
+        Mutant::RestoreDropsCut,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -112,6 +123,17 @@ impl Mutant {
             Mutant::SlowWithoutComparison => 47,
             Mutant::ControllerNeverResigns => 48,
             Mutant::StuckLeaderYieldsToAny => 49,
+            Mutant::EpochsOnlyLocal => 50,
+            Mutant::NewerManifestIgnored => 51,
+            Mutant::LastBatchNotCompared => 52,
+            Mutant::CompactedCopyTrusted => 53,
+            Mutant::ObjectsNotAudited => 54,
+            Mutant::HeldOffsetsForgotten => 55,
+            Mutant::OnePartitionHoldsAll => 56,
+            Mutant::TransactionsTieNothing => 57,
+            Mutant::ShareGroupNotMovedBack => 58,
+            Mutant::RetentionNotHeld => 59,
+            Mutant::RestoreDropsCut => 60,
         }
     }
 }
