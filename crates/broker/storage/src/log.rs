@@ -73,7 +73,7 @@ pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;
 pub(crate) use open_inputs::{Marks, OpenLog};
 pub use page_cache::OldPages;
-pub use retention::DeletedSegment;
+pub use retention::{DeletedSegment, Retention};
 
 /// A partition log. Only its owner modifies it; other threads read through [`Log::reader`].
 #[derive(Debug)]

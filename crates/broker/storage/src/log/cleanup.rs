@@ -59,17 +59,24 @@ impl Log {
         now: impl Into<TimeBounds>,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let (retention_ms, retention_bytes) = if self.config.cleanup_delete {
+        let (ms, bytes) = if self.config.cleanup_delete {
             (self.config.retention_ms, self.config.retention_bytes)
         } else {
             (None, None)
         };
-        let start =
-            self.expired_offset(now.into(), high_watermark, retention_ms, retention_bytes)?;
+        let start = self.expired_offset(
+            now.into(),
+            high_watermark,
+            Retention {
+                ms,
+                bytes,
+                is_local: false,
+            },
+        )?;
         self.set_log_start_offset(start)
     }
 
-    /// Returns the log start offset that `retention_ms` and `retention_bytes` ask for, without
+    /// Returns the log start offset that `retention` asks for, without
     /// deleting anything. Rolls the active segment if that has expired too.
     ///
     /// # Errors
@@ -79,14 +86,10 @@ impl Log {
         &mut self,
         TimeBounds { earliest, latest }: TimeBounds,
         high_watermark: Offset,
-        retention_ms: Option<u64>,
-        retention_bytes: Option<u64>,
+        retention: Retention,
     ) -> Result<Offset, LogError> {
         self.ensure_writable()?;
-        let retention = Retention {
-            ms: retention_ms,
-            bytes: retention_bytes,
-        };
+
         let mut expired = retention.count_expired(self.view(), earliest, high_watermark)?;
         if expired > self.segments.sealed().len() {
             // The active segment has expired too, so roll before deleting it.

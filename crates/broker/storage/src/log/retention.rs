@@ -21,9 +21,11 @@ use crate::segment::Segment;
 
 /// How much of a log is retained. `None` is no limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Retention {
-    pub(super) ms: Option<u64>,
-    pub(super) bytes: Option<u64>,
+pub struct Retention {
+    pub ms: Option<u64>,
+    pub bytes: Option<u64>,
+    /// Whether a segment with a timestamp in the future ages by its file, because its records stay in the bucket.
+    pub is_local: bool,
 }
 
 impl Retention {
@@ -39,7 +41,7 @@ impl Retention {
         if let Some(retention_ms) = self.ms {
             let limit = i64::try_from(retention_ms).unwrap_or(i64::MAX);
             while may_delete(segments, expired, high_watermark)
-                && now.0.saturating_sub(log.newest_timestamp(expired)?) > limit
+                && now.0.saturating_sub(self.written_at(log, expired, now)?) > limit
             {
                 expired += 1;
             }
@@ -57,6 +59,13 @@ impl Retention {
             }
         }
         Ok(expired)
+    }
+
+    fn written_at(self, log: LogView<'_>, at: usize, now: WallClockMs) -> Result<i64, LogError> {
+        match log.newest_timestamp(at)? {
+            timestamp if self.is_local && timestamp > now.0 => log.modified_ms(at),
+            timestamp => Ok(timestamp),
+        }
     }
 }
 

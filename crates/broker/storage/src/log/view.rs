@@ -73,7 +73,6 @@ impl LogView<'_> {
     /// the records have no timestamps or the time index is invalid (S-3).
     pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
         let (state, dir) = (self.dir.state(), self.dir.path());
-        let segment = self.segments.get(at);
         let known = match self.segments.sealed().get(at) {
             Some(segment) => {
                 let last = segment.indexes.last_time_where(|_| true);
@@ -90,8 +89,17 @@ impl LogView<'_> {
         };
         match known.filter(|timestamp| *timestamp >= 0) {
             Some(timestamp) => Ok(timestamp),
-            None => Ok(state.check_read("stat", dir, segment.file.modified_ms())?),
+            None => self.modified_ms(at),
         }
+    }
+
+    /// Returns when the file of segment `at` was last written.
+    pub(super) fn modified_ms(&self, at: usize) -> Result<i64, LogError> {
+        Ok(self.dir.state().check_read(
+            "stat",
+            self.dir.path(),
+            self.segments.get(at).file.modified_ms(),
+        )?)
     }
 
     /// Converts the result of scanning `segment` for `offset` to a [`LogError`], and records any
