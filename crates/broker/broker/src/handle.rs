@@ -240,13 +240,23 @@ impl BrokerHandle {
         id: PartitionId,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Arc<View>, ListOffsetsError> {
+        self.view_as_leader(id, current_leader_epoch, ListOffsetsError::Storage)
+    }
+
+    /// Like [`BrokerHandle::leader_view`], with the error of another operation for a log that has `failed`.
+    pub(crate) fn view_as_leader<E: From<NotServed>>(
+        &self,
+        id: PartitionId,
+        current_leader_epoch: Option<LeaderEpoch>,
+        failed: E,
+    ) -> Result<Arc<View>, E> {
         let Some(handle) = self.shared.registry.get(id) else {
             return Err(self.not_hosted(id).into());
         };
         self.shared.bypass.check(id)?;
         let view = handle.view.load();
         if view.failed {
-            return Err(self.unless_removed(id, ListOffsetsError::Storage));
+            return Err(self.unless_removed(id, failed));
         }
         view.check_leader(current_leader_epoch)?;
         Ok(view)

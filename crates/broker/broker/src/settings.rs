@@ -10,6 +10,7 @@ use std::{
 
 use ottla_config::{self as config, CleanerConfig, TopicConfig};
 use ottla_metadata::{Changed, ConfigResource, Image, RemoteLog};
+use ottla_mutants::{Mutant, active};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
 use ottla_types::{FlushMode, Level, WallClockMs};
@@ -27,7 +28,7 @@ pub struct TopicSettings {
     pub log: LogConfig,
     pub(crate) flush_mode: FlushMode,
     /// Whether retention is off, because the cluster was restored and no operator has released it.
-    pub is_retention_held: bool,
+    pub(crate) is_retention_held: bool,
     /// Whether this broker may write to a bucket.
     pub(crate) has_bucket: bool,
     /// Whether leaders upload the records, for tiering or for the backup.
@@ -48,7 +49,7 @@ impl TopicSettings {
             tune(topic, overrides.as_deref(), &mut log);
         }
         let is_retention_held = image.restored.is_some() && server.holds_retention(own, cluster);
-        log.cleanup_delete &= !is_retention_held;
+        log.cleanup_delete &= !is_retention_held || active(Mutant::RetentionNotHeld);
         let is_drill = image
             .restored
             .is_some_and(|restored| restored.era.is_none());

@@ -5,6 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use ottla_bucket::BucketError;
+use ottla_mutants::{Mutant, active};
 use ottla_records::batches;
 use ottla_replication::lineage::{self, EpochStart, Position};
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
@@ -31,13 +32,7 @@ impl BrokerHandle {
         leader_epoch: LeaderEpoch,
         offsets: Range<Offset>,
     ) -> Result<Bytes, FetchError> {
-        let handle = self
-            .shared
-            .registry
-            .get(id)
-            .ok_or_else(|| self.not_hosted(id))?;
-        let view = handle.view.load();
-        view.check_leader(Some(leader_epoch))?;
+        let view = self.view_as_leader(id, Some(leader_epoch), FetchError::Storage)?;
         let (start, end) = (offsets.start.max(view.first_offset()), offsets.end);
         if start >= end {
             return Ok(Bytes::new());
@@ -151,6 +146,7 @@ impl BrokerHandle {
 }
 
 fn may_end_in_bucket(view: &View, epoch: LeaderEpoch) -> bool {
-    view.first_offset() < view.log_start_offset
+    !active(Mutant::EpochsOnlyLocal)
+        && view.first_offset() < view.log_start_offset
         && view.epochs.first().is_none_or(|(first, _)| epoch < *first)
 }

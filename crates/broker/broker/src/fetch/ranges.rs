@@ -56,17 +56,7 @@ impl BrokerHandle {
         id: PartitionId,
         isolation: Isolation,
     ) -> Result<LeaderLog, FetchError> {
-        let handle = self
-            .shared
-            .registry
-            .get(id)
-            .ok_or_else(|| self.not_hosted(id))?;
-        let view = handle.view.load();
-        if view.failed {
-            return Err(self.unless_removed(id, FetchError::Storage));
-        }
-        self.shared.bypass.check(handle.id)?;
-        view.check_leader(None)?;
+        let view = self.view_as_leader(id, None, FetchError::Storage)?;
         let end = match isolation {
             Isolation::ReadUncommitted => view.high_watermark,
             Isolation::ReadCommitted => view.last_stable_offset(),

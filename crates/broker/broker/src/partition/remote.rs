@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{PartitionRecord, RemoteLog};
 use ottla_replication::Replica;
-use ottla_storage::{Log, LogError};
+use ottla_storage::{Log, LogError, Retention};
 use ottla_types::{BrokerId, Offset, TimeBounds};
 
 use crate::{
@@ -113,8 +113,12 @@ impl Remote {
         if total.cleanup_delete && is_own && !remote.blocks_clients() {
             // Older records in the bucket may have later timestamps.
             let is_whole = remote.first_offset(start) >= start;
-            let retention_ms = total.retention_ms.filter(|_| is_whole);
-            let expired = log.expired_offset(time, below, retention_ms, total.retention_bytes)?;
+            let retention = Retention {
+                ms: total.retention_ms.filter(|_| is_whole),
+                bytes: total.retention_bytes,
+                is_local: false,
+            };
+            let expired = log.expired_offset(time, below, retention)?;
             if expired > start {
                 Arc::make_mut(remote).expired = expired;
             } else if is_whole {
@@ -127,8 +131,11 @@ impl Remote {
             let expired = log.expired_offset(
                 time,
                 below,
-                topic.local_retention_ms,
-                topic.local_retention_bytes,
+                Retention {
+                    ms: topic.local_retention_ms,
+                    bytes: topic.local_retention_bytes,
+                    is_local: true,
+                },
             )?;
             if remote.log.is_tiered && remote.is_verified() {
                 start = start.max(expired.min(remote.log.end));
