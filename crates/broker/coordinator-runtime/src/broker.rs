@@ -26,6 +26,11 @@ pub trait BrokerAccess: Send + Sync + 'static {
 
     fn image(&self) -> Arc<Image>;
 
+    /// Returns whether nothing may expire, because the cluster was restored and not yet released.
+    fn holds_retention(&self) -> bool {
+        false
+    }
+
     /// Returns a channel that receives the index of each new metadata image.
     fn image_changes(&self) -> watch::Receiver<u64>;
 
@@ -67,6 +72,10 @@ pub trait BrokerAccess: Send + Sync + 'static {
 }
 
 impl BrokerAccess for BrokerHandle {
+    fn holds_retention(&self) -> bool {
+        BrokerHandle::holds_retention(self)
+    }
+
     fn broker_id(&self) -> BrokerId {
         BrokerHandle::broker_id(self)
     }

@@ -69,6 +69,7 @@ pub struct Runtime<S: StateMachine> {
     checkpointer: Checkpointer,
     tailer: Tailer,
     next_expiry: MonotonicMs,
+    is_expiry_held: Box<dyn Fn() -> bool + Send>,
     next_refusal_log: MonotonicMs,
     next_poll: MonotonicMs,
     next_metrics: MonotonicMs,
@@ -87,6 +88,7 @@ impl<S: StateMachine> Runtime<S> {
         let config = S::runtime_config(&machine_config);
         let start = now.monotonic;
         Runtime {
+            is_expiry_held: Box::new(|| false),
             partitions: BTreeMap::new(),
             parked: VecDeque::new(),
             checkpointer: Checkpointer::Idle(start.plus_ms(config.checkpoint_interval_ms)),
@@ -145,6 +147,13 @@ impl<S: StateMachine> Runtime<S> {
 
     pub fn topic(&self) -> &TopicSpec {
         &self.env.config.topic
+    }
+
+    /// Lets no state expire while `is_held` returns true.
+    #[must_use]
+    pub fn hold_expiry(mut self, is_held: impl Fn() -> bool + Send + 'static) -> Self {
+        self.is_expiry_held = Box::new(is_held);
+        self
     }
 
     /// Returns the memory limit that all local partitions share.
@@ -317,7 +326,9 @@ impl<S: StateMachine> Runtime<S> {
         }
         if self.next_expiry <= now {
             self.next_expiry = now.plus_ms(self.env.config.expiry_interval_ms.max(1));
-            self.for_each_active(S::expire);
+            if !(self.is_expiry_held)() {
+                self.for_each_active(S::expire);
+            }
         }
         if self.next_metrics <= now {
             self.next_metrics = now.plus_ms(METRICS_INTERVAL_MS);

@@ -67,14 +67,15 @@ impl<S: StateMachine> Service<S> {
         send: impl FnMut(S::Outbound) -> BoxFuture<'static, S::Completion> + Send + 'static,
     ) -> Service<S> {
         let clock = Clock(Instant::now());
-        let replicas = Arc::clone(&broker);
+        let (replicas, settings) = (Arc::clone(&broker), Arc::clone(&broker));
         let replica_status = move |id| replicas.replica_status(id);
         let runtime = Runtime::new(
             broker.broker_id(),
             replica_status,
             config,
             clock.now(broker.time()),
-        );
+        )
+        .hold_expiry(move || settings.holds_retention());
         let (pauses, pause_requests) = mpsc::channel(1);
         let (handle, requests) = Handle::new(Arc::clone(&broker), &runtime);
         let handle = Handle { pauses, ..handle };

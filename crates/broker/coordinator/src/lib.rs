@@ -18,6 +18,7 @@ mod codec;
 mod committed;
 mod config;
 mod coordinator;
+pub mod cut;
 mod effect;
 mod error;
 mod generation;
@@ -66,7 +67,7 @@ pub use request::{
     HeartbeatRequest, JoinRequest, Joined, JoinedMember, LeaveRequest, LeavingMember, Protocol,
     SyncRequest, Synced,
 };
-pub use source_state::{OffsetKey, ReplayError, SourceState, StateTopic};
+pub use source_state::{Inputs, OffsetKey, ReplayError, SourceState, StateTopic};
 pub use subscription::subscribed_topics;
 pub use topics::{LogCut, Topics};
 

@@ -151,6 +151,8 @@ pub enum CommitKind {
     Transactional,
     /// Like `Plain`, for the offsets that a mirror copies.
     Mirrored,
+    /// Like `Plain`, but also while the group has members: their offsets are beyond the end of the log.
+    Rewind,
 }
 
 /// An OffsetCommit request, or the group's part of a TxnOffsetCommit request.

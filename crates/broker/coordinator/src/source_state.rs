@@ -17,6 +17,9 @@ use crate::{
 
 const DECODED_BYTES_MAX: usize = 64 << 20;
 
+/// The memory of an entry without its texts, with that of a node of its map and of its mark as changed.
+const ENTRY_BYTES: usize = 400;
+
 /// A group, a topic and a partition.
 pub type OffsetKey = (String, String, PartitionIndex);
 /// With the offset of its record. `None` is a deletion.
@@ -46,6 +49,15 @@ impl StateTopic {
     }
 }
 
+/// What the positions of groups in one batch depend on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inputs {
+    /// These partitions, by topic and index, and those of the batch's transaction. Empty without positions.
+    OfTransaction(Vec<(String, PartitionIndex)>),
+    /// The positions are in no transaction.
+    Unknown,
+}
+
 /// Why a batch from a source's internal topic cannot be replayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
@@ -68,6 +80,10 @@ pub struct SourceState {
     /// What has changed since the caller emptied these.
     pub changed_offsets: BTreeSet<OffsetKey>,
     pub changed_shares: BTreeSet<(String, PartitionId)>,
+    /// At least the estimated memory of the state.
+    bytes_bound: usize,
+    /// The first group or transactional id that [`SourceState::shrink_to`] has dropped.
+    pub dropped: Option<String>,
 }
 
 impl SourceState {
@@ -92,6 +108,7 @@ impl SourceState {
         }
         for record in decode_records(batch, DECODED_BYTES_MAX)? {
             let (key, value) = (record.key.unwrap_or_default(), record.value.as_deref());
+            self.bytes_bound += ENTRY_BYTES + 2 * (key.len() + value.map_or(0, <[u8]>::len));
             match topic {
                 StateTopic::Offsets => self.apply_offset(header, record.offset, &key, value)?,
                 StateTopic::Shares => self.apply_kafka_share(&key, value)?,
@@ -131,6 +148,26 @@ impl SourceState {
         Ok(found)
     }
 
+    /// Returns what the positions in a batch of a topic of groups depend on.
+    ///
+    /// # Errors
+    /// See [`SourceState::apply`].
+    pub fn inputs_in(
+        topic: StateTopic,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Inputs, ReplayError> {
+        let mut state = SourceState::default();
+        state.apply(topic, header, batch)?;
+        if topic == StateTopic::Shares || !state.offsets.is_empty() || !state.shares.is_empty() {
+            return Ok(Inputs::Unknown);
+        }
+        let keys = state.pending.into_values().flat_map(BTreeMap::into_keys);
+        Ok(Inputs::OfTransaction(
+            keys.map(|(_, topic, index)| (topic, index)).collect(),
+        ))
+    }
+
     /// Returns the transactions that are committed, but may lack markers.
     pub fn committing(&self) -> impl Iterator<Item = &TxnMetadata> {
         (self.transactions.values())
@@ -153,6 +190,77 @@ impl SourceState {
     pub fn mark_changed(&mut self) {
         self.changed_offsets.extend(self.offsets.keys().cloned());
         self.changed_shares.extend(self.shares.keys().cloned());
+    }
+
+    /// Marks the offsets and share partitions of these groups as changed.
+    pub fn mark_groups_changed(&mut self, groups: &BTreeSet<String>) {
+        if groups.is_empty() {
+            return;
+        }
+        self.changed_offsets.extend(
+            self.offsets
+                .keys()
+                .filter(|(id, ..)| groups.contains(id))
+                .cloned(),
+        );
+        self.changed_shares.extend(
+            self.shares
+                .keys()
+                .filter(|(id, _)| groups.contains(id))
+                .cloned(),
+        );
+    }
+
+    /// Drops the largest groups and idle transactional ids if they take more memory than about
+    /// `bytes_max`. Most calls do not visit the state.
+    pub fn shrink_to(&mut self, bytes_max: usize) {
+        if self.bytes_bound / 9 * 8 <= bytes_max {
+            return;
+        }
+        let mut sizes = Vec::from_iter(self.sizes());
+        let (mut bytes, mut ids) = (
+            sizes.iter().map(|(_, size)| size).sum::<usize>(),
+            BTreeSet::new(),
+        );
+        sizes.sort_by_key(|&(_, size)| size);
+        while let Some((id, size)) = sizes.pop().filter(|_| bytes > bytes_max) {
+            bytes -= size;
+            ids.insert(id.to_owned());
+        }
+        self.bytes_bound = bytes;
+        for offsets in self.pending.values_mut().chain([&mut self.offsets]) {
+            offsets.retain(|(id, ..), _| !ids.contains(id));
+        }
+        self.changed_offsets.retain(|(id, ..)| !ids.contains(id));
+        self.shares.retain(|(id, _), _| !ids.contains(id));
+        self.changed_shares.retain(|(id, _)| !ids.contains(id));
+        self.transactions
+            .retain(|id, transaction| !(ids.contains(id) && is_idle(transaction)));
+        self.dropped = self.dropped.take().or(ids.pop_first());
+    }
+
+    /// Estimates the memory of each group and idle transactional id, in bytes.
+    fn sizes(&self) -> BTreeMap<&str, usize> {
+        let offsets = self.offsets.iter().chain(self.pending.values().flatten());
+        let offsets = offsets.map(|((id, topic, _), (_, value))| {
+            (
+                id,
+                topic.len() + value.as_ref().map_or(0, |value| value.metadata.len()),
+            )
+        });
+        let shares = self
+            .shares
+            .iter()
+            .map(|((id, _), share)| (id, share.size_bytes()));
+        let idle = self
+            .transactions
+            .iter()
+            .filter(|(_, transaction)| is_idle(transaction));
+        let mut sizes = BTreeMap::new();
+        for (id, bytes) in offsets.chain(shares).chain(idle.map(|(id, _)| (id, 0))) {
+            *sizes.entry(id.as_str()).or_default() += ENTRY_BYTES + 2 * (id.len() + bytes);
+        }
+        sizes
     }
 
     pub fn offset(&self, key: &OffsetKey) -> Option<&OffsetCommitValue> {
@@ -250,4 +358,9 @@ impl SourceState {
             };
         }
     }
+}
+
+/// A cut and a promotion depend on every transaction that is not idle.
+fn is_idle(transaction: &TxnMetadata) -> bool {
+    transaction.partition_names().next().is_none()
 }

@@ -137,8 +137,8 @@ impl Call<Coordinator> for CommitRequest {
     }
 }
 
-/// Commits the offsets that a mirror has copied, in a group without members.
-pub struct MirroredCommit(pub CommitRequest);
+/// Commits offsets for a mirror. Only a [`CommitKind::Rewind`] is accepted in a group with members.
+pub struct MirroredCommit(pub CommitRequest, pub CommitKind);
 
 impl Call<Coordinator> for MirroredCommit {
     type Response = Vec<CommittedTopic>;
@@ -150,7 +150,7 @@ impl Call<Coordinator> for MirroredCommit {
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
         let topics = ImageTopics(cx.image);
-        groups.commit_offsets(cx.now, &self.0, CommitKind::Mirrored, &topics, token);
+        groups.commit_offsets(cx.now, &self.0, self.1, &topics, token);
         deferred!(Reply::Commit)
     }
 }

@@ -24,7 +24,7 @@ impl ClassicGroup {
             // TxnOffsetCommit names no member before version 3; only the producer epoch fences it.
             return match kind {
                 CommitKind::Plain | CommitKind::Mirrored => Err(GroupError::UnknownMemberId),
-                CommitKind::Transactional => Ok(()),
+                CommitKind::Transactional | CommitKind::Rewind => Ok(()),
             };
         }
         let member_id = request.member_id.as_deref().unwrap_or_default();

@@ -19,7 +19,9 @@ impl Membership {
         let is_transactional = kind == CommitKind::Transactional;
         let is_anonymous = request.member_id.is_none() && request.group_instance_id.is_none();
         if request.generation.is_none()
-            && (self.members.is_empty() || (is_transactional && is_anonymous))
+            && (self.members.is_empty()
+                || kind == CommitKind::Rewind
+                || (is_transactional && is_anonymous))
         {
             return Ok(());
         }

@@ -73,6 +73,10 @@ impl MirroredShare {
         Ok(Some(MirroredShare(window.start(), window.encode())))
     }
 
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.1.len()
+    }
+
     /// Returns the offset after the last record that has a state.
     pub fn end(&self) -> Offset {
         Window::decode(self.0, &self.1).end()

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId, PartitionIndex, TopicId};
 
 use crate::{LogCut, Topics};
@@ -114,6 +115,7 @@ impl ShareWrite<'_> {
                 };
                 match topics.cut_between(id, current.leader_epoch, leader_epoch) {
                     LogCut::None => {}
+                    LogCut::At(_) if active(Mutant::ShareGroupNotMovedBack) => {}
                     LogCut::At(end) => {
                         (next.start_offset, next.runs) =
                             MirroredShare::from(current.clone()).up_to(end)

@@ -69,6 +69,13 @@ pub struct TxnMetadata {
 }
 
 impl TxnMetadata {
+    /// Returns the topic and the index of each partition of the open transaction.
+    pub fn partition_names(&self) -> impl Iterator<Item = (&str, PartitionIndex)> {
+        self.partitions
+            .iter()
+            .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.as_str(), *index)))
+    }
+
     /// Returns the memory of this state. It is charged unpacked, because listings and checkpoints
     /// copy it. An open transaction has several copies on the leader, and later a marker for each
     /// partition.

@@ -1,0 +1,292 @@
+//! The rules of a consistent cut, for restore points and mirrors alike (P-63, P-65).
+//!
+//! A *reading* is a set of end offsets that were read in the order of [`Step`]. If some partitions lack
+//! records of a reading, [`Ties`] tells which others can move there from an earlier consistent cut.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_mutants::{Mutant, active};
+use ottla_types::PartitionIndex;
+
+use crate::{Inputs, StateTopic};
+
+/// About 50 MiB. Beyond that, no partition with transactions moves on its own.
+const DEPENDENCIES_MAX: usize = 500_000;
+
+/// When the end of a topic is read. A record depends only on those of its own step and of later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    Transactions,
+    Offsets,
+    Records,
+    Schemas,
+}
+
+impl Step {
+    pub const ALL: [Step; 4] = [
+        Step::Transactions,
+        Step::Offsets,
+        Step::Records,
+        Step::Schemas,
+    ];
+
+    /// Returns the step of a topic. An internal topic without a coordinator is that of the schema registry.
+    pub fn of(topic: &str, is_internal: bool) -> Step {
+        match StateTopic::named(topic) {
+            Some(StateTopic::Transactions) => Step::Transactions,
+            Some(StateTopic::Offsets | StateTopic::Shares) => Step::Offsets,
+            // That is also the usual name for a registry outside the cluster.
+            None if is_internal || topic == "_schemas" => Step::Schemas,
+            None => Step::Records,
+        }
+    }
+}
+
+/// Whether a partition has the records of a reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    Reached,
+    /// It will catch up by itself.
+    Behind,
+    /// It needs an operator, who has been told.
+    Stuck,
+}
+
+/// What decides whether a partition can move.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    pub step: Step,
+    pub is_compacted: bool,
+    pub reach: Reach,
+}
+
+/// How far the cut of a partition moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Advance {
+    Stay,
+    /// As far towards the reading as it has records that are in no transaction.
+    ToFirstTransaction,
+    /// As far towards the reading as it has records.
+    Partway,
+    ToReading,
+}
+
+/// Which partitions depend on which, since a consistent cut. `P` names a partition.
+#[derive(Debug)]
+pub struct Ties<P> {
+    /// For each partition, those that cannot move without it.
+    dependents: BTreeMap<P, BTreeSet<P>>,
+    dependency_count: usize,
+    in_transactions: BTreeSet<P>,
+    /// The partitions with positions that were committed outside transactions.
+    need_all: BTreeSet<P>,
+}
+
+/// Whether [`Ties`] has all transactions up to a reading, or only those that were open at the cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transactions {
+    Known,
+    Unknown,
+}
+
+impl<P> Default for Ties<P> {
+    fn default() -> Self {
+        Ties {
+            dependents: BTreeMap::new(),
+            dependency_count: 0,
+            in_transactions: BTreeSet::new(),
+            need_all: BTreeSet::new(),
+        }
+    }
+}
+
+impl<P: Clone + Ord> Ties<P> {
+    /// Adds a transaction that was open at the cut or began later. `log` is the partition that stores its state.
+    pub fn add_transaction(&mut self, log: &P, partitions: impl IntoIterator<Item = P>) {
+        for partition in partitions
+            .into_iter()
+            .filter(|_| !active(Mutant::TransactionsTieNothing))
+        {
+            self.add_dependency(partition.clone(), log.clone());
+            self.add_dependency(log.clone(), partition.clone());
+            self.in_transactions.insert(partition);
+        }
+    }
+
+    /// Adds the positions of groups that a batch beyond the cut of `log` stores. `find` names a partition.
+    ///
+    /// A transaction's position must not be ahead of its input, which could be written and processed again.
+    /// Any other must not be ahead of its output either, or that is lost, and nothing shows where it goes.
+    pub fn add_positions(
+        &mut self,
+        log: &P,
+        inputs: Inputs,
+        find: impl Fn(&str, PartitionIndex) -> Option<P>,
+    ) {
+        match inputs {
+            Inputs::Unknown => {
+                self.need_all.insert(log.clone());
+            }
+            Inputs::OfTransaction(all) => all
+                .iter()
+                .filter_map(|(topic, index)| find(topic, *index))
+                .for_each(|input| self.add_dependency(log.clone(), input)),
+        }
+    }
+
+    fn add_dependency(&mut self, dependent: P, needed: P) {
+        if self.dependency_count < DEPENDENCIES_MAX {
+            let is_new = self.dependents.entry(needed).or_default().insert(dependent);
+            self.dependency_count += usize::from(is_new);
+        }
+    }
+
+    /// Decides for each of `partitions`. A transaction's other partitions are ignored.
+    ///
+    /// Applications without transactions also keep positions in compacted topics, so these wait for every
+    /// partition that is merely behind. They do not wait for one that is stuck: most hold other data.
+    pub fn plan<'a>(
+        &self,
+        partitions: &'a BTreeMap<P, Candidate>,
+        transactions: Transactions,
+    ) -> BTreeMap<&'a P, Advance> {
+        let transactions = if self.dependency_count < DEPENDENCIES_MAX {
+            transactions
+        } else {
+            Transactions::Unknown
+        };
+        let tables_wait = partitions
+            .values()
+            .any(|partition| partition.reach == Reach::Behind);
+        let alone = |id: &P, partition: &Candidate| {
+            let (is_tied, is_reached) = (
+                self.in_transactions.contains(id),
+                partition.reach == Reach::Reached,
+            );
+            let is_plain = !is_tied && !partition.is_compacted;
+            match (partition.step, transactions) {
+                _ if active(Mutant::OnePartitionHoldsAll) => Advance::Stay,
+                (Step::Schemas, _) if is_reached => Advance::ToReading,
+                (Step::Records, Transactions::Unknown) if is_plain => Advance::ToFirstTransaction,
+                (_, Transactions::Unknown) => Advance::Stay,
+                (Step::Records, _) if is_plain && !is_reached => Advance::Partway,
+                (Step::Records, _) if tables_wait && partition.is_compacted && !is_tied => {
+                    Advance::Stay
+                }
+                _ if is_reached => Advance::ToReading,
+                _ => Advance::Stay,
+            }
+        };
+        let mut plan = BTreeMap::from_iter(
+            partitions
+                .iter()
+                .map(|(id, partition)| (id, alone(id, partition))),
+        );
+        let mut short = Vec::from_iter(
+            partitions
+                .keys()
+                .filter(|id| plan[id] != Advance::ToReading),
+        );
+        let mut need_all = self.need_all.iter();
+        while let Some(id) = short.pop() {
+            if partitions[id].step == Step::Schemas {
+                return partitions.keys().map(|id| (id, Advance::Stay)).collect();
+            }
+            let dependents = self
+                .dependents
+                .get(id)
+                .into_iter()
+                .flatten()
+                .chain(&mut need_all);
+            for (dependent, _) in
+                dependents.filter_map(|dependent| partitions.get_key_value(dependent))
+            {
+                if plan.insert(dependent, Advance::Stay) == Some(Advance::ToReading) {
+                    short.push(dependent);
+                }
+            }
+        }
+        plan
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the partitions that do not move to the reading, each with how far it does.
+    fn short_of_reading(lacking: &str, reach: Reach, transactions: Transactions) -> String {
+        let mut ties = Ties::default();
+        ties.add_transaction(&"log1", ["debits", "credits", "unselected"]);
+        ties.add_transaction(&"log2", ["counts", "counter"]);
+        ties.add_positions(
+            &"counter",
+            Inputs::OfTransaction(vec![(String::new(), PartitionIndex(0))]),
+            |_, _| Some("events"),
+        );
+        ties.add_positions(&"groups", Inputs::Unknown, |_, _| None);
+        let all = [
+            "log1", "log2", "groups", "counter", "debits", "credits", "counts", "events", "table",
+            "schemas",
+        ]
+        .map(|name| {
+            let step = match name {
+                "log1" | "log2" => Step::Transactions,
+                "groups" | "counter" => Step::Offsets,
+                "schemas" => Step::Schemas,
+                _ => Step::Records,
+            };
+            let reach = if name == lacking {
+                reach
+            } else {
+                Reach::Reached
+            };
+            (
+                name,
+                Candidate {
+                    step,
+                    is_compacted: matches!(name, "counts" | "table"),
+                    reach,
+                },
+            )
+        });
+        let all = BTreeMap::from(all);
+        let short = ties
+            .plan(&all, transactions)
+            .into_iter()
+            .filter_map(|(name, advance)| match advance {
+                Advance::ToReading => None,
+                Advance::Stay => Some(name.to_string()),
+                _ => Some(format!("{name}:{advance:?}")),
+            });
+        Vec::from_iter(short).join(" ")
+    }
+
+    #[test]
+    fn p65_a_partition_holds_up_only_what_depends_on_it() {
+        for (lacking, reach, expected) in [
+            ("table", Reach::Stuck, "groups table"),
+            ("debits", Reach::Stuck, "credits debits groups log1"),
+            ("debits", Reach::Behind, "credits debits groups log1 table"),
+            (
+                "events",
+                Reach::Stuck,
+                "counter counts events:Partway groups log2",
+            ),
+            (
+                "schemas",
+                Reach::Stuck,
+                "counter counts credits debits events groups log1 log2 schemas table",
+            ),
+        ] {
+            assert_eq!(
+                short_of_reading(lacking, reach, Transactions::Known),
+                expected
+            );
+        }
+        assert_eq!(
+            short_of_reading("log2", Reach::Stuck, Transactions::Unknown),
+            "counter counts credits debits events:ToFirstTransaction groups log1 log2 table"
+        );
+    }
+}
