@@ -1,202 +1,319 @@
-//! Compares the committed content of compacted partitions with the source's, before a planned promotion.
+//! Compares the committed content of a partition with the source's, if the source had compacted some
+//! of the records before they were copied.
 //!
-//! A copy that was behind can have missed a tombstone or marker that the source has removed since.
-//! Nothing in the fetched batches shows that, so both logs are read whole.
+//! Such a copy can have missed a tombstone or a marker. Nothing in the fetched batches shows that, so
+//! both logs are read whole.
+//!
+//! # Invariant
+//! No cut passes over such records before the two sides were found equal (P-65).
 
-use std::{collections::BTreeMap, hash::RandomState};
+use std::{collections::BTreeMap, hash::RandomState, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use ottla_client::TopicPartition;
-use ottla_metadata::{Bounds, Image};
+use ottla_metadata::MirrorOptions;
+use ottla_mutants::{Mutant, active};
 use ottla_records::batches;
 use ottla_types::{Offset, PartitionId};
 
 use crate::{
-    context::{Context, MirrorError},
+    context::{Context, MirrorError, PATIENCE},
+    cut::{Limit, Round},
     member,
-    protocol::Progress,
-    source::{Partitions, Source, is_data},
+    protocol::MirrorStatus,
+    source::{Mark, Source},
     table::{KeyRange, Table, TableError},
-    topics::COPY_AGAIN,
+    topics::{COPY_AGAIN, local_name},
 };
 
 /// About 100 MiB for each of the two tables. A partition with more keys is read several times.
 const ENTRIES_MAX: usize = 2 << 20;
-const FETCH_BYTES: i32 = 1 << 20;
+const FETCH_BYTES: i32 = 4 << 20;
+/// Of compressed batches, for one job of the pool that all partitions share.
+const DECODE_BYTES: usize = 64 << 10;
+/// For how long a comparison holds up the compacted topics of a mirror that has had a cut.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A comparison that has failed is repeated after this multiple of its duration.
+const PAUSE_FACTOR: u32 = 4;
 
-/// The comparisons of one promotion.
+/// The comparisons that the cuts wait for. They run beside the rounds, so that no other partition waits.
 #[derive(Default)]
-pub(crate) struct Comparisons {
-    results: BTreeMap<PartitionId, Compared>,
-    /// When the last one ended. The source may have changed while it ran.
-    pub(crate) ended_at: Option<Instant>,
-}
+pub(crate) struct Comparisons(Mutex<BTreeMap<PartitionId, Comparison>>);
 
-struct Compared {
-    end: Offset,
-    /// The offset of a record that counts on only one side.
-    difference: Option<i64>,
-}
-
-/// One partition, up to the last cut.
-pub(crate) struct Subject<'a> {
+#[derive(Clone)]
+struct Comparison {
     id: PartitionId,
-    pub(crate) partition: &'a TopicPartition,
-    bounds: Bounds,
+    partition: TopicPartition,
+    /// The copy's high watermark before the comparison. It says nothing of compacted records beyond that.
+    copied: Offset,
+    /// Since when the cut of the partition has waited for this or an earlier comparison.
+    needed_at: Instant,
+    not_before: Instant,
+    state: State,
 }
 
-#[derive(Clone, Copy)]
-enum Side {
-    Copy,
-    Source,
+#[derive(Clone, PartialEq, Eq)]
+enum State {
+    Due,
+    Failed(MirrorError),
+    /// The record at this offset counts on only one side. A tombstone or marker that expires during the
+    /// comparison looks the same, but only once.
+    Suspect(i64),
+    Differs(i64),
+    /// Both sides have the same content up to this offset.
+    Equal(Offset),
 }
 
 impl Comparisons {
-    /// Returns the partitions that are still to be compared. Fails if one is known to differ.
-    pub(crate) fn due<'a>(
-        &self,
-        image: &Image,
-        all: &'a Partitions,
-        progress: &BTreeMap<PartitionId, Progress>,
-    ) -> Result<Vec<Subject<'a>>, MirrorError> {
-        let mut due = Vec::new();
-        for (&id, partition) in all
-            .iter()
-            .filter(|(_, partition)| is_data(&partition.topic))
-        {
-            let Some((bounds, own)) = image.mirror_bounds(id).zip(progress.get(&id)) else {
-                return Err(MirrorError::Interrupted(format!(
-                    "{partition} has no leader"
-                )));
+    /// Asks for the comparisons that the round needs, and adds their results to it and to `status`.
+    pub(crate) fn apply(&self, round: &mut Round<'_>, status: &mut MirrorStatus) {
+        let (mut all, has_had_cut) = (
+            self.0.lock(),
+            round.image.mirror_cut(round.name).copied_at.is_some(),
+        );
+        all.retain(|id, _| round.view.partitions.contains_key(id));
+        for (&id, partition) in round.view.partitions {
+            let Some(own) = round.copy.partitions.get(&id) else {
+                continue;
             };
-            let uploaded = image.remote_log(id).unwrap_or_default();
-            match self
-                .results
-                .get(&id)
-                .filter(|compared| compared.end == bounds.end)
-            {
-                Some(Compared {
-                    difference: Some(offset),
-                    ..
-                }) => {
-                    return Err(MirrorError::Refused(format!(
-                        "{partition} has missed a deletion or the end of a transaction, which shows at offset {offset}: {COPY_AGAIN}"
-                    )));
+            let bounds = round.bounds(id);
+            if own.touched
+                <= if has_had_cut {
+                    bounds.end
+                } else {
+                    bounds.start
                 }
-                None if own.touched.max(uploaded.touched) > bounds.start => due.push(Subject {
-                    id,
-                    partition,
-                    bounds,
-                }),
-                Some(_) | None => {}
+                || active(Mutant::CompactedCopyTrusted)
+            {
+                all.remove(&id);
+                continue;
             }
+            if all.get(&id).is_none_or(|known| known.copied < own.touched)
+                && own.touched <= own.high_watermark
+            {
+                let needed_at = all
+                    .get(&id)
+                    .map_or_else(|| round.cx.now(), |known| known.needed_at);
+                all.insert(
+                    id,
+                    Comparison {
+                        needed_at,
+                        id,
+                        partition: partition.clone(),
+                        copied: own.high_watermark,
+                        not_before: round.cx.now(),
+                        state: State::Due,
+                    },
+                );
+            }
+            let name = format!(
+                "{}-{}",
+                local_name(round.name, &partition.topic),
+                partition.partition
+            );
+            let is_late = has_had_cut
+                && all
+                    .get(&id)
+                    .is_some_and(|known| round.cx.now() > known.needed_at + WAIT_MAX);
+            let limit = match all
+                .get(&id)
+                .filter(|known| own.touched <= known.copied)
+                .map(|known| &known.state)
+            {
+                Some(State::Equal(end)) => Limit::NotBefore(*end),
+                Some(State::Differs(offset)) => {
+                    status.problems.push(format!("{name} has missed a deletion or the end of a transaction, which shows at offset {offset}: {COPY_AGAIN}"));
+                    Limit::Stuck
+                }
+                Some(State::Failed(error @ MirrorError::Refused(_))) => {
+                    status.problems.push(format!(
+                        "{name} cannot be compared with the source: {error}"
+                    ));
+                    Limit::Stuck
+                }
+                _ if is_late => {
+                    status.problems.push(format!("{name} has no recent cut, because its comparison with the source has not ended yet"));
+                    Limit::Stuck
+                }
+                Some(State::Failed(error)) => {
+                    status.waiting_for = Some(format!("another comparison of {name}: {error}"));
+                    Limit::NotBefore(Offset::MAX)
+                }
+                Some(State::Due | State::Suspect(_)) => {
+                    status
+                        .waiting_for
+                        .get_or_insert_with(|| format!("the comparison of {name}"));
+                    Limit::NotBefore(Offset::MAX)
+                }
+                None => Limit::NotBefore(Offset::MAX),
+            };
+            round.limits.entry(id).or_insert(limit);
         }
-        Ok(due)
     }
 
-    pub(crate) async fn compare(
-        &mut self,
-        cx: &Context,
-        source: &Source,
-        subject: &Subject<'_>,
-    ) -> Result<(), MirrorError> {
-        let mut difference = subject.difference(cx, source).await?;
-        if difference.is_some() {
-            // A tombstone can also expire between the reads of its value and of itself.
-            difference = subject.difference(cx, source).await?;
+    /// Compares one partition at a time, until it is dropped.
+    pub(crate) async fn run(&self, cx: &Context, options: &MirrorOptions) {
+        loop {
+            cx.sleep(POLL_INTERVAL).await;
+            let mut source = None;
+            while let Some(comparison) = self.next(cx.now()) {
+                let began = cx.now();
+                let result = match source.get_or_insert_with(|| Source::open(cx, options)) {
+                    Ok(source) => comparison.run(cx, source).await,
+                    Err(error) => Err(error.clone()),
+                };
+                if let Some(known) = self
+                    .0
+                    .lock()
+                    .get_mut(&comparison.id)
+                    .filter(|known| known.copied == comparison.copied)
+                {
+                    known.state = match result.unwrap_or_else(State::Failed) {
+                        State::Suspect(offset) if known.state == State::Suspect(offset) => {
+                            State::Differs(offset)
+                        }
+                        state => state,
+                    };
+                    let failed_for = if matches!(known.state, State::Failed(_)) {
+                        cx.now() - began
+                    } else {
+                        Duration::ZERO
+                    };
+                    known.not_before = cx.now() + POLL_INTERVAL + failed_for * PAUSE_FACTOR;
+                }
+            }
         }
-        self.results.insert(
-            subject.id,
-            Compared {
-                end: subject.bounds.end,
-                difference,
-            },
-        );
-        self.ended_at = Some(cx.now());
-        Ok(())
+    }
+
+    fn next(&self, now: Instant) -> Option<Comparison> {
+        let all = self.0.lock();
+        let due = all.values().filter(|known| {
+            known.not_before <= now && !matches!(known.state, State::Equal(_) | State::Differs(_))
+        });
+        due.min_by_key(|known| known.not_before).cloned()
     }
 }
 
-impl Subject<'_> {
-    async fn difference(&self, cx: &Context, source: &Source) -> Result<Option<i64>, MirrorError> {
-        let (hasher, mut passes) = (RandomState::new(), vec![KeyRange::ALL]);
+impl Comparison {
+    async fn run(&self, cx: &Context, source: &Source) -> Result<State, MirrorError> {
+        let (hasher, mut passes, mut end) = (RandomState::new(), vec![KeyRange::ALL], Offset::ZERO);
         while let Some(keys) = passes.pop() {
-            let load = |side| {
-                self.load(
-                    cx,
-                    source,
-                    side,
-                    Table::new(
-                        &hasher,
-                        keys,
-                        self.bounds.start..self.bounds.end,
-                        ENTRIES_MAX,
-                    ),
-                )
-            };
-            match futures::try_join!(load(Side::Copy), load(Side::Source))? {
-                (Some(own), Some(theirs)) => {
-                    if let Some(offset) = own.difference(&theirs) {
-                        return Ok(Some(offset));
-                    }
+            let start = source
+                .offsets(&[((), self.partition.clone())].into(), Mark::Start)
+                .await?[&()];
+            let empty = || Table::new(hasher.clone(), keys, start, ENTRIES_MAX);
+            if let Some(theirs) = self.load_source(cx, source, empty()).await?
+                && let Some(own) = self.load_copy(cx, empty(), theirs.end()).await?
+            {
+                if let Some(offset) = own.difference(&theirs) {
+                    return Ok(State::Suspect(offset));
                 }
-                _ => passes.extend(keys.halves()),
+                end = end.max(theirs.end());
+            } else {
+                passes.extend(keys.halves());
             }
         }
-        Ok(None)
+        Ok(State::Equal(end))
     }
 
-    /// Returns `None` if the keys do not fit.
-    async fn load<'a>(
+    /// Reads up to the source's present end, because it removes records in favor of any later ones.
+    async fn load_source(
         &self,
         cx: &Context,
         source: &Source,
-        side: Side,
-        mut table: Table<'a, RandomState>,
-    ) -> Result<Option<Table<'a, RandomState>>, MirrorError> {
-        let (partition, mut next) = (self.partition, self.bounds.start);
-        while next < self.bounds.end {
-            let (bytes, before) = (self.read(cx, source, side, next).await?, next);
-            for (header, batch) in batches(&bytes).map_while(Result::ok) {
-                match table.apply(&header, batch) {
-                    Ok(()) => next = header.next_offset(),
-                    Err(TableError::Full) => return Ok(None),
-                    Err(TableError::Batch(error)) => {
-                        return Err(MirrorError::Refused(format!(
-                            "cannot compare offset {next} of {partition}: {error}"
-                        )));
-                    }
-                }
-                // Decompression can take long, and the uploads share these threads.
-                tokio::task::yield_now().await;
+        mut table: Table,
+    ) -> Result<Option<Table>, MirrorError> {
+        loop {
+            let topic = source.topic(&self.partition.topic).await?;
+            let log = source
+                .read(&topic, &self.partition, table.end(), FETCH_BYTES)
+                .await?;
+            if let Some(throttle) = source.options.throttle {
+                cx.sleep(Duration::from_millis(
+                    log.batches.len() as u64 * 1_000 / throttle.max(1),
+                ))
+                .await;
             }
-            if next <= before {
-                return Err(MirrorError::Interrupted(format!(
-                    "cannot read offset {next} of {partition}"
-                )));
+            match add(
+                cx,
+                table,
+                log.batches,
+                Offset::saturating(log.high_watermark),
+            )
+            .await?
+            {
+                Some(more) if more.end().get() < log.high_watermark => table = more,
+                done => return Ok(done),
+            }
+        }
+    }
+
+    async fn load_copy(
+        &self,
+        cx: &Context,
+        mut table: Table,
+        end: Offset,
+    ) -> Result<Option<Table>, MirrorError> {
+        let mut read_at = cx.now();
+        while table.end() < end {
+            match member::read_copy(cx, self.id, table.end()..end).await {
+                // It has not caught up yet, or changes its leader.
+                Err(_) if cx.now() < read_at + PATIENCE => cx.sleep(POLL_INTERVAL).await,
+                bytes => {
+                    let Some(more) = add(cx, table, bytes?, end).await? else {
+                        return Ok(None);
+                    };
+                    (table, read_at) = (more, cx.now());
+                }
             }
         }
         Ok(Some(table))
     }
+}
 
-    async fn read(
-        &self,
-        cx: &Context,
-        source: &Source,
-        side: Side,
-        offset: Offset,
-    ) -> Result<Bytes, MirrorError> {
-        match side {
-            Side::Copy => member::read_copy(cx, self.id, offset..self.bounds.end).await,
-            Side::Source => {
-                let topic = source.topic(&self.partition.topic).await?;
-                Ok(source
-                    .read(&topic, self.partition, offset, FETCH_BYTES)
-                    .await?
-                    .batches)
+/// Adds the next batches of a log that goes on to `end`. Returns `None` if the keys do not fit.
+async fn add(
+    cx: &Context,
+    mut table: Table,
+    mut bytes: Bytes,
+    end: Offset,
+) -> Result<Option<Table>, MirrorError> {
+    let before = table.end();
+    let unreadable = || MirrorError::Interrupted(format!("cannot read offset {before}"));
+    while let Some(part) = next_part(&mut bytes) {
+        let decode = move || {
+            batches(&part)
+                .map_while(Result::ok)
+                .try_for_each(|(header, batch)| table.apply(&header, batch))
+                .map(|()| table)
+        };
+        table = match cx.broker.on_io_pool(decode).await.ok_or_else(unreadable)? {
+            Ok(table) => table,
+            Err(TableError::Full) => return Ok(None),
+            Err(error) => {
+                return Err(MirrorError::Refused(format!(
+                    "a batch from offset {before} on is malformed: {error}"
+                )));
             }
+        };
+    }
+    (before < table.end() || end <= before)
+        .then_some(Some(table))
+        .ok_or_else(unreadable)
+}
+
+/// Takes whole batches from the front, until they reach [`DECODE_BYTES`].
+fn next_part(bytes: &mut Bytes) -> Option<Bytes> {
+    let mut length = 0;
+    for (_, batch) in batches(bytes).map_while(Result::ok) {
+        length += batch.len();
+        if length >= DECODE_BYTES {
+            break;
         }
     }
+    (length > 0).then(|| bytes.split_to(length))
 }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use ottla_broker::BrokerHandle;
 use ottla_client::AdminError;
 use ottla_config::ServerConfig;
-use ottla_coordinator::transaction::TxnCoordinator;
+use ottla_coordinator::{StateTopic, transaction::TxnCoordinator};
 use ottla_coordinator_runtime::{Handle, groups::GroupsHandle};
 use ottla_metadata::{Command, Image, Mirror, MirrorChange, MirrorCommand, MirrorOptions, Outcome};
 use ottla_rpc::peer::{MirrorCall, MirrorReply};
@@ -23,6 +23,8 @@ use crate::{
 };
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A failure is reported only if it lasts longer than a failover.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 const CHANGE_BYTES: usize = 1 << 20;
 
 /// Why a step of mirroring failed, classified by whether another attempt can succeed on its own.
@@ -37,6 +39,13 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
+    pub(crate) fn unreadable(topic: StateTopic, error: &dyn std::error::Error) -> MirrorError {
+        MirrorError::Refused(format!(
+            "cannot read the source's {}: {error}",
+            topic.name()
+        ))
+    }
+
     /// Describes a failed request to the source. `action` follows "cannot".
     pub(crate) fn of_source(action: &str, error: &AdminError) -> MirrorError {
         let text = format!("cannot {action} on the source: {error}");

@@ -1,187 +1,151 @@
-//! Finds offsets at which the source could have crashed, and commits them once the copy has them (P-65).
-//!
-//! The source's ends are read in the order of ADR 49: transactions, group offsets, records, and then
-//! transactions again, with the schemas. Its coordinators cannot be paused, so a reading counts only
-//! if no commit began or ended in between.
+//! Commits a reading as the cut of the whole mirror, once the copy has it (P-65).
 
-use tokio::time::Instant;
+use std::collections::BTreeMap;
 
-use ottla_coordinator::{SourceState, StateTopic};
+use ottla_coordinator::cut::Reach;
 use ottla_metadata::{Bounds, Image, Mirror, MirrorChange};
 use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId, WallClockMs};
 
 use crate::{
     context::{Context, MirrorError},
-    member,
     protocol::Snapshot,
-    source::{Mark, Offsets, Partitions, Source, holds_schemas},
+    reading::Reading,
+    topics::{SourceView, Uncopied},
 };
 
-const READINGS_MAX: usize = 12;
 /// A cut that changes no offset is committed only this often.
 const UNCHANGED_MS: u64 = 30_000;
 
-/// Readings that wait for the copy.
-pub(crate) struct Candidate {
-    pub(crate) time: WallClockMs,
-    /// When its last reading ended.
-    read_at: Instant,
-    starts: Offsets,
-    stables: Offsets,
-    readings: Vec<Reading>,
+/// What one round knows of both sides.
+pub(crate) struct Round<'a> {
+    pub(crate) cx: &'a Context,
+    pub(crate) name: &'a str,
+    pub(crate) mirror: &'a Mirror,
+    pub(crate) image: &'a Image,
+    pub(crate) view: SourceView<'a>,
+    pub(crate) uncopied: Uncopied,
+    pub(crate) copy: &'a Snapshot,
+    pub(crate) limits: BTreeMap<PartitionId, Limit>,
 }
 
-struct Reading {
-    ends: Offsets,
-    /// The ends of the transaction log after the others were read.
-    after: Offsets,
+/// What keeps a partition from some readings, even if it has their records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// Its content is known to be the source's only if it is cut here or later.
+    NotBefore(Offset),
+    Stuck,
 }
 
-pub(crate) enum Verdict {
-    /// The copy is behind it.
-    Waiting,
-    Useless,
-    /// The cut with this version is the source's state at the reading.
-    Committed {
-        version: u64,
-    },
-}
+/// The readings since the last whole cut, oldest first, each with its number.
+#[derive(Default)]
+pub(crate) struct Readings(Vec<(u64, Reading)>);
 
-impl Candidate {
-    pub(crate) async fn read(
-        cx: &Context,
-        source: &Source,
-        all: &Partitions,
-    ) -> Result<Candidate, MirrorError> {
-        let (image, time) = (cx.broker.image(), cx.broker.time().timestamp);
-        let [mut transactions, mut groups, mut records, mut last] =
-            [const { Partitions::new() }; 4];
-        for (id, partition) in all {
-            let step = match StateTopic::named(&partition.topic) {
-                Some(StateTopic::Transactions) => &mut transactions,
-                Some(_) => &mut groups,
-                None if holds_schemas(&image, &partition.topic) => &mut last,
-                None => &mut records,
-            };
-            step.insert(*id, partition.clone());
-        }
-        last.extend(transactions.clone());
-        let mut candidate = Candidate {
-            time,
-            read_at: cx.now(),
-            starts: source.offsets(all, Mark::Start).await?,
-            stables: source.offsets(all, Mark::Stable).await?,
-            readings: Vec::new(),
+impl Round<'_> {
+    pub(crate) fn bounds(&self, id: PartitionId) -> Bounds {
+        self.image.mirror_bounds(id).unwrap_or_default()
+    }
+
+    pub(crate) fn reach(&self, id: PartitionId, reading: &Reading) -> Reach {
+        let least = match self.limits.get(&id) {
+            Some(Limit::Stuck) => return Reach::Stuck,
+            Some(Limit::NotBefore(offset)) => *offset,
+            None => Offset::ZERO,
         };
-        let mut before = source.offsets(&transactions, Mark::End).await?;
-        for _ in 0..READINGS_MAX {
-            let mut ends = source.offsets(&groups, Mark::End).await?;
-            ends.extend(source.offsets(&records, Mark::End).await?);
-            let mut after = source.offsets(&last, Mark::End).await?;
-            ends.extend(after.iter().chain(&before));
-            after.retain(|id, _| transactions.contains_key(id));
-            let is_quiet = std::mem::replace(&mut before, after.clone()) == after;
-            candidate.readings.push(Reading { ends, after });
-            if is_quiet {
-                break;
-            }
+        let (bounds, copy) = (self.bounds(id), self.copy);
+        // The partition may have skipped a gap since the reading, or have gone ahead by itself.
+        let end = reading
+            .end(id)
+            .filter(|end| bounds.start <= *end)
+            .map(|end| end.max(bounds.end));
+        if end.is_some_and(|end| {
+            least <= end
+                && copy.has(id, end, reading.ended_at)
+                && !copy.is_compacted_beyond(id, end)
+        }) {
+            Reach::Reached
+        } else if copy
+            .partitions
+            .get(&id)
+            .is_some_and(|own| own.fault.is_some())
+        {
+            Reach::Stuck
+        } else {
+            Reach::Behind
         }
-        candidate.read_at = cx.now();
-        Ok(candidate)
     }
 
-    /// Returns whether it was read for these partitions.
-    pub(crate) fn fits(&self, all: &Partitions) -> bool {
-        self.starts.keys().eq(all.keys())
-    }
-
-    /// Commits the last reading that counts, if the copy has reached it. `replaces` is the version of the last cut.
+    /// Commits new bounds, unless nothing would change. Returns the version of the cut.
     pub(crate) async fn commit(
         &self,
-        cx: &Context,
-        name: &str,
-        mirror: &Mirror,
-        replaces: u64,
-        copy: &Snapshot,
-    ) -> Result<Verdict, MirrorError> {
-        let image = cx.broker.image();
-        // A partition without transactions may have gone ahead by itself.
-        let not_before_cut =
-            |id, end: Offset| end.max(image.mirror_bounds(id).unwrap_or_default().end);
-        let has = |(&id, &end)| copy.has(id, not_before_cut(id, end), self.read_at);
-        if !(self.readings.iter()).all(|reading| reading.ends.iter().chain(&reading.after).all(has))
+        time: WallClockMs,
+        next: impl Fn(PartitionId, Bounds) -> Bounds,
+    ) -> Result<u64, MirrorError> {
+        let (last, bounds) = (
+            self.image.mirror_cut(self.name),
+            changed_bounds(self.image, self.name, next),
+        );
+        if bounds.is_empty()
+            && last
+                .time
+                .is_some_and(|last| last.0.abs_diff(time.0) <= UNCHANGED_MS)
         {
-            return Ok(Verdict::Waiting);
+            return Ok(last.version);
         }
-        for reading in self.readings.iter().rev() {
-            let is_compacted = |(&id, &end)| copy.is_compacted_beyond(id, not_before_cut(id, end));
-            if reading.ends.iter().any(is_compacted) || has_commit(cx, reading).await? {
-                continue;
-            }
-            let bounds = changed_bounds(&image, name, |id, old| Bounds {
-                start: self
-                    .starts
-                    .get(&id)
-                    .map_or(old.start, |start| old.start.max(*start)),
-                stable: self
-                    .stables
-                    .get(&id)
-                    .map_or(old.stable, |stable| old.stable.max(*stable)),
-                // Of a topic that the source no longer has, all that was copied stays.
-                end: (reading.ends.get(&id))
-                    .or(copy.partitions.get(&id).map(|own| &own.high_watermark))
-                    .map_or(old.end, |end| old.end.max(*end)),
-            });
-            let time = Some(self.time);
-            let last = image.mirror_cut(name).time;
-            if !bounds.is_empty()
-                || last.is_none_or(|last| last.0.abs_diff(self.time.0) > UNCHANGED_MS)
-            {
-                cx.change(
-                    name,
-                    mirror,
-                    MirrorChange::Cut {
-                        replaces,
-                        time,
-                        bounds,
-                    },
-                )
-                .await?;
-                return Ok(Verdict::Committed {
-                    version: replaces + 1,
-                });
-            }
-            return Ok(Verdict::Committed { version: replaces });
-        }
-        Ok(Verdict::Useless)
-    }
-}
-
-async fn has_commit(cx: &Context, reading: &Reading) -> Result<bool, MirrorError> {
-    let mut found = false;
-    for (&id, &after) in &reading.after {
-        let before = reading.ends.get(&id).copied().unwrap_or_default();
-        let visit = |header: &_, batch: &[u8]| {
-            let states = SourceState::transactions_in(header, batch)
-                .map_err(|error| unreadable(StateTopic::Transactions, &error))?;
-            found |= states
-                .iter()
-                .any(|transaction| transaction.state.decision() == Some(true));
-            Ok(())
+        let change = MirrorChange::Cut {
+            replaces: last.version,
+            time: Some(time),
+            bounds,
         };
-        member::scan(cx, id, before..after, visit).await?;
-        if found {
-            break;
-        }
+        self.cx.change(self.name, self.mirror, change).await?;
+        Ok(last.version + 1)
     }
-    Ok(found)
 }
 
-pub(crate) fn unreadable(topic: StateTopic, error: &dyn std::error::Error) -> MirrorError {
-    MirrorError::Refused(format!(
-        "cannot read the source's {}: {error}",
-        topic.name()
-    ))
+impl Readings {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Reading> {
+        self.0.iter().map(|(_, reading)| reading)
+    }
+
+    /// Adds the newest, and thins out the others to about one for each doubling of their age. So a
+    /// partition finds one that it has reached, however far it lags.
+    pub(crate) fn push(&mut self, reading: Reading) {
+        let next = self.0.last().map_or(0, |(number, _)| number + 1);
+        self.0
+            .retain(|(number, _)| (next - number).ilog2() <= number.trailing_zeros());
+        self.0.push((next, reading));
+    }
+
+    /// Commits the newest reading that all partitions have. Returns it, with the version of the cut.
+    pub(crate) async fn commit_whole(
+        &mut self,
+        round: &Round<'_>,
+    ) -> Result<Option<(u64, Reading)>, MirrorError> {
+        for (_, reading) in &mut self.0 {
+            reading.settle(round.cx, round.copy).await?;
+        }
+        let present = round.view.partitions;
+        let is_whole = |reading: &Reading| {
+            round.uncopied.is_empty()
+                && present
+                    .keys()
+                    .all(|id| round.reach(*id, reading) == Reach::Reached)
+        };
+        let newest = self.0.iter().rposition(|(_, reading)| is_whole(reading));
+        let Some((_, reading)) = newest.and_then(|newest| self.0.drain(..=newest).next_back())
+        else {
+            return Ok(None);
+        };
+        let next = |id, old: Bounds| match round.copy.partitions.get(&id) {
+            _ if present.contains_key(&id) => reading.bounds(id, old),
+            // Of a topic that the source no longer has, all that was copied stays.
+            Some(own) => Bounds {
+                end: old.end.max(own.high_watermark),
+                ..old
+            },
+            None => old,
+        };
+        Ok(Some((round.commit(reading.time, next).await?, reading)))
+    }
 }
 
 /// Returns the new bounds of the topics in which `next` changes any.

@@ -8,11 +8,11 @@ use ottla_coordinator::{
     transaction::{ImportProducer, TxnMetadata},
 };
 use ottla_metadata::Image;
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
 
 use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError},
-    cut::unreadable,
     member,
     protocol::{Call, GroupImport, Reply, Skipped, SourceOffset},
     source::{Offsets, Partitions, is_data, partitions},
@@ -42,7 +42,7 @@ struct Awaited {
 }
 
 impl Groups {
-    /// Returns the source's state at the cut of the last successful [`Groups::sync`].
+    /// Returns the source's state at the cut of the last successful [`Groups::replay`].
     pub(crate) fn state(&self) -> &SourceState {
         &self.state
     }
@@ -73,7 +73,16 @@ impl Groups {
             self.state.mark_changed();
             self.topics = topics;
         }
-        self.release_held(image);
+        if !active(Mutant::HeldOffsetsForgotten) {
+            self.release_held(image);
+        }
+        let refused = self
+            .skipped
+            .iter()
+            .filter(|(_, skipped)| matches!(skipped, Skipped::Refused(_)));
+        let refused = BTreeSet::from_iter(refused.map(|(id, _)| id.clone()));
+        self.skipped.retain(|id, _| !refused.contains(id));
+        self.state.mark_groups_changed(&refused);
         self.import(cx, mirror, image).await
     }
 
@@ -93,9 +102,7 @@ impl Groups {
         if is_final {
             self.require_all()?;
         } else {
-            for broker in Vec::from_iter(image.live_brokers().map(|broker| broker.broker_id)) {
-                member::call(cx, broker, Call::Rewind(mirror.to_owned())).await?;
-            }
+            rewind(cx, mirror).await?;
         }
         let mut by_broker = BTreeMap::<BrokerId, Vec<_>>::new();
         for (id, state) in &self.state.transactions {
@@ -147,7 +154,18 @@ impl Groups {
             .extend(reached(&self.held_shares, image));
     }
 
-    fn require_all(&self) -> Result<(), MirrorError> {
+    /// Says so if some of the source's state did not fit in memory.
+    pub(crate) fn overflow(&self) -> Option<String> {
+        let id = self.state.dropped.as_ref()?;
+        Some(format!(
+            "the source's groups and transactional ids need more memory than ottla.state.bytes.max, so the largest are not copied, such as {id}"
+        ))
+    }
+
+    /// Fails if the state of a group or a transactional id could not be stored.
+    pub(crate) fn require_all(&self) -> Result<(), MirrorError> {
+        self.overflow()
+            .map_or(Ok(()), |problem| Err(MirrorError::Refused(problem)))?;
         self.skipped.values().try_for_each(|skipped| match skipped {
             Skipped::InUse => Ok(()),
             Skipped::Refused(message) => Err(MirrorError::Refused(message.clone())),
@@ -166,7 +184,7 @@ impl Groups {
         Ok(())
     }
 
-    async fn replay(
+    pub(crate) async fn replay(
         &mut self,
         cx: &Context,
         mirror: &str,
@@ -189,9 +207,10 @@ impl Groups {
             let (state, position) = (&mut self.state, self.positions.entry(id).or_default());
             let offsets = bounds.start.max(*position)..bounds.end;
             let apply = |header: &ottla_records::BatchHeader, batch: &[u8]| {
+                state.shrink_to(cx.server.storage.state_bytes_max);
                 state
                     .apply(topic, header, batch)
-                    .map_err(|error| unreadable(topic, &error))?;
+                    .map_err(|error| MirrorError::unreadable(topic, &error))?;
                 *position = header.next_offset();
                 Ok(())
             };
@@ -320,21 +339,42 @@ impl Groups {
     }
 }
 
+/// Has every coordinator move its groups back to the cut. Fails if one may have been left out.
+async fn rewind(cx: &Context, mirror: &str) -> Result<(), MirrorError> {
+    let coordinators = || {
+        let image = cx.broker.image();
+        let records = image
+            .topic(&cx.groups.topic().name)
+            .into_iter()
+            .flat_map(|topic| topic.partitions.values());
+        records
+            .map(|record| Some((record.leader()?, record.leader_epoch())))
+            .collect::<Option<Vec<_>>>()
+    };
+    let changed = || MirrorError::Interrupted("a group coordinator is not available".to_owned());
+    let before = coordinators().ok_or_else(changed)?;
+    for broker in BTreeSet::from_iter(before.iter().map(|&(broker, _)| broker)) {
+        member::call(cx, broker, Call::Rewind(mirror.to_owned())).await?;
+    }
+    cx.broker
+        .barrier(cx.now() + CALL_TIMEOUT)
+        .await
+        .map_err(|error| unavailable(&error))?;
+    (coordinators() == Some(before))
+        .then_some(())
+        .ok_or_else(changed)
+}
+
 /// Returns the copies of the partitions in one of the source's transactions.
-pub(crate) fn partitions_of(
-    image: &Image,
-    transaction: &TxnMetadata,
-) -> impl Iterator<Item = PartitionId> {
-    let topics = transaction
-        .partitions
-        .iter()
-        .filter_map(|(name, indexes)| Some((*image.topic_ids.get(name)?, indexes)));
-    topics.flat_map(|(topic_id, indexes)| {
-        indexes.iter().map(move |&partition| PartitionId {
-            topic_id,
-            partition,
+fn partitions_of(image: &Image, transaction: &TxnMetadata) -> impl Iterator<Item = PartitionId> {
+    transaction
+        .partition_names()
+        .filter_map(|(name, partition)| {
+            Some(PartitionId {
+                topic_id: *image.topic_ids.get(name)?,
+                partition,
+            })
         })
-    })
 }
 
 fn import_call(

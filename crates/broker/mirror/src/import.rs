@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use ottla_coordinator::transaction::{ImportProducer, TxnError};
+use ottla_coordinator::{
+    CommitKind, GroupType,
+    share::{SyncItem, SyncShareState},
+    transaction::{ImportProducer, TxnError},
+};
 use ottla_coordinator_runtime::groups::{
     AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
     DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
@@ -172,7 +176,7 @@ async fn import_offsets(
         if topics.is_empty() {
             continue;
         }
-        let commit = MirroredCommit(commit(group_id, topics));
+        let commit = MirroredCommit(commit(group_id, topics), CommitKind::Mirrored);
         let results = cx.groups.call(commit).await?.into_iter();
         results
             .flat_map(|topic| topic.partitions)
@@ -219,17 +223,47 @@ async fn import_shares(
 /// Lowers the offsets beyond the cut, with which a group would skip the records that replace the lost
 /// ones. Members of a group see the truncation themselves (KIP-320).
 pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), GroupError> {
-    let (image, idle) = (
-        cx.broker.image(),
-        cx.groups.list(|group| group.members == 0).await?,
-    );
-    let all = Vec::from_iter(
-        idle.iter()
-            .map(|group| rewind_group(cx, mirror, &image, &group.group_id)),
-    );
+    let (image, groups) = (cx.broker.image(), cx.groups.list(|_| true).await?);
+    let all = Vec::from_iter(groups.iter().map(|group| async {
+        match group.group_type {
+            GroupType::Share => load_shares(cx, mirror, &image, &group.group_id).await,
+            _ => rewind_group(cx, mirror, &image, &group.group_id).await,
+        }
+    }));
     let mut results = stream::iter(all).buffer_unordered(GROUPS_AT_A_TIME);
     while let Some(result) = results.next().await {
         result.err().filter(may_pass).map_or(Ok(()), Err)?;
+    }
+    Ok(())
+}
+
+/// Loads the share partitions that were reset beyond the cut and never read. That gives them a leader
+/// epoch of the copy, by which the first leader after the promotion knows to move them back.
+async fn load_shares(
+    cx: &Context,
+    mirror: &str,
+    image: &Image,
+    group_id: &str,
+) -> Result<(), GroupError> {
+    let states = cx
+        .groups
+        .call(DescribeShareOffsets(group_id.to_owned()))
+        .await?;
+    let items = Vec::from_iter(states.into_iter().filter_map(|(id, state)| {
+        let is_beyond = image.mirrored.get(&id.topic_id)?.mirror == mirror
+            && state.start_offset > image.mirror_bounds(id)?.end;
+        is_beyond.then_some((
+            id,
+            SyncItem::Load(image.partition(id)?.leader_epoch(), state.start_offset),
+        ))
+    }));
+    if !items.is_empty() {
+        cx.groups
+            .call(SyncShareState {
+                group_id: group_id.to_owned(),
+                items,
+            })
+            .await?;
     }
     Ok(())
 }
@@ -276,7 +310,10 @@ async fn rewind_group(
         let (name, partitions) = (topic.name, Vec::from_iter(beyond));
         if !partitions.is_empty() {
             cx.groups
-                .call(commit(group_id, vec![CommitTopic { name, partitions }]))
+                .call(MirroredCommit(
+                    commit(group_id, vec![CommitTopic { name, partitions }]),
+                    CommitKind::Rewind,
+                ))
                 .await?;
         }
     }

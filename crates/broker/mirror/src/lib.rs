@@ -13,18 +13,21 @@
 //!
 //! Start with [`Mirrors`].
 
+mod aftermath;
 mod client;
 mod comparison;
 mod context;
 mod cut;
 mod groups;
 mod import;
-mod independent;
+
 mod member;
 mod messages;
+mod partial_cut;
 mod promotion;
 mod protocol;
 mod pull;
+mod reading;
 mod runner;
 mod service;
 mod settings;

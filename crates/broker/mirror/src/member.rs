@@ -5,23 +5,23 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use bytes::Bytes;
 use futures::future::join_all;
 
-use ottla_broker::FetchError;
-use ottla_coordinator::GroupError;
+use ottla_broker::{ControllerError, FetchError};
+use ottla_coordinator::{GroupError, SourceState, StateTopic, transaction::TxnMetadata};
 use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
 use ottla_rpc::convert::PeerFailure;
 use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
-    context::{CALL_TIMEOUT, Context, MirrorError},
+    context::{CALL_TIMEOUT, Context, MirrorError, PATIENCE},
     import,
     messages::decode_reply,
     protocol::{Call, Fault, Progress, Reply},
     source::partitions,
 };
 
-/// A failed fetch is reported only if it lasts longer than a failover.
-const FAILING_MIN: Duration = Duration::from_secs(10);
+/// For how long a fetch may go to a former leader of the source, to which a good copy has diverged.
+const STALE_BROKER_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<Reply, MirrorError> {
     let reply = async {
@@ -82,6 +82,22 @@ pub(crate) async fn scan(
     Ok(())
 }
 
+/// Visits the states of transactions within `offsets` of a copy of the transaction log.
+pub(crate) async fn scan_transactions(
+    cx: &Context,
+    id: PartitionId,
+    offsets: Range<Offset>,
+    mut visit: impl FnMut(&TxnMetadata) + Send,
+) -> Result<(), MirrorError> {
+    let visit = |header: &BatchHeader, batch: &[u8]| {
+        let states = SourceState::transactions_in(header, batch)
+            .map_err(|error| MirrorError::unreadable(StateTopic::Transactions, &error))?;
+        states.iter().for_each(&mut visit);
+        Ok(())
+    };
+    scan(cx, id, offsets, visit).await
+}
+
 /// Returns the first batches of a copy that end within `offsets`, which must be committed.
 pub(crate) async fn read_copy(
     cx: &Context,
@@ -116,6 +132,8 @@ pub(crate) enum ServeError {
     Import(#[from] import::ImportError),
     #[error(transparent)]
     Rewind(#[from] GroupError),
+    #[error(transparent)]
+    Metadata(#[from] ControllerError),
 }
 
 pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError> {
@@ -139,6 +157,8 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
             Ok(Reply::Imported(import::store(cx, groups, producers).await?))
         }
         Call::Rewind(mirror) => {
+            // This broker must know the final cut, and which groups it coordinates.
+            cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
             import::rewind(cx, &mirror).await?;
             Ok(Reply::Imported(Vec::new()))
         }
@@ -163,9 +183,18 @@ fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
             leader_epoch: log.leader_epoch,
             high_watermark: log.high_watermark,
             log_end_offset: log.log_end_offset,
-            touched: log.reader.cleaner_marks().touched,
+            touched: log
+                .reader
+                .cleaner_marks()
+                .touched
+                .max(log.remote.unwrap_or_default().log.touched),
             matched_ago: fault.is_none().then_some(age),
-            fault: fault.filter(|fault| !matches!(fault, Fault::Failing(_)) || age > FAILING_MIN),
+            fault: match fault {
+                Some(Fault::Failing(_)) if age <= PATIENCE => None,
+                // That holds the cut too, but nobody is told to delete the copy.
+                Some(Fault::Broken(_)) if age <= STALE_BROKER_TIME => Some(Fault::OutOfRange),
+                fault => fault,
+            },
         }
     });
     progress.collect()

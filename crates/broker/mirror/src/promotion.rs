@@ -1,13 +1,11 @@
 //! The steps of a promotion that concern the source and the last cut.
 
-use std::collections::BTreeMap;
-
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use ottla_client::{Topic, TopicPartition};
 use ottla_metadata::{Bounds, Image, Mirror, MirrorChange, PromotionMode};
 use ottla_records::{BatchHeader, batches};
-use ottla_types::{PartitionId, PartitionIndex};
+use ottla_types::PartitionId;
 use tracing::info;
 
 use crate::{
@@ -17,7 +15,7 @@ use crate::{
     member,
     protocol::Progress,
     pull::is_same_batch,
-    source::{Mark, Partitions, Source, partitions},
+    source::{Source, partitions},
     topics::SourceView,
 };
 
@@ -152,39 +150,4 @@ async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), Mi
     )
     .await
     .map(drop)
-}
-
-/// Returns a problem for each promoted topic that has more records on the source.
-pub(crate) async fn stray_writes(
-    source: &Source,
-    image: &Image,
-    mirror: &Mirror,
-) -> Result<Vec<String>, MirrorError> {
-    let (listing, mut all) = (source.list(&[]).await?, Partitions::new());
-    for topic in mirror.promoted.iter().filter_map(|id| image.topics.get(id)) {
-        let theirs = listing
-            .topics
-            .get(&topic.name)
-            .into_iter()
-            .flat_map(|listed| listed.partitions.keys());
-        for &index in theirs {
-            let id = PartitionId {
-                topic_id: topic.topic_id,
-                partition: PartitionIndex(index),
-            };
-            all.insert(id, TopicPartition::new(topic.name.as_str(), index));
-        }
-    }
-    let mut surplus = BTreeMap::<_, i64>::new();
-    for (id, end) in source.offsets(&all, Mark::End).await? {
-        let copied = image
-            .partition(id)
-            .and_then(|record| Some(record.inherited().promotion.as_ref()?.bounds.end));
-        *surplus.entry(id.topic_id).or_default() += end.since(copied.unwrap_or_default()).max(0);
-    }
-    let problems = surplus.into_iter().filter(|&(_, count)| count > 0).filter_map(|(id, count)| {
-        let topic = image.topic_name(id)?;
-        Some(format!("the source has {count} records in {topic} that were not copied before the promotion"))
-    });
-    Ok(problems.collect())
 }

@@ -16,20 +16,24 @@ use tokio::time::Instant;
 use ottla_access::RateMeter;
 use ottla_broker::{Download, Pulled};
 use ottla_client::{ErrorCode, FetchLimits, FetchedLog, LogPosition, Metadata};
-use ottla_metadata::{Image, MirrorOptions};
+use ottla_metadata::MirrorOptions;
+use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchError, BatchHeader, batches};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
     protocol::Fault,
-    source::{Source, partitions},
+    source::{Source, is_data, partitions},
 };
 
 const FETCH_BYTES: u64 = 32 << 20;
+/// The limit of the fetches from all source brokers together.
+const IN_FLIGHT_BYTES: u64 = 96 << 20;
 const PARTITION_BYTES: u64 = 4 << 20;
 /// A partition is not fetched while this many of its appends wait for the followers.
 const UNCOMMITTED_MAX: usize = 4;
+const PLAIN_PRODUCERS_MAX: usize = 1_024;
 const WAIT: Duration = Duration::from_millis(250);
 /// The wait while a partition is left out, which may be ready soon.
 const SHORT_WAIT: Duration = Duration::from_millis(5);
@@ -44,6 +48,22 @@ struct Cursor {
     appended: VecDeque<Offset>,
     /// Whether `position` is the copy's last offset, and not its end.
     overlaps: bool,
+    /// `None` if the topic is not compacted.
+    plain: Option<PlainProducers>,
+}
+
+/// The producers that have had batches outside transactions since the copy last caught up.
+#[derive(Default)]
+struct PlainProducers(BTreeSet<i64>);
+
+impl PlainProducers {
+    /// Ottla's cleaner turns committed batches into plain ones. If it removes nothing, only their marker shows that.
+    fn shows_compaction(&mut self, header: &BatchHeader) -> bool {
+        if !header.attributes.is_transactional() && self.0.len() < PLAIN_PRODUCERS_MAX {
+            self.0.insert(header.producer_id);
+        }
+        header.attributes.is_control() && self.0.contains(&header.producer_id)
+    }
 }
 
 struct Puller<'a> {
@@ -160,7 +180,14 @@ impl<'a> Puller<'a> {
             else {
                 continue;
             };
-            let overlaps = log.log_start_offset < log.log_end_offset;
+            let overlaps =
+                log.log_start_offset < log.log_end_offset && !active(Mutant::LastBatchNotCompared);
+            let is_compacted = !is_data(&partition.topic)
+                || broker
+                    .topic_settings(&image, &partition.topic)
+                    .log
+                    .compaction
+                    .is_some();
             let position = LogPosition {
                 partition,
                 topic_id: topic.source_id,
@@ -172,6 +199,7 @@ impl<'a> Puller<'a> {
                 position,
                 appended: VecDeque::new(),
                 overlaps,
+                plain: is_compacted.then(PlainProducers::default),
             };
             self.idle.insert(id, cursor);
         }
@@ -243,6 +271,7 @@ impl<'a> Puller<'a> {
         let bytes = self
             .rate
             .map_or(FETCH_BYTES, |rate| (rate / 8).clamp(1, FETCH_BYTES));
+        let bytes = bytes.min(IN_FLIGHT_BYTES / self.leaders.brokers.len().max(1) as u64);
         FetchLimits {
             bytes: bytes.try_into().unwrap_or(i32::MAX),
             partition_bytes: bytes.min(PARTITION_BYTES).try_into().unwrap_or(i32::MAX),
@@ -403,7 +432,13 @@ async fn append(
                 "the source has reached this leader epoch".to_owned(),
             ));
         }
-        if header.first_offset() > next || header.record_count <= header.last_offset_delta {
+        if header.first_offset() > next
+            || header.record_count <= header.last_offset_delta
+            || cursor
+                .plain
+                .as_mut()
+                .is_some_and(|plain| plain.shows_compaction(&header))
+        {
             pulled.touched = Offset::saturating(log.high_watermark).max(header.next_offset());
         }
         (next, last_epoch) = (header.next_offset(), header.leader_epoch().or(last_epoch));
@@ -411,12 +446,17 @@ async fn append(
         pulled.batch_count += 1;
         pulled.records += u64::from(header.record_count.unsigned_abs());
     }
+    if let Some(plain) = cursor
+        .plain
+        .as_mut()
+        .filter(|_| next.get() >= log.high_watermark)
+    {
+        plain.0.clear();
+    }
     if bytes == 0 {
         return Ok(true);
     }
-    if pulled.touched > from && cursor.position.last_epoch.is_some() {
-        check_tombstones(cx, &cx.broker.image(), id)?;
-    }
+
     pulled.batches = log.batches.slice(..bytes);
     let end = cx
         .broker
@@ -442,44 +482,15 @@ fn empty(cursor: &Cursor, from: Offset) -> Pulled {
     }
 }
 
-/// Fails if the source may have removed a tombstone or marker that the copy has not seen.
-fn check_tombstones(cx: &Context, image: &Image, id: PartitionId) -> Result<(), Fault> {
-    let (Some(topic), Some(name)) = (
-        image.mirrored.get(&id.topic_id),
-        image.topic_name(id.topic_id),
-    ) else {
-        return Ok(());
-    };
-    let is_in_cut = image
-        .mirror_bounds(id)
-        .is_some_and(|bounds| bounds.start < bounds.end);
-    let Some(caught_up) = image
-        .mirror_cut(&topic.mirror)
-        .copied_at
-        .filter(|_| is_in_cut)
-    else {
-        return Ok(());
-    };
-    let kept_ms = cx
-        .broker
-        .topic_settings(image, name)
-        .config
-        .delete_retention_ms;
-    if cx.broker.time().timestamp.0 > caught_up.0.saturating_add_unsigned(kept_ms) {
-        Err(Fault::Broken(
-            "the copy is behind by more than delete.retention.ms, and may have missed deletions"
-                .to_owned(),
-        ))
-    } else {
-        Ok(())
-    }
-}
-
 fn set_fault(cx: &Context, id: PartitionId, fault: Option<Fault>) {
     let mut fetches = cx.fetches.lock();
-    let failing = fetches
-        .get(&id)
-        .filter(|(_, previous)| previous.is_some() && fault.is_some());
+    let is_broken = |fault: &Fault| matches!(fault, Fault::Broken(_));
+    let failing = fetches.get(&id).filter(|(_, previous)| {
+        previous
+            .as_ref()
+            .zip(fault.as_ref())
+            .is_some_and(|(previous, fault)| is_broken(previous) || !is_broken(fault))
+    });
     let since = failing.map_or_else(|| cx.now(), |&(since, _)| since);
     fetches.insert(id, (since, fault));
 }

@@ -1,21 +1,24 @@
 //! The rounds of one mirror, which the first broker runs.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use ottla_metadata::{Image, Mirror, MirrorChange, MirrorState, PromotionMode};
-use ottla_types::{PartitionId, WallClockMs};
+use ottla_metadata::{Image, Mirror, MirrorState, PromotionMode};
+use ottla_types::{Offset, PartitionId, WallClockMs};
 
 use crate::{
+    aftermath::Aftermath,
     comparison::Comparisons,
-    context::{Context, MirrorError},
-    cut::{Candidate, Verdict},
+    context::{Context, MirrorError, PATIENCE},
+    cut::{Limit, Readings, Round},
     groups::Groups,
-    independent::Independent,
-    member, promotion,
-    protocol::{MirrorStatus, Progress, Snapshot, TopicLag},
+    member,
+    partial_cut::PartialCuts,
+    promotion,
+    protocol::{MirrorStatus, Snapshot, TopicLag},
+    reading::Reading,
     source::{Listing, Mark, Offsets, Partitions, Source, is_data, partitions},
     sync::Synced,
     topics,
@@ -25,8 +28,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PROMOTING_INTERVAL: Duration = Duration::from_millis(400);
 /// How long nothing must have changed on the source before a planned promotion.
 const QUIET: Duration = Duration::from_secs(5);
-/// How long a failure that may pass is not reported.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A cut of this age is a problem.
+const STALE_MS: i64 = 60_000;
 /// Of the problems, and of the notices.
 const LINES_MAX: usize = 100;
 /// A line may quote a long name from the source.
@@ -36,6 +39,7 @@ const LINE_CHARS_MAX: usize = 1 << 10;
 #[derive(Default)]
 pub(crate) struct Memory {
     groups: Groups,
+    comparisons: Arc<Comparisons>,
     /// The version of the last cut, and the last time at which the source was seen in its state.
     confirmed: Option<(u64, WallClockMs)>,
 }
@@ -45,158 +49,248 @@ struct Runner<'a> {
     name: &'a str,
     mirror: &'a Mirror,
     memory: &'a mut Memory,
-    /// The version of the cut from which `candidate` and `independent` go on.
-    version: u64,
-    candidate: Option<(Instant, Candidate)>,
-    independent: Option<Independent>,
-    /// When the readings of the last cut began, and when the source last moved.
+    readings: Readings,
+    partial: Option<PartialCuts>,
+    /// Since when each partition has lacked a leader, here or on the source.
+    leaderless: BTreeMap<PartitionId, Instant>,
+    /// When the reading of the last whole cut began, and when the source last moved.
     cut_at: Option<Instant>,
     moved_at: Instant,
     last_group: Option<String>,
     failing_since: Option<Instant>,
     settings: Synced,
-    comparisons: Comparisons,
+    aftermath: Aftermath,
 }
 
 /// Runs until it is dropped, which must happen when `mirror` gets another state or other options.
 pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut Memory) {
-    let mut runner = Runner {
+    let comparisons = Arc::clone(&memory.comparisons);
+    let runner = Runner {
         cx,
         name,
         mirror,
         memory,
-        version: 0,
-        candidate: None,
-        independent: None,
+        readings: Readings::default(),
+        partial: None,
+        leaderless: BTreeMap::new(),
         cut_at: None,
         moved_at: cx.now(),
         last_group: None,
         failing_since: None,
         settings: Synced::default(),
-        comparisons: Comparisons::default(),
+        aftermath: Aftermath::default(),
     };
-    let mut source = Source::open(cx, &mirror.options);
-    loop {
-        let (began, mut status) = (cx.now(), MirrorStatus::default());
-        let result = runner.round(source.as_ref(), &mut status).await;
-        runner.publish(status, result);
-        source = source.or_else(|_| Source::open(cx, &mirror.options));
-        let interval = match mirror.state {
-            MirrorState::Promoting(_) => PROMOTING_INTERVAL,
-            _ => INTERVAL,
-        };
-        cx.sleep(interval.saturating_sub(cx.now() - began)).await;
-    }
+    let compare = async {
+        if mirror.state.is_pulling() {
+            comparisons.run(cx, &mirror.options).await;
+        }
+    };
+    futures::join!(runner.run(), compare);
 }
 
 impl Runner<'_> {
+    async fn run(mut self) {
+        let (cx, options) = (self.cx, &self.mirror.options);
+        let interval = match self.mirror.state {
+            MirrorState::Promoting(_) => PROMOTING_INTERVAL,
+            _ => INTERVAL,
+        };
+        let mut source = Source::open(cx, options);
+        loop {
+            let (began, mut status) = (cx.now(), MirrorStatus::default());
+            let result = self.round(source.as_ref(), &mut status).await;
+            self.publish(status, result);
+            source = source.or_else(|_| Source::open(cx, options));
+            cx.sleep(interval.saturating_sub(cx.now() - began)).await;
+        }
+    }
+
     async fn round(
         &mut self,
         source: Result<&Source, &MirrorError>,
         status: &mut MirrorStatus,
     ) -> Result<(), MirrorError> {
-        let (cx, name, mirror) = (self.cx, self.name, self.mirror);
-        let mode = match self.mirror.state {
-            MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)) => {
-                return self.promote(mode).await;
-            }
-            MirrorState::Promoting(mode) => Some(mode),
-            MirrorState::Copying | MirrorState::Paused => None,
-            MirrorState::Promoted => {
-                // The source may be gone for good.
-                let Ok(source) = source else { return Ok(()) };
-                match promotion::stray_writes(source, &cx.broker.image(), self.mirror).await {
-                    Ok(problems) => status.problems = problems,
-                    Err(error) => status
+        match (self.mirror.state, source) {
+            (
+                MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)),
+                _,
+            ) => self.promote(mode).await,
+            // The source may be gone for good.
+            (MirrorState::Promoted, Err(_)) => Ok(()),
+            (MirrorState::Promoted, Ok(source)) => {
+                if let Err(error) = self
+                    .aftermath
+                    .report(
+                        source,
+                        &self.cx.broker.image(),
+                        self.mirror,
+                        &mut status.problems,
+                    )
+                    .await
+                {
+                    status
                         .notices
-                        .push(format!("stray writes are not detected: {error}")),
+                        .push(format!("stray writes are not detected: {error}"));
                 }
-                return Ok(());
+                Ok(())
             }
-        };
-        let source = source.map_err(Clone::clone)?;
-        let image = cx.broker.image();
+            (_, source) => self.follow(source.map_err(Clone::clone)?, status).await,
+        }
+    }
+
+    /// Compares the two sides, and unless the mirror is paused moves the copy towards the source.
+    async fn follow(
+        &mut self,
+        source: &Source,
+        status: &mut MirrorStatus,
+    ) -> Result<(), MirrorError> {
+        let (cx, name, mirror, image) = (self.cx, self.name, self.mirror, self.cx.broker.image());
         let with_gap = image
             .topics_of_mirror(name)
             .filter(|(_, topic)| topic.has_gap);
-        status.problems.extend(with_gap.map(|(_, topic)| format!("the source has deleted records of {} before they were copied: `ottla mirror accept-gaps {name}` accepts that", topic.source_name)));
+        status
+            .problems
+            .extend(with_gap.map(|(_, topic)| gap_problem(name, &topic.source_name)));
         let expected = Vec::from_iter(
             image
-                .topics_of_mirror(self.name)
+                .topics_of_mirror(name)
                 .map(|(_, topic)| topic.source_name.as_str()),
         );
         let listing = source.list(&expected).await?;
-        let is_pulling = self.mirror.state.is_pulling();
-        let may_cut =
-            is_pulling && topics::follow(cx, name, mirror, source, &listing, status).await?;
-        let image = cx.broker.image();
-        let all = present(&image, self.name, &listing);
-        let ends = source.offsets(&all, Mark::End).await?;
+        let mut uncopied = topics::Uncopied::new();
+        if mirror.state.is_pulling() {
+            uncopied = topics::follow(cx, name, mirror, source, &listing, status).await?;
+        }
+        let (before, image) = (&image, cx.broker.image());
+        // The cut must not claim topics that were deleted here, or selected, since the listing.
+        let has_same_options = image
+            .mirrors
+            .get(name)
+            .is_some_and(|now| now.options == mirror.options);
+        if !has_same_options
+            || before
+                .topics_of_mirror(name)
+                .any(|(id, _)| !image.mirrored.contains_key(&id))
+        {
+            return Err(MirrorError::Interrupted(
+                "the mirror has changed".to_owned(),
+            ));
+        }
+        let all = present(&image, name, &listing);
+        let ends = source.offsets(&listing.led(&all), Mark::End).await?;
         let copy = Snapshot {
             asked_at: cx.now(),
-            partitions: member::progress(cx, self.name).await,
+            partitions: member::progress(cx, name).await,
         };
-        let progress = &copy.partitions;
-        status.topics = lags(&image, self.name, &ends, progress);
-        if !is_pulling {
+        status.topics = lags(&image, name, |id| {
+            // A topic that the source has deleted has no end there.
+            let end = ends
+                .get(&id)
+                .copied()
+                .or((!all.contains_key(&id)).then_some(Offset::ZERO));
+            Some(end?.since(copy.partitions.get(&id)?.high_watermark))
+        });
+        if !mirror.state.is_pulling() {
             return Ok(());
         }
+
         let view = topics::SourceView {
             source,
             listing: &listing,
             partitions: &all,
         };
-        topics::advance(cx, name, mirror, view, progress, status).await?;
+        topics::advance(cx, name, mirror, view, &copy.partitions, status).await?;
         self.settings.sync(cx, name, mirror, source, &listing).await;
-        let (version, last_cut_at) = (image.mirror_cut(name).version, self.cut_at);
-        if std::mem::replace(&mut self.version, version) != version {
-            (self.candidate, self.independent) = (None, None);
-        }
-        if may_cut {
-            self.cut(source, &all, &copy).await?;
-        }
+        let mut round = Round {
+            cx,
+            name,
+            mirror,
+            image: &image,
+            view,
+            uncopied,
+            copy: &copy,
+            limits: BTreeMap::new(),
+        };
+        self.find_leaderless(&mut round, &ends, status);
+        self.memory.comparisons.apply(&mut round, status);
+        self.cut(&round).await?;
+
         let image = cx.broker.image();
-        let moved = self.memory.groups.sync(cx, name, &image, &all).await;
-        let open = obstacle(&image, &all, &ends);
-        if moved != Ok(None) || open.is_some() || !may_cut {
+        let (moved, open) = (
+            self.memory.groups.sync(cx, name, &image, &all).await,
+            obstacle(&image, &all, &ends),
+        );
+        if moved != Ok(None) || open.is_some() || !round.uncopied.is_empty() {
             self.moved_at = cx.now();
         }
         self.last_group = moved?.or(self.last_group.take());
-        if self.cut_at == last_cut_at {
-            self.cut_independent(view, &copy).await?;
-        }
-        let Some(mode) = mode else { return Ok(()) };
-        let is_quiet = self.cut_at.is_some_and(|at| at >= self.moved_at + QUIET);
-        status.waiting_for = open
-            .or((!status.problems.is_empty()).then(|| "the problems to be solved".to_owned()))
-            .or((!is_quiet).then(|| {
-                let last = self
-                    .last_group
-                    .as_ref()
-                    .map(|id| format!("; the last was {id}"));
-                format!(
-                    "{} s in which no group commits on the source{}",
-                    QUIET.as_secs(),
-                    last.unwrap_or_default()
-                )
-            }));
-        if status.waiting_for.is_some() {
+        status.problems.extend(self.memory.groups.overflow());
+        let stored = self.memory.groups.require_all();
+        if mirror.state == MirrorState::Copying {
+            status.waiting_for = status.waiting_for.take().or(stored
+                .err()
+                .map(|error| format!("another attempt: {error}")));
             return Ok(());
         }
-        for subject in self.comparisons.due(&image, &all, progress)? {
-            status.waiting_for = Some(format!("the comparison of {}", subject.partition));
-            self.publish(status.clone(), Ok(()));
-            self.comparisons.compare(cx, source, &subject).await?;
-        }
-        if self.cut_at < self.comparisons.ended_at {
-            status.waiting_for = Some("a cut after the comparison".to_owned());
+        stored?;
+        let has_problems =
+            (!status.problems.is_empty()).then(|| "the problems to be solved".to_owned());
+        status.waiting_for = status
+            .waiting_for
+            .take()
+            .or(open)
+            .or(has_problems)
+            .or_else(|| self.missing_quiet());
+        if status.waiting_for.is_some() {
             return Ok(());
         }
         self.settings.expire();
         self.settings.sync(cx, name, mirror, source, &listing).await;
         self.settings.error.clone().map_or(Ok(()), Err)?;
         promotion::verify(cx, &image, view).await?;
-        self.promote(mode).await
+        self.promote(PromotionMode::Planned).await
+    }
+
+    fn missing_quiet(&self) -> Option<String> {
+        let last = self
+            .last_group
+            .as_ref()
+            .map(|id| format!("; the last was {id}"));
+        (self.cut_at < Some(self.moved_at + QUIET)).then(|| {
+            format!(
+                "{} s in which no group commits on the source{}",
+                QUIET.as_secs(),
+                last.unwrap_or_default()
+            )
+        })
+    }
+
+    /// Reports the partitions that have lacked a leader for a while, and lets the others go on without them.
+    fn find_leaderless(
+        &mut self,
+        round: &mut Round<'_>,
+        ends: &Offsets,
+        status: &mut MirrorStatus,
+    ) {
+        let (now, known) = (self.cx.now(), std::mem::take(&mut self.leaderless));
+        for (id, partition) in round.view.partitions {
+            let side = match (
+                ends.contains_key(id),
+                round.copy.partitions.contains_key(id),
+            ) {
+                (true, true) => continue,
+                (true, false) => "here",
+                (false, _) => "on the source",
+            };
+            let since = known.get(id).copied().unwrap_or(now);
+            self.leaderless.insert(*id, since);
+            if now - since > PATIENCE {
+                status
+                    .problems
+                    .push(format!("{partition} has no leader {side}"));
+                round.limits.insert(*id, Limit::Stuck);
+            }
+        }
     }
 
     async fn promote(&mut self, mode: PromotionMode) -> Result<(), MirrorError> {
@@ -210,66 +304,22 @@ impl Runner<'_> {
         .await
     }
 
-    /// Commits the candidate if the copy has reached it, and reads the next one.
-    async fn cut(
-        &mut self,
-        source: &Source,
-        all: &Partitions,
-        copy: &Snapshot,
-    ) -> Result<(), MirrorError> {
-        if let Some((at, candidate)) = self
-            .candidate
-            .take()
-            .filter(|(_, candidate)| candidate.fits(all))
-        {
-            match candidate
-                .commit(self.cx, self.name, self.mirror, self.version, copy)
-                .await?
-            {
-                Verdict::Waiting => {
-                    self.candidate = Some((at, candidate));
-                    return Ok(());
-                }
-                Verdict::Useless => {}
-                Verdict::Committed { version } => {
-                    (self.version, self.independent) = (version, None);
-                    (self.cut_at, self.memory.confirmed) =
-                        (Some(at), Some((version, candidate.time)));
-                }
-            }
+    /// Moves the cut as far as the copy allows, and takes the next reading.
+    async fn cut(&mut self, round: &Round<'_>) -> Result<(), MirrorError> {
+        let (partial, view) = (self.partial.take(), round.view);
+        if let Some((version, reading)) = self.readings.commit_whole(round).await? {
+            (self.cut_at, self.memory.confirmed) =
+                (Some(reading.began_at), Some((version, reading.time)));
+        } else if let Some(time) = round.image.mirror_cut(self.name).time {
+            let groups = &mut self.memory.groups;
+            groups.replay(self.cx, self.name, round.image).await?;
+            let partial = self
+                .partial
+                .insert(partial.unwrap_or_else(|| PartialCuts::new(round, groups.state())));
+            partial.commit(round, &self.readings, time).await?;
         }
-        self.candidate = Some((self.cx.now(), Candidate::read(self.cx, source, all).await?));
-        Ok(())
-    }
-
-    /// Moves the partitions without transactions. The time of the cut stays that of the others.
-    async fn cut_independent(
-        &mut self,
-        view: topics::SourceView<'_>,
-        copy: &Snapshot,
-    ) -> Result<(), MirrorError> {
-        let (cx, name, image) = (self.cx, self.name, self.cx.broker.image());
-        let (replaces, time) = (self.version, image.mirror_cut(name).time);
-        if time.is_none() {
-            return Ok(());
-        }
-        let independent = self
-            .independent
-            .get_or_insert_with(|| Independent::new(&image, self.memory.groups.state()));
-        let bounds = independent.advance(cx, name, view, copy).await?;
-        if !bounds.is_empty() {
-            cx.change(
-                name,
-                self.mirror,
-                MirrorChange::Cut {
-                    replaces,
-                    time,
-                    bounds,
-                },
-            )
-            .await?;
-            self.version += 1;
-        }
+        self.readings
+            .push(Reading::take(self.cx, view.source, &view.listing.led(view.partitions)).await?);
         Ok(())
     }
 
@@ -292,7 +342,7 @@ impl Runner<'_> {
             error => status.problems.extend(error.map(|error| error.to_string())),
         }
         if status.topics.is_empty() {
-            status.topics = lags(&image, name, &Offsets::new(), &BTreeMap::new());
+            status.topics = lags(&image, name, |_| None);
         }
         let confirmed = self
             .memory
@@ -300,6 +350,18 @@ impl Runner<'_> {
             .filter(|&(version, _)| version >= cut.version)
             .map(|(_, time)| time);
         status.cut_time = cut.time.map(|time| time.max(confirmed.unwrap_or(time)));
+        let copied_at = status
+            .cut_time
+            .or(cut.copied_at)
+            .filter(|_| self.mirror.state != MirrorState::Promoted);
+        if copied_at
+            .is_some_and(|time| self.cx.broker.time().timestamp.0.saturating_sub(time.0) > STALE_MS)
+        {
+            status.problems.push(format!(
+                "the copy has not been complete for over {} s",
+                STALE_MS / 1_000
+            ));
+        }
         status.notices.extend(self.settings.notices.iter().cloned());
         status.notices.extend(self.memory.groups.notices());
         for lines in [&mut status.problems, &mut status.notices] {
@@ -359,14 +421,15 @@ fn obstacle(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
         })
 }
 
-fn lags(
-    image: &Image,
-    mirror: &str,
-    ends: &Offsets,
-    progress: &BTreeMap<PartitionId, Progress>,
-) -> Vec<TopicLag> {
+fn gap_problem(mirror: &str, topic: &str) -> String {
+    format!(
+        "the source has deleted records of {topic} before they were copied: `ottla mirror accept-gaps {mirror}` accepts that"
+    )
+}
+
+fn lags(image: &Image, mirror: &str, lag_of: impl Fn(PartitionId) -> Option<i64>) -> Vec<TopicLag> {
     let mut lags = BTreeMap::<_, TopicLag>::new();
-    let has_read = !ends.is_empty();
+
     for (id, partition) in partitions(image, mirror, is_data) {
         let new = || TopicLag {
             name: partition.topic.to_string(),
@@ -374,11 +437,7 @@ fn lags(
             records: Some(0),
         };
         let topic = lags.entry(partition.topic.clone()).or_insert_with(new);
-        // A topic that the source has deleted has no end there.
-        let end = ends.get(&id).copied().or(has_read.then(Default::default));
-        let lag = end
-            .zip(progress.get(&id))
-            .map(|(end, own)| end.since(own.high_watermark).max(0));
+        let lag = lag_of(id).map(|lag| lag.max(0));
         topic.records = topic
             .records
             .zip(lag)

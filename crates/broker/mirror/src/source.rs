@@ -8,7 +8,7 @@ use ottla_client::{
     Admin, BrokerError, ClientConfig, ClientSecurity, ErrorCode, FetchLimits, FetchedLog,
     IsolationLevel, LogPosition, Metadata, OffsetSpec, Properties, Topic, TopicPartition,
 };
-use ottla_coordinator::StateTopic;
+use ottla_coordinator::{StateTopic, cut::Step};
 use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions, MirroredTopic};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
@@ -47,6 +47,23 @@ impl Listing {
     /// Returns false if the source has deleted or recreated the topic, or it is no longer selected.
     pub(crate) fn has(&self, own: &MirroredTopic) -> bool {
         (self.topics.get(&own.source_name)).is_some_and(|topic| topic.id == own.source_id)
+    }
+
+    /// Returns those of `partitions` that have a leader. A request for any other would time out.
+    pub(crate) fn led<K: Clone + Ord>(
+        &self,
+        partitions: &BTreeMap<K, TopicPartition>,
+    ) -> BTreeMap<K, TopicPartition> {
+        let leader = |partition: &TopicPartition| {
+            self.topics
+                .get(&*partition.topic)?
+                .partitions
+                .get(&partition.partition)?
+                .leader
+        };
+        let mut led = partitions.clone();
+        led.retain(|_, partition| leader(partition).is_some());
+        led
     }
 
     pub(crate) fn notices(&self) -> impl Iterator<Item = String> {
@@ -322,8 +339,7 @@ pub(crate) fn is_data(source_name: &str) -> bool {
     StateTopic::named(source_name).is_none()
 }
 
-/// Also knows the usual name, for a registry that runs outside the cluster.
-pub(crate) fn holds_schemas(image: &Image, source_name: &str) -> bool {
-    source_name == "_schemas"
-        || (is_data(source_name) && image.internal_topics.contains_key(source_name))
+/// Returns when the end of a source topic is read.
+pub(crate) fn step_of(image: &Image, source_name: &str) -> Step {
+    Step::of(source_name, image.internal_topics.contains_key(source_name))
 }

@@ -112,6 +112,9 @@ impl Synced {
                 "the ACLs are copied, but not enforced: set authorizer.class.name".to_owned(),
             );
         }
+        if source.options.skips_access {
+            notices.push("ACLs, quotas and users do not follow the source".to_owned());
+        }
         (self.sent, self.notices) = (Some(settings), notices);
         Ok(())
     }

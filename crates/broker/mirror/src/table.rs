@@ -3,7 +3,11 @@
 //! Pure. Two logs have equal tables however far each is compacted, unless one has missed a tombstone or
 //! a marker that the other has removed.
 
-use std::{collections::BTreeMap, hash::BuildHasher, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, RandomState},
+    ops::Range,
+};
 
 use ottla_records::{BatchError, BatchHeader, OpenBatch, end_transaction};
 use ottla_types::Offset;
@@ -37,9 +41,10 @@ struct Entry {
 /// By the hash of the key.
 type Entries = BTreeMap<u128, Entry>;
 
-pub(crate) struct Table<'a, S> {
-    hasher: &'a S,
+pub(crate) struct Table {
+    hasher: RandomState,
     keys: KeyRange,
+    /// The records that have been applied.
     offsets: Range<Offset>,
     committed: Entries,
     /// The records of each producer's open transaction.
@@ -57,26 +62,32 @@ pub(crate) enum TableError {
     Batch(#[from] BatchError),
 }
 
-impl<'a, S: BuildHasher> Table<'a, S> {
-    /// Takes at most `entries_max` of the records in `offsets` and `keys`.
+impl Table {
+    /// Takes at most `entries_max` of the records in `keys`, from offset `start` on.
     pub(crate) fn new(
-        hasher: &'a S,
+        hasher: RandomState,
         keys: KeyRange,
-        offsets: Range<Offset>,
+        start: Offset,
         entries_max: usize,
     ) -> Self {
         Table {
             hasher,
             keys,
-            offsets,
+            offsets: start..start,
             committed: Entries::new(),
             open: BTreeMap::new(),
             room: entries_max,
         }
     }
 
+    /// Returns the offset after the last batch.
+    pub(crate) fn end(&self) -> Offset {
+        self.offsets.end
+    }
+
     /// Applies the log's next batch.
     pub(crate) fn apply(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), TableError> {
+        self.offsets.end = header.next_offset().max(self.offsets.end);
         if header.attributes.is_control() {
             if let Some(marker) = end_transaction(batch)? {
                 self.end_transaction(header.producer_id, marker.commit);
@@ -110,7 +121,7 @@ impl<'a, S: BuildHasher> Table<'a, S> {
         Ok(())
     }
 
-    /// Returns the offset of a record that counts in only one of the tables.
+    /// Returns the offset of a record that counts, or is in an open transaction, in only one of the tables.
     pub(crate) fn difference(&self, other: &Self) -> Option<i64> {
         let only_in = |a: &Self, b: &Self| {
             let live = a.committed.iter().filter(|(_, entry)| !entry.is_tombstone);
@@ -118,7 +129,24 @@ impl<'a, S: BuildHasher> Table<'a, S> {
                 .map(|(_, entry)| entry.offset)
                 .min()
         };
-        only_in(self, other).or_else(|| only_in(other, self))
+        let open = |table: &Self| {
+            BTreeSet::from_iter(
+                table
+                    .open
+                    .values()
+                    .flat_map(Entries::values)
+                    .map(|entry| entry.offset),
+            )
+        };
+        let open_in_one = || {
+            open(self)
+                .symmetric_difference(&open(other))
+                .next()
+                .copied()
+        };
+        only_in(self, other)
+            .or_else(|| only_in(other, self))
+            .or_else(open_in_one)
     }
 
     fn end_transaction(&mut self, producer_id: i64, commit: bool) {
@@ -137,22 +165,21 @@ impl<'a, S: BuildHasher> Table<'a, S> {
 
 #[cfg(test)]
 mod tests {
-    use std::hash::{BuildHasherDefault, DefaultHasher};
+    use std::sync::LazyLock;
 
     use ottla_records::{BatchBuilder, stamp};
     use ottla_types::LeaderEpoch;
 
     use super::*;
 
-    type Hasher = BuildHasherDefault<DefaultHasher>;
-    const HASHER: &Hasher = &Hasher::new();
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
     fn table(
         keys: KeyRange,
         entries_max: usize,
         records: &[(i64, &str, Option<&str>)],
-    ) -> Result<Table<'static, Hasher>, TableError> {
-        let mut table = Table::new(HASHER, keys, Offset::ZERO..Offset::MAX, entries_max);
+    ) -> Result<Table, TableError> {
+        let mut table = Table::new(HASHER.clone(), keys, Offset::ZERO, entries_max);
         for &(offset, key, value) in records {
             let mut builder = BatchBuilder::new(0);
             builder.push(0, Some(key.as_bytes()), value.map(str::as_bytes), &[]);

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::{info, warn};
 
 use ottla_client::{Topic, TopicPartition};
-use ottla_coordinator::StateTopic;
+use ottla_coordinator::{StateTopic, cut::Reach};
 use ottla_metadata::{
-    CreateTopic, Image, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, SourceTopic,
+    CreateTopic, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, Outcome, SourceTopic,
 };
-use ottla_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use ottla_types::{LeaderEpoch, PartitionId, TopicId};
 
 use crate::{
     context::{Context, MirrorError, fitting},
@@ -24,6 +24,9 @@ const ADDED_MAX: usize = 2_000;
 const EPOCH_MARGIN: i32 = 10_000;
 pub(crate) const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
+/// The listed topics of which some partitions have no copy, by their name on the source.
+pub(crate) type Uncopied = BTreeMap<String, Reach>;
+
 /// Returns the name of a source topic's copy.
 pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
     if is_data(source_name) {
@@ -36,7 +39,7 @@ pub(crate) fn local_name(mirror: &str, source_name: &str) -> String {
     }
 }
 
-/// Adds the topics and partitions that are new on the source. Returns whether a cut may be taken.
+/// Adds the topics and partitions that are new on the source. Returns those that a cut would lack.
 pub(crate) async fn follow(
     cx: &Context,
     name: &str,
@@ -44,9 +47,9 @@ pub(crate) async fn follow(
     source: &Source,
     listing: &Listing,
     status: &mut MirrorStatus,
-) -> Result<bool, MirrorError> {
+) -> Result<Uncopied, MirrorError> {
     let image = cx.broker.image();
-    let (mut missing, mut count, mut is_whole) = (Vec::new(), 0, true);
+    let (mut missing, mut count, mut uncopied) = (Vec::new(), 0, Uncopied::new());
     status.notices.extend(listing.notices());
     for (_, own) in image
         .topics_of_mirror(name)
@@ -74,44 +77,60 @@ pub(crate) async fn follow(
                 status.problems.push(format!(
                     "the topic {local} is not copied, because this cluster has one of that name"
                 ));
-                is_whole &= is_data(source_name);
+                uncopied
+                    .extend((!is_data(source_name)).then(|| (source_name.clone(), Reach::Stuck)));
             }
             Some(Some(own)) if own.source_id != topic.id => {
                 status.problems.push(format!("the source has recreated the topic {source_name}: delete {local} here to copy the new one"));
-                is_whole = false;
+                uncopied.insert(source_name.clone(), Reach::Stuck);
             }
             Some(Some(own)) if own.bounds.len() >= topic.partitions.len() => {}
-            _ if count >= ADDED_MAX => is_whole = false,
+            // Its offsets cannot be read.
+            _ if topic
+                .partitions
+                .values()
+                .any(|partition| partition.leader.is_none()) =>
+            {
+                status.waiting_for = Some(format!(
+                    "a leader for each partition of {source_name} on the source"
+                ));
+                uncopied.insert(source_name.clone(), Reach::Behind);
+            }
             _ => {
-                count += topic.partitions.len();
-                missing.push((source_name.as_str(), topic));
+                uncopied.insert(source_name.clone(), Reach::Behind);
+                if count < ADDED_MAX {
+                    count += topic.partitions.len();
+                    missing.push((source_name.as_str(), topic));
+                }
             }
         }
     }
     if missing.is_empty() {
-        return Ok(is_whole);
+        return Ok(uncopied);
     }
     let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
-    is_whole &= topics.len() == missing.len();
+
     let Outcome::CreatedPartitions(results) = cx
         .change(name, mirror, MirrorChange::AddTopics(topics))
         .await?
     else {
-        return Ok(false);
+        return Ok(uncopied);
     };
     for ((topic, _), result) in missing.into_iter().zip(results) {
+        if result.is_ok() || is_data(topic) {
+            uncopied.remove(topic);
+        }
         match result {
             Ok(()) => info!(mirror = name, topic, "copying a topic"),
             Err(error) => {
                 status
                     .problems
                     .push(format!("the topic {topic} is not copied: {error}"));
-                is_whole &= is_data(topic);
             }
         }
     }
-    Ok(is_whole)
+    Ok(uncopied)
 }
 
 async fn describe(
@@ -205,14 +224,15 @@ pub(crate) async fn advance(
         listing,
         partitions,
     } = view;
-    let mut outside = partitions.clone();
+    let mut outside = listing.led(partitions);
     outside.retain(|id, _| {
         progress
             .get(id)
             .is_some_and(|own| own.fault == Some(Fault::OutOfRange))
     });
     let starts = source.offsets(&outside, Mark::Start).await?;
-    let (image, mut advanced, mut reported) = (cx.broker.image(), Vec::new(), BTreeSet::new());
+    let ends = source.offsets(&outside, Mark::End).await?;
+    let (mut advanced, mut reported) = (Vec::new(), BTreeSet::new());
     for (id, partition) in partitions {
         let Some(own) = progress.get(id) else {
             continue;
@@ -235,8 +255,10 @@ pub(crate) async fn advance(
             continue;
         }
         let problem = match &own.fault {
-            // After an advance, the fault is of the position before it.
-            Some(Fault::OutOfRange) if !is_at_start(&image, own) => {
+            // The fault may be of the position before an advance, or come from a former leader.
+            Some(Fault::OutOfRange)
+                if ends.get(id).is_some_and(|end| *end < own.log_end_offset) =>
+            {
                 format!("the source has fewer records than the copy: {COPY_AGAIN}")
             }
             Some(Fault::Broken(reason)) => format!("{reason}: {COPY_AGAIN}"),
@@ -255,11 +277,4 @@ pub(crate) async fn advance(
             .await?;
     }
     Ok(())
-}
-
-fn is_at_start(image: &Image, own: &Progress) -> bool {
-    own.log_end_offset
-        <= image
-            .mirror_bounds(own.id)
-            .map_or(Offset::ZERO, |bounds| bounds.start)
 }

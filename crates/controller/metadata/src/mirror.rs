@@ -27,6 +27,9 @@ pub struct Mirror {
     pub copied: Settings,
     /// The topics that the promotion made writable.
     pub promoted: Vec<TopicId>,
+    /// The cut of each partition of the source's `__consumer_offsets` at the promotion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offsets_ends: Vec<Offset>,
 }
 
 /// How a mirror connects to its source cluster, what it copies, and how fast.
@@ -87,7 +90,8 @@ pub struct MirrorCut {
     pub version: u64,
     /// When the source was in this state; `None` if the ends are not known to be consistent (P-65).
     pub time: Option<WallClockMs>,
-    /// The last `time` that was set. The copy has all that the source had then.
+    /// The last `time` that was set. The copy has all that the source had then. `None` if the
+    /// records below the ends are not known to be the source's.
     pub copied_at: Option<WallClockMs>,
 }
 

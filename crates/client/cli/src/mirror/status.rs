@@ -19,8 +19,8 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-AGE is that of the last consistent cut, to which a forced promotion would return. Partitions
-without transactions or compaction can be further. Exit code 1 means
+AGE is that of the last consistent cut, to which a forced promotion would return. Some
+partitions can be further. Exit code 1 means
 that a mirror has a problem, or has not caught up within the time of --wait.
 
 Examples:
@@ -118,7 +118,13 @@ fn obstacle(mirror: &DescribedMirror, waited: Duration) -> Option<String> {
         (None, Err(_)) => "its state is unknown to this version of Ottla",
         (None, Ok(MirrorStage::Promoted)) => return None,
         // The groups may not be as far as the cut.
-        (None, Ok(MirrorStage::Copying)) if mirror.waiting_for.is_some() => "it was interrupted",
+        (None, Ok(MirrorStage::Copying)) if mirror.waiting_for.is_some() => {
+            return Some(format!(
+                "waiting: mirror {} needs {}",
+                mirror.name,
+                mirror.waiting_for.as_ref()?
+            ));
+        }
         (None, Ok(_)) if is_recent => return None,
         (None, Ok(MirrorStage::Paused)) => "it is paused",
         (None, Ok(MirrorStage::Copying | MirrorStage::Promoting)) => "it is catching up",

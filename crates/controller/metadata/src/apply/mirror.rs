@@ -77,6 +77,7 @@ impl Draft<'_> {
             state: MirrorState::Copying,
             copied: Default::default(),
             promoted: Vec::new(),
+            offsets_ends: Vec::new(),
         };
         self.store_mirror(name, mirror);
         // From now on, no producer gets an id that the source may have issued too (C-19).
@@ -135,6 +136,14 @@ impl Draft<'_> {
                 if *state != MirrorState::Promoting(PromotionMode::Incomplete) {
                     self.require_cut(name)?;
                 }
+                let offsets = self
+                    .image
+                    .topics_of_mirror(name)
+                    .filter(|(_, topic)| topic.source_name == "__consumer_offsets");
+                mirror.offsets_ends = offsets
+                    .flat_map(|(_, topic)| &topic.bounds)
+                    .map(|bounds| bounds.end)
+                    .collect();
                 mirror.promoted = self.promote(name, committed);
                 self.release_shared_settings(&mirror);
                 (mirror.state, mirror.copied) = (MirrorState::Promoted, Default::default());
@@ -144,6 +153,18 @@ impl Draft<'_> {
         }
         self.store_mirror(name, mirror);
         Ok(())
+    }
+
+    /// Withdraws the cuts after a quorum recovery. Compaction and uploads may have followed later ones.
+    pub(super) fn withdraw_cuts(&mut self) {
+        let copying = self
+            .image
+            .mirrors
+            .iter()
+            .filter(|(_, mirror)| !is_promoted(mirror));
+        for name in Vec::from_iter(copying.map(|(name, _)| name.clone())) {
+            self.next_cut(&name, None);
+        }
     }
 
     fn require_cut(&self, name: &str) -> Result<(), CommandError> {
@@ -450,7 +471,14 @@ impl Draft<'_> {
             return Err(has_changed());
         }
         records.into_iter().for_each(|record| self.emit(record));
-        self.next_cut(name, time);
+        self.emit(Record::MirrorCut(
+            name.to_owned(),
+            MirrorCut {
+                version: replaces + 1,
+                time,
+                copied_at: time,
+            },
+        ));
         Ok(())
     }
 

@@ -62,6 +62,7 @@ impl Draft<'_> {
             self.transition(partition, Event::QuorumRecovered(self.image.level()));
         }
         self.mark_remote_logs_outdated();
+        self.withdraw_cuts();
         // This skips the producer ids (C-19), and ends the survivor's history where its log ended, so
         // that a running broker that has seen more stops (C-18).
         self.activate(index, id)

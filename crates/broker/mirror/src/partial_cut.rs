@@ -1,0 +1,272 @@
+//! Moves the cut of some partitions while that of the whole mirror waits (P-65).
+//!
+//! [`Ties`] decides which. The time of the cut and the log starts stay, because they must hold for
+//! the partitions and groups that stay too.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use ottla_client::TopicPartition;
+use ottla_coordinator::{
+    Inputs, SourceState, StateTopic,
+    cut::{Advance, Candidate, Reach, Step, Ties, Transactions},
+    partition_for_group,
+    transaction::TxnMetadata,
+};
+use ottla_metadata::Bounds;
+use ottla_records::batches;
+use ottla_types::{Offset, PartitionId, PartitionIndex, WallClockMs};
+
+use crate::{
+    context::MirrorError,
+    cut::{Readings, Round},
+    member,
+    reading::Reading,
+    source::{Offsets, step_of},
+};
+
+/// For how long a round looks for the first transactions in partitions.
+const SCAN_TIME: Duration = Duration::from_secs(1);
+
+/// What is known of the transactions since the last whole cut.
+#[derive(Default)]
+pub(crate) struct PartialCuts {
+    ties: Ties<TopicPartition>,
+    /// How far the coordinators' topics were searched, if beyond the cut.
+    searched: Offsets,
+    /// The partitions whose cut has reached a transaction of which `ties` knows nothing.
+    at_transaction: BTreeSet<PartitionId>,
+}
+
+impl PartialCuts {
+    /// `state` must be that of the round's cut.
+    pub(crate) fn new(round: &Round<'_>, state: &SourceState) -> PartialCuts {
+        let (mut cuts, name) = (PartialCuts::default(), StateTopic::Transactions.name());
+        let count = round
+            .view
+            .listing
+            .topics
+            .get(name)
+            .and_then(|topic| topic.partitions.len().try_into().ok());
+        for (id, transaction) in &state.transactions {
+            let log = TopicPartition::new(
+                name,
+                partition_for_group(id, count.unwrap_or(1).max(1)).get(),
+            );
+            cuts.add(round, &log, transaction);
+        }
+        cuts
+    }
+
+    /// Moves each partition to the newest reading that it may. `time` is that of the last whole cut.
+    pub(crate) async fn commit(
+        &mut self,
+        round: &Round<'_>,
+        readings: &Readings,
+        time: WallClockMs,
+    ) -> Result<(), MirrorError> {
+        let (mut next, mut unscanned) = (BTreeMap::<PartitionId, Bounds>::new(), Offsets::new());
+        for reading in readings.iter() {
+            let Some(transactions) = self.search(round, reading).await? else {
+                continue;
+            };
+            let candidates = candidates(round, reading);
+            let plan = self.ties.plan(&candidates, transactions);
+            for (&id, partition) in round.view.partitions {
+                let bounds = next.entry(id).or_insert_with(|| round.bounds(id));
+                match (plan[partition], copied_end(round, id, reading)) {
+                    (Advance::ToReading, _) => {
+                        *bounds = Bounds {
+                            start: bounds.start,
+                            ..reading.bounds(id, *bounds)
+                        }
+                    }
+                    (Advance::Partway, Some(end)) => extend(bounds, end),
+                    (Advance::ToFirstTransaction, Some(end)) => {
+                        unscanned.insert(id, end);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.scan(round, unscanned, &mut next).await;
+        round
+            .commit(time, |id, old| next.get(&id).copied().unwrap_or(old))
+            .await
+            .map(drop)
+    }
+
+    /// Adds the transactions up to a reading. Returns `None` if the copy will soon have them.
+    async fn search(
+        &mut self,
+        round: &Round<'_>,
+        reading: &Reading,
+    ) -> Result<Option<Transactions>, MirrorError> {
+        let name = StateTopic::Transactions.name();
+        let logs = Vec::from_iter(
+            round
+                .view
+                .partitions
+                .iter()
+                .filter(|(_, partition)| &*partition.topic == name),
+        );
+        let from =
+            |searched: &Offsets, id| searched.get(&id).copied().unwrap_or(round.bounds(id).end);
+        // Compaction removes the records that name a transaction's partitions.
+        let is_lost = |id| {
+            round.reach(id, reading) == Reach::Stuck
+                || round.copy.is_compacted_beyond(id, from(&self.searched, id))
+        };
+        if round.uncopied.contains_key(name) || logs.iter().any(|(id, _)| is_lost(**id)) {
+            return Ok(Some(Transactions::Unknown));
+        }
+        for (&id, log) in logs {
+            let Some(end) = reading
+                .transactions_end(id)
+                .filter(|end| round.copy.is_continued(id, *end))
+            else {
+                return Ok(None);
+            };
+            let start = from(&self.searched, id);
+            member::scan_transactions(round.cx, id, start..end, |transaction| {
+                self.add(round, log, transaction)
+            })
+            .await?;
+            self.searched.insert(id, end.max(start));
+        }
+        self.search_groups(round, reading).await?;
+        Ok(Some(Transactions::Known))
+    }
+
+    /// Adds the positions up to a reading, in the partitions that have reached it.
+    async fn search_groups(
+        &mut self,
+        round: &Round<'_>,
+        reading: &Reading,
+    ) -> Result<(), MirrorError> {
+        let find = |topic: &str, index: PartitionIndex| {
+            round
+                .view
+                .source
+                .selects(topic)
+                .then(|| TopicPartition::new(topic, index.get()))
+        };
+        for (&id, log) in round.view.partitions {
+            let topic = StateTopic::named(&log.topic).filter(|topic| {
+                *topic != StateTopic::Transactions && round.reach(id, reading) == Reach::Reached
+            });
+            let Some((topic, end)) = topic.zip(reading.end(id)) else {
+                continue;
+            };
+            let searched = self.searched.entry(id).or_insert(round.bounds(id).end);
+            if round.copy.is_compacted_beyond(id, *searched) {
+                self.ties.add_positions(log, Inputs::Unknown, find);
+                continue;
+            }
+            let visit = |header: &_, batch: &[u8]| {
+                let inputs = SourceState::inputs_in(topic, header, batch)
+                    .map_err(|error| MirrorError::unreadable(topic, &error))?;
+                self.ties.add_positions(log, inputs, find);
+                Ok(())
+            };
+            member::scan(round.cx, id, *searched..end, visit).await?;
+            *searched = end.max(*searched);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, round: &Round<'_>, log: &TopicPartition, transaction: &TxnMetadata) {
+        let selected = transaction
+            .partition_names()
+            .filter(|(topic, _)| round.view.source.selects(topic));
+        self.ties.add_transaction(
+            log,
+            selected.map(|(topic, index)| TopicPartition::new(topic, index.get())),
+        );
+    }
+
+    /// Moves partitions towards `ends`, in turns, as far as their batches are in no transaction.
+    async fn scan(
+        &mut self,
+        round: &Round<'_>,
+        ends: Offsets,
+        next: &mut BTreeMap<PartitionId, Bounds>,
+    ) {
+        let mut turns = VecDeque::from_iter(ends);
+        // The time may be over before all have had a turn.
+        turns
+            .make_contiguous()
+            .sort_by_key(|(id, end)| next[id].end.since(*end));
+        let deadline = round.cx.now() + SCAN_TIME;
+        while let Some((id, end)) = turns.pop_front().filter(|_| round.cx.now() < deadline) {
+            let Some(bounds) = next
+                .get_mut(&id)
+                .filter(|bounds| bounds.end < end && !self.at_transaction.contains(&id))
+            else {
+                continue;
+            };
+            let bytes = member::read_copy(round.cx, id, bounds.end..end)
+                .await
+                .unwrap_or_default();
+            for (header, _) in batches(&bytes).map_while(Result::ok) {
+                if header.attributes.is_transactional() {
+                    self.at_transaction.insert(id);
+                    break;
+                }
+                extend(bounds, header.next_offset());
+            }
+            turns.extend((!bytes.is_empty()).then_some((id, end)));
+        }
+    }
+}
+
+/// Describes all partitions of the source that are to be copied.
+fn candidates(round: &Round<'_>, reading: &Reading) -> BTreeMap<TopicPartition, Candidate> {
+    let present = round
+        .view
+        .partitions
+        .iter()
+        .map(|(id, partition)| (partition.clone(), round.reach(*id, reading)));
+    let uncopied = round.uncopied.iter().flat_map(|(name, reach)| {
+        round.view.listing.topics[name]
+            .partitions
+            .keys()
+            .map(|index| (TopicPartition::new(name.as_str(), *index), *reach))
+    });
+    let describe = |(partition, reach): (TopicPartition, Reach)| {
+        let step = step_of(round.image, &partition.topic);
+        let is_compacted = step == Step::Records
+            && round
+                .cx
+                .broker
+                .topic_settings(round.image, &partition.topic)
+                .log
+                .compaction
+                .is_some();
+        (
+            partition,
+            Candidate {
+                step,
+                is_compacted,
+                reach,
+            },
+        )
+    };
+    uncopied.chain(present).map(describe).collect()
+}
+
+/// Returns how far towards a reading a partition has all of the source's batches.
+fn copied_end(round: &Round<'_>, id: PartitionId, reading: &Reading) -> Option<Offset> {
+    let end = reading
+        .end(id)?
+        .min(round.copy.partitions.get(&id)?.high_watermark);
+    (round.copy.is_continued(id, end) && !round.copy.is_compacted_beyond(id, round.bounds(id).end))
+        .then_some(end)
+}
+
+/// Moves the cut of a partition without an open transaction.
+fn extend(bounds: &mut Bounds, end: Offset) {
+    (bounds.stable, bounds.end) = (end.max(bounds.stable), end.max(bounds.end));
+}

@@ -1,0 +1,163 @@
+//! Reads end offsets at which the source could have crashed (P-65).
+//!
+//! They are read in the order of [`Step`], and those of the transaction log once more at the end. The
+//! source's coordinators cannot be paused, so a partition of that log counts only if no commit began or
+//! ended in it meanwhile.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use ottla_coordinator::cut::Step;
+use ottla_metadata::Bounds;
+use ottla_types::{Offset, PartitionId, WallClockMs};
+
+use crate::{
+    context::{Context, MirrorError},
+    member,
+    protocol::Snapshot,
+    source::{Mark, Offsets, Partitions, Source, step_of},
+};
+
+const ATTEMPTS_MAX: usize = 12;
+
+/// The source's offsets at one time, which wait for the copy.
+pub(crate) struct Reading {
+    pub(crate) time: WallClockMs,
+    pub(crate) began_at: Instant,
+    pub(crate) ended_at: Instant,
+    starts: Offsets,
+    stables: Offsets,
+    /// The last attempt, or after [`Reading::settle`] the best.
+    attempt: Attempt,
+    state: State,
+}
+
+struct Attempt {
+    ends: Offsets,
+    /// The ends of the transaction log after the others were read.
+    after: Offsets,
+}
+
+enum State {
+    /// The copy lacks the records that show which attempt counts.
+    Unsettled { earlier: Vec<Attempt> },
+    /// These partitions of the transaction log had a commit during the attempt.
+    Settled { committing: BTreeSet<PartitionId> },
+}
+
+impl Reading {
+    pub(crate) async fn take(
+        cx: &Context,
+        source: &Source,
+        all: &Partitions,
+    ) -> Result<Reading, MirrorError> {
+        let (image, time, began_at) = (cx.broker.image(), cx.broker.time().timestamp, cx.now());
+        let [transactions, groups, records, mut last] = Step::ALL.map(|step| {
+            let mut own = all.clone();
+            own.retain(|_, partition| step_of(&image, &partition.topic) == step);
+            own
+        });
+        last.extend(transactions.clone());
+        let (starts, stables) = (
+            source.offsets(all, Mark::Start).await?,
+            source.offsets(all, Mark::Stable).await?,
+        );
+        let (mut before, mut earlier) =
+            (source.offsets(&transactions, Mark::End).await?, Vec::new());
+        loop {
+            let mut ends = source.offsets(&groups, Mark::End).await?;
+            ends.extend(source.offsets(&records, Mark::End).await?);
+            let mut after = source.offsets(&last, Mark::End).await?;
+            ends.extend(after.iter().chain(&before));
+            after.retain(|id, _| transactions.contains_key(id));
+            let is_quiet = std::mem::replace(&mut before, after.clone()) == after;
+            let attempt = Attempt { ends, after };
+            if is_quiet {
+                earlier.clear();
+            }
+            if is_quiet || earlier.len() + 1 == ATTEMPTS_MAX {
+                return Ok(Reading {
+                    time,
+                    began_at,
+                    ended_at: cx.now(),
+                    starts,
+                    stables,
+                    attempt,
+                    state: State::Unsettled { earlier },
+                });
+            }
+            earlier.push(attempt);
+        }
+    }
+
+    /// Chooses the last attempt with the fewest commits, once the copy has the transaction log.
+    pub(crate) async fn settle(
+        &mut self,
+        cx: &Context,
+        copy: &Snapshot,
+    ) -> Result<(), MirrorError> {
+        let State::Unsettled { earlier } = &mut self.state else {
+            return Ok(());
+        };
+        if !self
+            .attempt
+            .after
+            .iter()
+            .all(|(id, end)| copy.has(*id, *end, self.ended_at))
+        {
+            return Ok(());
+        }
+        let mut committing = self.attempt.committing(cx).await?;
+        while let Some(attempt) = earlier.pop().filter(|_| !committing.is_empty()) {
+            let own = attempt.committing(cx).await?;
+            if own.len() < committing.len() {
+                (self.attempt, committing) = (attempt, own);
+            }
+        }
+        self.state = State::Settled { committing };
+        Ok(())
+    }
+
+    /// Returns `None` if the partition was not read, or its end does not count.
+    pub(crate) fn end(&self, id: PartitionId) -> Option<Offset> {
+        let counts = match &self.state {
+            State::Unsettled { .. } => !self.attempt.after.contains_key(&id),
+            State::Settled { committing } => !committing.contains(&id),
+        };
+        self.attempt.ends.get(&id).copied().filter(|_| counts)
+    }
+
+    /// Returns the offset below which a partition of the transaction log names all transactions of this
+    /// reading. `None` until the copy has those records.
+    pub(crate) fn transactions_end(&self, id: PartitionId) -> Option<Offset> {
+        self.attempt
+            .after
+            .get(&id)
+            .copied()
+            .filter(|_| matches!(self.state, State::Settled { .. }))
+    }
+
+    /// Returns the bounds of a partition that moves here. It may already be further.
+    pub(crate) fn bounds(&self, id: PartitionId, old: Bounds) -> Bounds {
+        let later = |read: &Offsets, old: Offset| read.get(&id).map_or(old, |read| old.max(*read));
+        Bounds {
+            start: later(&self.starts, old.start),
+            stable: later(&self.stables, old.stable),
+            end: later(&self.attempt.ends, old.end),
+        }
+    }
+}
+
+impl Attempt {
+    async fn committing(&self, cx: &Context) -> Result<BTreeSet<PartitionId>, MirrorError> {
+        let mut found = BTreeSet::new();
+        for (&id, &after) in &self.after {
+            member::scan_transactions(cx, id, self.ends[&id]..after, |transaction| {
+                found.extend((transaction.state.decision() == Some(true)).then_some(id))
+            })
+            .await?;
+        }
+        Ok(found)
+    }
+}
