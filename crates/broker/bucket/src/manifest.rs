@@ -158,6 +158,19 @@ impl Bucket {
         })
     }
 
+    /// Returns the id of a partition's last manifest, which no metadata may point to.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store cannot be listed.
+    pub async fn newest_manifest(&self, id: PartitionId) -> Result<Option<ObjectId>, BucketError> {
+        let listed = self.list(&names::log(id)).await?;
+        Ok(listed
+            .iter()
+            .filter(|name| name.ends_with(".manifest"))
+            .filter_map(|name| names::parse_object(name))
+            .max())
+    }
+
     /// Returns the manifest of `log`, which is empty if it has none.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use tracing::warn;
 
 use ottla_bucket::{BucketError, Part, PartitionPoint, Point, names};
 use ottla_config::BACKUP_RETENTION_MS;
+use ottla_coordinator::cut::Step;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{Image, PartitionRecord, PointId, Record};
 use ottla_rpc::convert::PeerFailure;
@@ -21,7 +22,7 @@ use crate::{
     ownership,
 };
 use member::Member;
-use protocol::{Call, Report, Step, decode_reply};
+use protocol::{Call, Report, decode_reply};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(900);
@@ -86,14 +87,12 @@ fn check_intervals(image: &Image) -> Result<(), RemoteError> {
 }
 
 /// Fails if a restore cannot end, and so holds up the rounds.
-fn check_restore(image: &Image) -> Result<(), RemoteError> {
+pub(crate) fn check_restore(image: &Image) -> Result<(), RemoteError> {
     if image.restored.is_none() {
         return Ok(());
     }
     let is_live = |id: &BrokerId| image.live_brokers().any(|broker| broker.broker_id == *id);
-    let mut waiting = image
-        .partitions()
-        .filter(|(_, record)| record.restoring().is_some());
+    let mut waiting = image.partitions().filter(is_restored_in_place);
     match waiting.find(|(_, record)| !record.replicas().iter().any(is_live)) {
         Some((id, record)) => Err(RemoteError::Refused(format!(
             "{}-{} is not restored until one of the brokers {:?} starts: see ottla.restore.broker.ids",
@@ -106,12 +105,16 @@ fn check_restore(image: &Image) -> Result<(), RemoteError> {
 }
 
 fn is_being_restored(image: &Image) -> bool {
-    let is_in_place = |(id, record): (PartitionId, &PartitionRecord)| {
-        record
-            .restoring()
-            .is_some_and(|source| source.topic_id == id.topic_id)
-    };
-    image.restored.is_some() && image.partitions().any(is_in_place)
+    image.restored.is_some()
+        && image
+            .partitions()
+            .any(|partition| is_restored_in_place(&partition))
+}
+
+fn is_restored_in_place((id, record): &(PartitionId, &PartitionRecord)) -> bool {
+    record
+        .restoring()
+        .is_some_and(|source| source.topic_id == id.topic_id)
 }
 
 impl<'a> Rounds<'a> {

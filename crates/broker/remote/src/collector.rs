@@ -43,7 +43,9 @@ pub(crate) async fn run(cx: &Context) {
                 .partitions()
                 .any(|(_, record)| record.restoring().is_some())
         };
-        if !cx.is_in_charge(&image) || is_restoring() {
+        // The points after the restored one may be the only ones with some records.
+        let is_held = cx.broker.holds_retention();
+        if !cx.is_in_charge(&image) || is_held || is_restoring() {
             collector = Collector::default();
             cx.conclude("deletion", Ok(()));
             continue;

@@ -20,5 +20,5 @@ mod source;
 mod tiering;
 
 pub use context::{BackupStatus, Peers, RemoteError};
-pub use restore::{Points, prepare_restoration, verify};
+pub use restore::{GroupPosition, Points, RestoredTopic, prepare_restoration, verify};
 pub use service::{Remote, Status};

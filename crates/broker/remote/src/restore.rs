@@ -1,7 +1,9 @@
 //! Restores a cluster or a topic from a point (ADR 49).
 
 mod choice;
+mod coordinators;
 pub(crate) mod download;
+mod incomplete;
 mod metadata;
 mod records;
 pub(crate) mod topic;
@@ -9,3 +11,4 @@ pub(crate) mod topic;
 pub use choice::Points;
 pub use metadata::prepare_restoration;
 pub use records::verify;
+pub use topic::{GroupPosition, RestoredTopic};

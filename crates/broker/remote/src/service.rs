@@ -6,10 +6,11 @@ use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
 use ottla_budget::Usage;
 use ottla_config::ServerConfig;
-use ottla_metadata::PointId;
+
+use ottla_metadata::RemoteLog;
 use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_tasks::Task;
-use ottla_types::WallClockMs;
+use ottla_types::{PartitionId, WallClockMs};
 
 use crate::{
     backup::{self, member::Member, protocol::encode_reply},
@@ -120,8 +121,27 @@ impl Remote {
         source: &str,
         target: &str,
         time: Option<WallClockMs>,
-    ) -> Result<PointId, RemoteError> {
+    ) -> Result<restore::RestoredTopic, RemoteError> {
         restore::topic::begin(&self.0.cx, source, target, time).await
+    }
+
+    /// Returns whether tiering has moved records of a partition to the bucket, whatever the metadata says.
+    ///
+    /// # Errors
+    /// The bucket cannot be read.
+    pub async fn has_tiered_records(&self, id: PartitionId) -> Result<bool, RemoteError> {
+        let bucket = &self.0.cx.bucket;
+        let newest = RemoteLog {
+            manifest: bucket.newest_manifest(id).await?,
+            ..RemoteLog::default()
+        };
+        let log = bucket.get_manifest(id, &newest).await?.log;
+        Ok(log.is_tiered && log.start < log.end)
+    }
+
+    /// Returns why the restore of the cluster cannot end with the brokers that are running.
+    pub fn restore_obstacle(&self) -> Option<RemoteError> {
+        backup::check_restore(&self.0.cx.broker.image()).err()
     }
 
     /// Like [`Remote::status`], but leaves the sums at zero, and so visits no partition.
@@ -153,7 +173,7 @@ impl Remote {
             }
         }
         // A drill is not meant to last.
-        if !is_drill && cx.broker.topic_settings(&image, "").is_retention_held {
+        if !is_drill && cx.broker.holds_retention() {
             status.problems.push(RETENTION_IS_HELD.to_owned());
         }
         if status.problems.is_empty() && era.is_none() && !is_drill {

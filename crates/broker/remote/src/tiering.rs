@@ -20,7 +20,7 @@ use ottla_broker::{LedLog, TopicSettings};
 use ottla_bucket::{CHUNK_BYTES, OBJECT_BYTES, names};
 use ottla_budget::{Budget, Lease};
 use ottla_metadata::{RemoteCommand, RemoteLog};
-use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
+use ottla_types::{LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
 use crate::{
     context::{Attempts, Context, RemoteError, owner_of},
@@ -49,6 +49,9 @@ struct Progress {
     maintained_at: Option<MonotonicMs>,
     /// The maintenance passes that have worked in a row.
     passes: u32,
+    audits: usize,
+    /// The log start offset that the manifest is known to have.
+    stored_start: Offset,
     uploads: Attempts,
     maintenance: Attempts,
 }
@@ -142,14 +145,18 @@ impl Tiering {
     ) -> (PartitionId, Progress) {
         let mut remaining = Remaining::Nothing;
         if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
-            let audits = progress.passes.is_multiple_of(PASSES_PER_AUDIT);
+            // Without an era, the bucket is not looked at.
+            let has_era = cx.era().is_some();
+            let audit = (has_era && progress.passes.is_multiple_of(PASSES_PER_AUDIT))
+                .then_some(progress.audits);
             let result = self
-                .maintain(cx, id, audits)
+                .maintain(cx, id, audit)
                 .await
                 .map(|left| remaining = left);
+            progress.audits += usize::from(audit.is_some() && result.is_ok());
             progress.passes = result
                 .as_ref()
-                .map_or(0, |()| progress.passes.wrapping_add(1));
+                .map_or(0, |()| progress.passes.wrapping_add(has_era.into()));
             // An interrupted pass is repeated at once, but only once.
             let repeats = result.as_ref().is_err_and(RemoteError::is_transient)
                 && progress.maintenance.is_clean();
@@ -158,7 +165,7 @@ impl Tiering {
         }
         let uploads = async {
             while self.upload(cx, id, &mut progress).await? {}
-            Ok(())
+            self.store_start(cx, id, &mut progress).await
         };
         let result = uploads.await;
         progress.uploads.record(result);
@@ -174,12 +181,12 @@ impl Tiering {
         self.uploads.acquire(&tenant, 1).await
     }
 
-    /// Applies retention and compaction.
+    /// Applies retention and compaction, after the audit with this number if there is one.
     async fn maintain(
         &self,
         cx: &Context,
         id: PartitionId,
-        audits: bool,
+        audit: Option<usize>,
     ) -> Result<Remaining, RemoteError> {
         let slot = self.slot(cx, id).await;
         let ((log, settings), era) = (current(cx, id)?, cx.era());
@@ -187,8 +194,8 @@ impl Tiering {
         if let Some(era) = era {
             // This replaces a manifest that is lost or outdated.
             let mut edit = Edit::begin(cx, era, &log).await?;
-            if audits {
-                lost = edit.audit().await?;
+            if let Some(turn) = audit {
+                lost = edit.audit(turn).await?;
                 edit.commit().await?;
             }
         }
@@ -207,6 +214,27 @@ impl Tiering {
         }
         edit.commit().await?;
         lost.map_or(Ok(remaining), |error| Err(error.into()))
+    }
+
+    /// Writes a new log start offset to the manifest.
+    async fn store_start(
+        &self,
+        cx: &Context,
+        id: PartitionId,
+        progress: &mut Progress,
+    ) -> Result<(), RemoteError> {
+        let _slot = self.slot(cx, id).await;
+        let (log, _) = current(cx, id)?;
+        if let Some(era) = cx
+            .era()
+            .filter(|_| progress.has_new_start(&log) && !needs_repair(cx, &log))
+        {
+            let mut edit = Edit::begin(cx, era, &log).await?;
+            edit.drop_expired().await?;
+            edit.commit().await?;
+            progress.stored_start = remote_log(&log).start;
+        }
+        Ok(())
     }
 
     /// Uploads at most one segment. Returns whether there may be another.
@@ -246,6 +274,7 @@ impl Tiering {
             }
             return edit.commit().await.map(|()| true);
         }
+
         let pending = remote.end.max(log.local_start)..log.last_stable_offset;
         if !settings.is_uploaded || pending.is_empty() {
             return Ok(false);
@@ -284,7 +313,14 @@ impl Progress {
         self.needs_maintenance(cx, log)
             || !self.uploads.is_clean()
             || is_needless(log, settings)
-            || (cx.era().is_some() && (may_upload || needs_repair(cx, log)))
+            || (cx.era().is_some()
+                && (may_upload || self.has_new_start(log) || needs_repair(cx, log)))
+    }
+
+    /// Returns whether the manifest may lack a deletion, which a quorum recovery would then undo.
+    fn has_new_start(&self, log: &LedLog) -> bool {
+        let remote = remote_log(log);
+        remote.manifest.is_some() && self.stored_start < remote.start
     }
 
     fn has_enough(&self, cx: &Context) -> bool {

@@ -2,10 +2,10 @@
 //!
 //! The binary supplies the function that reads a bucket, because that needs the server's crates.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{Args, Subcommand};
-use ottla_client::{AdminError, ErrorCode};
+use ottla_client::{AdminError, CommittedOffset, ErrorCode, RestoredOffset, TopicPartition};
 use serde_json::{Value, json};
 
 use crate::{
@@ -204,10 +204,36 @@ fn to_json(point: &RestorePoint) -> Value {
 async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outcome {
     let (source, target) = (&arguments.source, &arguments.target);
     let begun = session.admin.restore_topic(source, target, arguments.time);
-    let time = show_timestamp(begun.await?);
+    let begun = begun.await?;
+    let time = show_timestamp(begun.point_time_ms);
+    let mut lacking = Vec::from_iter(
+        begun
+            .groups_error
+            .iter()
+            .map(|error| format!("no group has offsets in {target}: {error}")),
+    );
+    for rows in begun
+        .groups
+        .chunk_by(|a, b| (&a.group, a.is_share_group) == (&b.group, b.is_share_group))
+    {
+        if let Err(error) = commit_offsets(session, target, rows).await {
+            let offsets = Vec::from_iter(
+                rows.iter()
+                    .map(|row| format!("{target}-{} at {}", row.partition, row.offset)),
+            );
+            lacking.push(format!(
+                "cannot set the offsets of group {}, which may have members ({error}): {}",
+                rows[0].group.as_str(),
+                offsets.join(", ")
+            ));
+        }
+    }
     eprintln!(
         "ottla: {target} has no retention: set retention.ms and retention.bytes when its records may expire"
     );
+    lacking
+        .iter()
+        .for_each(|line| eprintln!("ottla: {}", one_line(line)));
     let state = if arguments.wait {
         wait_for_download(session, target).await?;
         "restored"
@@ -216,8 +242,47 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
     };
     let mut report = Report::new(session.format);
     let done = format!("{state} from the point of {time}");
+    if !lacking.is_empty() {
+        return Err(Failure::failed(format!(
+            "{target}: {done}, but without the offsets of some groups"
+        )));
+    }
     report.add(target.as_str(), done, Ok::<(), Failure>(()));
     report.end()
+}
+
+/// Commits the offsets of one group for `topic`.
+async fn commit_offsets(
+    session: &Session,
+    topic: &str,
+    rows: &[RestoredOffset],
+) -> Result<(), AdminError> {
+    let (group, partition) = (rows[0].group.as_str(), |row: &RestoredOffset| {
+        TopicPartition::new(topic, row.partition)
+    });
+    let results = if rows[0].is_share_group {
+        let offsets = BTreeMap::from_iter(rows.iter().map(|row| (partition(row), row.offset)));
+        session
+            .admin
+            .alter_share_group_offsets(group, &offsets)
+            .await?
+    } else {
+        let offset = |row: &RestoredOffset| CommittedOffset {
+            metadata: row.metadata.to_string(),
+            ..CommittedOffset::new(row.offset)
+        };
+        session
+            .admin
+            .alter_group_offsets(
+                group,
+                &rows
+                    .iter()
+                    .map(|row| (partition(row), offset(row)))
+                    .collect(),
+            )
+            .await?
+    };
+    Ok(results.into_values().collect::<Result<(), _>>()?)
 }
 
 async fn wait_for_download(session: &Session, topic: &str) -> Outcome {

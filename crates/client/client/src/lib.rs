@@ -81,7 +81,7 @@ pub use ottla_wire::{
         describe_balancer_response::BalancedPartition, describe_clients_response::DescribedClient,
         describe_events_response::ClusterEvent, describe_mirrors_response::DescribedMirror,
         describe_scrub_response::DamagedReplica, list_deleted_topics_response::DeletedTopic,
-        list_strays_response::StrayPartition,
+        list_strays_response::StrayPartition, restore_topic_response::RestoredOffset,
         streams_group_describe_response::TopologyDescriptionNode as TopologyNode,
     },
 };

@@ -81,7 +81,8 @@ pub use properties::{Property, parse_properties};
 pub use providers::{ClientPropertiesError, ProviderError, client_properties};
 pub use quorum::{QuorumConfig, ZooKeeperConfig};
 pub use remote::{
-    BACKUP_RETENTION_MS, ParseTimeError, RETENTION_HOLD, RemoteConfig, RestoreConfig, parse_time,
+    Accepts, BACKUP_RETENTION_MS, ParseTimeError, RETENTION_HOLD, RemoteConfig, RestoreConfig,
+    parse_time,
 };
 pub use roles::Roles;
 pub use safety::SafetyKey;

@@ -43,9 +43,20 @@ pub struct RemoteConfig {
 pub struct RestoreConfig {
     pub is_takeover: bool,
     pub time: Option<WallClockMs>,
-    pub accepts_incomplete: bool,
+    pub accepts: Accepts,
     /// Empty for the brokers of the restore point.
     pub broker_ids: BTreeSet<BrokerId>,
+}
+
+/// Which restore points the operator accepts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Accepts {
+    #[default]
+    Complete,
+    /// What depends on a missing partition comes from the last complete point.
+    Incomplete,
+    /// An incomplete point as it is.
+    Inconsistent,
 }
 
 impl RemoteConfig {
@@ -107,7 +118,14 @@ impl RemoteConfig {
                 .map(parse_time)
                 .transpose())
             .map_err(|reason| statics.error("ottla.restore.time", reason))?,
-            accepts_incomplete: flag("ottla.restore.incomplete.enable"),
+            accepts: match (
+                flag("ottla.restore.inconsistent.enable"),
+                flag("ottla.restore.incomplete.enable"),
+            ) {
+                (true, _) => Accepts::Inconsistent,
+                (false, true) => Accepts::Incomplete,
+                (false, false) => Accepts::Complete,
+            },
             broker_ids: broker_ids(statics)?,
         };
         let asks_for_restore = restore != RestoreConfig::default();

@@ -5,13 +5,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use ottla_broker::{LedLog, ReplicaRole};
-use ottla_coordinator_runtime::{groups::OFFSETS_TOPIC, transactions::TRANSACTIONS_TOPIC};
-use ottla_metadata::Image;
+use ottla_coordinator::cut::Step;
+use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
+
 use ottla_storage::LogReader;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{
-    protocol::{Call, Report, Step},
+    protocol::{Call, Report},
     tails::Tails,
 };
 use crate::{
@@ -96,7 +97,11 @@ impl Member {
 
     async fn take_step(&self, cx: &Context, number: u64, step: Step) -> Result<(), ServeError> {
         let image = cx.broker.image();
-        let read = |step| cx.broker.led_logs(|topic| step_of(&image, topic) == step);
+        let read = |step| {
+            cx.broker.led_logs(|topic| {
+                Step::of(topic, image.internal_topics.contains_key(topic)) == step
+            })
+        };
         if step == Step::Transactions {
             *self.cut.lock() = Cut {
                 number,
@@ -176,13 +181,4 @@ async fn pin(cx: &Context, mut logs: Vec<LedLog>) -> Vec<(LedLog, LogReader)> {
 
 fn ids(logs: &[LedLog]) -> Vec<PartitionId> {
     logs.iter().map(|log| log.id).collect()
-}
-
-fn step_of(image: &Image, topic: &str) -> Step {
-    match topic {
-        TRANSACTIONS_TOPIC => Step::Transactions,
-        OFFSETS_TOPIC => Step::Offsets,
-        _ if image.internal_topics.contains_key(topic) => Step::Schemas,
-        _ => Step::Records,
-    }
 }

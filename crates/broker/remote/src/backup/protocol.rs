@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use ottla_bucket::{DataRef, Part, PartitionPoint};
+use ottla_coordinator::cut::Step;
 use ottla_metadata::{ObjectId, RemoteLog};
 use ottla_rpc::{
     convert::{self, Malformed},
@@ -23,24 +24,6 @@ pub(crate) enum Call {
         number: u64,
     },
     Published(BackupStatus),
-}
-
-/// Which topics are read. A record depends only on those of its own step and of later ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    Transactions,
-    Offsets,
-    Records,
-    Schemas,
-}
-
-impl Step {
-    pub(super) const ALL: [Step; 4] = [
-        Step::Transactions,
-        Step::Offsets,
-        Step::Records,
-        Step::Schemas,
-    ];
 }
 
 /// The reply to every call, which is empty except for [`Call::Upload`].

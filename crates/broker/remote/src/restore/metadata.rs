@@ -9,14 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use ottla_bucket::{Bucket, Point};
-use ottla_config::{RETENTION_HOLD, RestoreConfig};
+use ottla_config::{Accepts, RETENTION_HOLD, RestoreConfig};
 use ottla_metadata::{
     BrokerRecord, ConfigResource, DirectoryEpoch, MirrorCut, MirrorState, PartitionRecord, Record,
     RemoteLog, Restoration, RestoreSource, Restored,
 };
+use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
 
-use super::Points;
+use super::{
+    Points,
+    incomplete::{self, Earlier},
+};
 use crate::context::RemoteError;
 
 /// At least this many producer ids are skipped: those of a hundred controller failovers.
@@ -27,7 +31,7 @@ const SKIPPED_EPOCHS: i32 = 1_100_000;
 /// Chooses a point, unless a restore has `begun`, and returns the metadata to start with.
 ///
 /// # Errors
-/// The bucket cannot be read, or has no such point.
+/// The bucket cannot be read, has no such point, or a takeover names too few brokers.
 pub async fn prepare_restoration(
     bucket: &Bucket,
     config: &RestoreConfig,
@@ -38,7 +42,7 @@ pub async fn prepare_restoration(
         None => {
             let points = Points::up_to(bucket, config.time).await?;
             let newest = points.recent().next().ok_or_else(|| points.refusal())?;
-            let found = if config.accepts_incomplete {
+            let found = if config.accepts != Accepts::Complete {
                 newest
             } else {
                 points.newest_complete()?
@@ -52,7 +56,8 @@ pub async fn prepare_restoration(
             found
         }
     };
-    let point = bucket.get_point(id).await?;
+    let mut point = bucket.get_point(id).await?;
+    check_brokers(&point, config)?;
     let next_era = bucket.owner().await?.map(|owner| owner.era + 1);
     if config.is_takeover && next_era.is_none() {
         let reason = "the bucket has no owners/ to take it over from: is it a complete copy?";
@@ -66,21 +71,53 @@ pub async fn prepare_restoration(
         era: next_era.filter(|_| config.is_takeover),
         first_producer_id: ProducerId(first_producer_id),
     });
-    if !point.missing.is_empty() {
-        tracing::warn!(
-            partitions = point.missing.len(),
-            "the restore point is incomplete"
-        );
-    }
+    let earlier = match config.accepts {
+        _ if point.missing.is_empty() => Earlier::new(),
+        Accepts::Complete | Accepts::Incomplete => {
+            incomplete::make_consistent(bucket, &mut point).await?
+        }
+        Accepts::Inconsistent => {
+            tracing::warn!(
+                partitions = point.missing.len(),
+                "the restore point is incomplete: transactions may be split, and groups beyond their records"
+            );
+            Earlier::new()
+        }
+    };
     Ok(Restoration {
-        records: records(&point, restored, &config.broker_ids),
+        records: records(&point, &earlier, restored, &config.broker_ids),
         cluster_id: point.image.cluster_id.unwrap_or_default(),
         features: point.image.features,
         restored,
     })
 }
 
-fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -> Vec<Record> {
+/// Only a drill may have fewer replicas than the point, because no later point is made from it.
+fn check_brokers(point: &Point, config: &RestoreConfig) -> Result<(), RemoteError> {
+    let (image, count) = (&point.image, config.broker_ids.len());
+    match image
+        .partitions()
+        .max_by_key(|(_, record)| record.original_replicas().len())
+    {
+        Some((id, record))
+            if config.is_takeover && (1..record.original_replicas().len()).contains(&count) =>
+        {
+            Err(RemoteError::Refused(format!(
+                "the topic {} has {} replicas, but ottla.restore.broker.ids names {count}: add brokers, or restore as a drill",
+                image.topic_name(id.topic_id).unwrap_or_default(),
+                record.original_replicas().len()
+            )))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn records(
+    point: &Point,
+    earlier: &Earlier,
+    restored: Restored,
+    broker_ids: &BTreeSet<BrokerId>,
+) -> Vec<Record> {
     let image = &point.image;
     let brokers = if broker_ids.is_empty() {
         Vec::from_iter(image.brokers.keys().copied())
@@ -97,7 +134,15 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
         .filter_map(|record| match record {
             Record::Partition { id, state } => Some(Record::Partition {
                 id,
-                state: partition(id, &state, &brokers, restored),
+                state: partition(
+                    id,
+                    &state,
+                    &brokers,
+                    Restored {
+                        point: earlier.get(&id).copied().unwrap_or(restored.point),
+                        ..restored
+                    },
+                ),
             }),
             Record::RetainTopic(topic) => Some(Record::RemoveTopic {
                 topic_id: topic.deletion.topic_id,
@@ -137,8 +182,17 @@ fn records(point: &Point, restored: Restored, broker_ids: &BTreeSet<BrokerId>) -
                 }
                 Some(Record::Mirror(name, mirror))
             }
-            Record::MirrorCut(name, cut) if !has_cut(point, &name) => {
-                Some(Record::MirrorCut(name, MirrorCut { time: None, ..cut }))
+            Record::MirrorCut(name, cut)
+                if !has_cut(point, &name) || active(Mutant::RestoreDropsCut) =>
+            {
+                Some(Record::MirrorCut(
+                    name,
+                    MirrorCut {
+                        time: None,
+                        copied_at: None,
+                        ..cut
+                    },
+                ))
             }
             Record::Topic { .. }
             | Record::RemoveTopic { .. }

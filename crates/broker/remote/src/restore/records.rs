@@ -1,6 +1,6 @@
 //! Reads the records of a point's partitions, in offset order and with each shared object once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -192,6 +192,54 @@ async fn download(
         .zip(bytes)
         .filter(|(chunk, _)| is_wanted(chunk))
         .collect())
+}
+
+/// Returns the partitions that may have a batch of a transaction from the offset `from` on.
+pub(super) async fn find_transactions(
+    bucket: &Bucket,
+    point: &Point,
+    from: &(impl Fn(PartitionId) -> Offset + Sync),
+) -> Result<BTreeSet<PartitionId>, BucketError> {
+    struct Finder(BTreeSet<PartitionId>);
+
+    #[async_trait::async_trait]
+    impl Sink for Finder {
+        async fn accept(&mut self, id: PartitionId, records: Bytes) -> bool {
+            let is_found = batches(&records)
+                .map_while(Result::ok)
+                .any(|(header, _)| header.attributes.is_transactional());
+            self.0.extend(is_found.then_some(id));
+            !is_found
+        }
+    }
+
+    let mut finder = Finder(BTreeSet::new());
+    for part in &point.parts {
+        // Compaction turns committed batches into plain ones.
+        let (compacted, others): (Vec<&PartitionPoint>, _) = part
+            .partitions
+            .iter()
+            .partition(|partition| partition.touched > from(partition.id));
+        finder
+            .0
+            .extend(compacted.iter().map(|partition| partition.id));
+        let cursor = |&partition: &PartitionPoint| Cursor {
+            partition,
+            next: from(partition.id)
+                .max(partition.remote.start)
+                .min(partition.end),
+            is_dropped: false,
+        };
+        let mut cursors = others
+            .into_iter()
+            .map(|partition| (partition.id, cursor(partition)))
+            .collect();
+        read(bucket, part, &mut cursors, &mut finder)
+            .await
+            .pop()
+            .map_or(Ok(()), Err)?;
+    }
+    Ok(finder.0)
 }
 
 /// Downloads and checks all records of a point. Returns their size in bytes, and every error.

@@ -10,24 +10,38 @@ use bytes::{Bytes, BytesMut};
 
 use ottla_broker::ClusterConfigs;
 use ottla_bucket::{Bucket, BucketError, Point};
-use ottla_coordinator::transaction::{TxnRecord, TxnState};
+use ottla_coordinator::StateTopic;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
 use ottla_metadata::{
     Command, ConfigResource, CreateTopic, Image, Outcome, PointId, RemoteCommand, RestoreSource,
 };
-use ottla_records::{batches, decode_records, end_transaction_marker, stamp};
+use ottla_records::{batches, end_transaction_marker, stamp};
 use ottla_types::{
-    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, WallClockMs,
+    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, WallClockMs,
 };
 
-use super::{
-    Points,
-    records::{self, Cursor, Sink},
-};
+use super::{Points, coordinators};
 use crate::context::{Context, RemoteError, is_drill};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
-const DECODED_BYTES_MAX: usize = 64 << 20;
+
+/// A topic whose restore has begun.
+#[derive(Debug)]
+pub struct RestoredTopic {
+    pub point: PointId,
+    /// Where the groups were in the original. The caller commits these for the new topic.
+    pub groups: Result<Vec<GroupPosition>, RemoteError>,
+}
+
+/// The committed offset of a group in one partition, or the start offset of a share group.
+#[derive(Debug)]
+pub struct GroupPosition {
+    pub group_id: String,
+    pub is_share_group: bool,
+    pub partition: PartitionIndex,
+    pub offset: i64,
+    pub metadata: String,
+}
 
 /// Creates the topic `target`, whose replicas then download `source` as of `time`.
 pub(crate) async fn begin(
@@ -35,12 +49,13 @@ pub(crate) async fn begin(
     source: &str,
     target: &str,
     time: Option<WallClockMs>,
-) -> Result<PointId, RemoteError> {
+) -> Result<RestoredTopic, RemoteError> {
     let refused = |reason: &dyn ToString| RemoteError::Refused(reason.to_string());
     if cx.era().is_none() && !is_drill(&cx.broker.image()) {
         return Err(refused(&"the bucket is not this cluster's"));
     }
-    let Point { id, image, .. } = find_point(&cx.bucket, source, time).await?;
+    let point = find_point(&cx.bucket, source, time).await?;
+    let (id, image) = (point.id, &point.image);
     let lacks = || {
         refused(&format!(
             "the restore point has no topic {source}: choose an earlier time"
@@ -48,7 +63,8 @@ pub(crate) async fn begin(
     };
     let topic = image.topic(source).ok_or_else(lacks)?;
     let current = cx.broker.image();
-    let configs = configs(cx, &image, source);
+    let configs = configs(cx, image, source);
+    let groups = positions(&cx.bucket, &point, source, topic.topic_id).await;
     let factor = topic
         .partitions
         .values()
@@ -87,7 +103,9 @@ pub(crate) async fn begin(
         .execute(Command::Remote(command), cx.after(COMMAND_TIMEOUT))
         .await;
     match executed?.1 {
-        Outcome::CreatedTopics(mut results) => Ok(results.remove(0).map(|_| id)?),
+        Outcome::CreatedTopics(mut results) => Ok(results
+            .remove(0)
+            .map(|_| RestoredTopic { point: id, groups })?),
         Outcome::Refused(error) => Err(error.into()),
         other => Err(refused(&format!("unexpected outcome {other:?}"))),
     }
@@ -111,6 +129,57 @@ async fn find_point(
         }
     }
     Err(points.refusal())
+}
+
+async fn positions(
+    bucket: &Bucket,
+    point: &Point,
+    topic: &str,
+    topic_id: TopicId,
+) -> Result<Vec<GroupPosition>, RemoteError> {
+    let name = StateTopic::Offsets.name();
+    if point
+        .missing
+        .iter()
+        .any(|id| point.image.topic_name(id.topic_id) == Some(name))
+    {
+        return Err(RemoteError::Refused(format!(
+            "the restore point lacks a partition of {name}"
+        )));
+    }
+    let state = coordinators::state(bucket, point, &StateTopic::ALL).await?;
+    if let Some(id) = state.dropped {
+        return Err(RemoteError::Refused(format!(
+            "the groups and transactional ids of the restore point, such as {id}, do not fit in memory"
+        )));
+    }
+    let offsets = state
+        .changed_offsets
+        .iter()
+        .filter_map(|key @ (group_id, name, partition)| {
+            let commit = state.offset(key).filter(|commit| {
+                name == topic && commit.topic_id.is_none_or(|id| id == topic_id)
+            })?;
+            Some(GroupPosition {
+                group_id: group_id.clone(),
+                is_share_group: false,
+                partition: *partition,
+                offset: commit.offset,
+                metadata: commit.metadata.clone(),
+            })
+        });
+    let shares = state
+        .shares
+        .iter()
+        .filter(|((_, id), _)| id.topic_id == topic_id)
+        .map(|((group_id, id), share)| GroupPosition {
+            group_id: group_id.clone(),
+            is_share_group: true,
+            partition: id.partition,
+            offset: share.up_to(share.end()).0.get(),
+            metadata: String::new(),
+        });
+    Ok(offsets.chain(shares).collect())
 }
 
 /// Returns the configs that give a new topic the settings that `topic` had in `then`, but no retention:
@@ -193,58 +262,9 @@ pub(super) async fn committing(
     bucket: &Bucket,
     point: &Point,
 ) -> Result<BTreeSet<i64>, BucketError> {
-    /// The producer ids by transactional id, and whether a batch could not be decoded.
-    #[derive(Default)]
-    struct Decisions(BTreeMap<String, i64>, bool);
-
-    #[async_trait::async_trait]
-    impl Sink for Decisions {
-        async fn accept(&mut self, _: PartitionId, records: Bytes) -> bool {
-            for (_, batch) in batches(&records).map_while(Result::ok) {
-                let decoded =
-                    decode_records(batch, DECODED_BYTES_MAX).inspect_err(|_| self.1 = true);
-                for record in decoded.unwrap_or_default() {
-                    let decoded =
-                        TxnRecord::decode(&record.key.unwrap_or_default(), record.value.as_deref());
-                    let Ok(Some(TxnRecord {
-                        transactional_id,
-                        value,
-                    })) = decoded
-                    else {
-                        continue;
-                    };
-                    match value.filter(|transaction| transaction.state == TxnState::PrepareCommit) {
-                        Some(txn) => self.0.insert(transactional_id, txn.producer.id.get()),
-                        None => self.0.remove(&transactional_id),
-                    };
-                }
-            }
-            true
-        }
-    }
-
-    let (topic_id, mut decisions) = (
-        point.image.topic_ids.get(TRANSACTIONS_TOPIC),
-        Decisions::default(),
-    );
-    for part in &point.parts {
-        let own = part
-            .partitions
-            .iter()
-            .filter(|partition| Some(&partition.id.topic_id) == topic_id);
-        let mut cursors = own
-            .map(|partition| (partition.id, Cursor::new(*partition, true)))
-            .collect();
-        records::read(bucket, part, &mut cursors, &mut decisions)
-            .await
-            .pop()
-            .map_or(Ok(()), Err)?;
-    }
-    match decisions {
-        Decisions(_, true) => Err(BucketError::corrupt(
-            TRANSACTIONS_TOPIC,
-            "a batch cannot be decoded",
-        )),
-        Decisions(producers, false) => Ok(producers.into_values().collect()),
-    }
+    let state = coordinators::state(bucket, point, &[StateTopic::Transactions]).await?;
+    Ok(state
+        .committing()
+        .map(|transaction| transaction.producer.id.get())
+        .collect())
 }

@@ -7,6 +7,7 @@ use tracing::warn;
 use ottla_broker::{Download, LedLog, Verification};
 use ottla_bucket::{Aborted, BucketError, DataWriter, Manifest, Segment, names};
 use ottla_metadata::{MISSED_CHANGES_MAX, RemoteCommand, RemoteLog};
+use ottla_mutants::{Mutant, active};
 use ottla_records::{Attributes, BatchHeader, batches, emptied_batch, end_transaction_marker};
 use ottla_types::Offset;
 
@@ -165,9 +166,9 @@ impl<'a> Edit<'a> {
 
     /// Looks for objects that are lost or have a wrong size, and has those uploaded again whose records are local.
     /// Returns the first of the others.
-    pub(super) async fn audit(&mut self) -> Result<Option<BucketError>, RemoteError> {
+    pub(super) async fn audit(&mut self, turn: usize) -> Result<Option<BucketError>, RemoteError> {
         let (bucket, id, local_start) = (&self.cx.bucket, self.local.id, self.local.local_start);
-        if self.base.manifest.is_none() {
+        if self.base.manifest.is_none() || active(Mutant::ObjectsNotAudited) {
             return Ok(None);
         }
         let listed = bucket.sizes(&names::log(id)).await?;
@@ -187,14 +188,47 @@ impl<'a> Edit<'a> {
             }
             segments => segments?,
         };
+        let local = Vec::from_iter(
+            lost.iter()
+                .copied()
+                .filter(|segment| segment.start.max(start) >= local_start && segment.end > start),
+        );
         lost.retain(|segment| segment.end > start && damage(segment).is_some());
-        if lost.last().is_some_and(|segment| segment.end > local_start) {
+        if lost.last().is_some_and(|segment| segment.end > local_start)
+            || self.is_sample_damaged(&local, turn).await?
+        {
             self.drop_foreign().await?;
         }
         let first = lost
             .first()
             .filter(|segment| segment.start.max(start) < local_start);
         Ok(first.and_then(damage))
+    }
+
+    /// Downloads the index and one chunk of a segment, another in each `turn`.
+    async fn is_sample_damaged(
+        &self,
+        segments: &[Segment],
+        turn: usize,
+    ) -> Result<bool, BucketError> {
+        let Some(segment) = turn.checked_rem(segments.len()).map(|at| segments[at]) else {
+            return Ok(false);
+        };
+        let (bucket, name) = (
+            &self.cx.bucket,
+            names::segment(self.local.id, segment.data.id),
+        );
+        let read = async {
+            let chunks = bucket.get_index(&name, segment.data).await?.chunks;
+            let sample = chunks
+                .get(turn / segments.len() % chunks.len().max(1))
+                .copied();
+            bucket.get_chunks(&name, sample.as_slice()).await
+        };
+        match read.await {
+            Err(BucketError::Missing(_) | BucketError::Corrupt { .. }) => Ok(true),
+            read => read.map(|_| false),
+        }
     }
 
     async fn replace_all(&mut self) -> Result<(), RemoteError> {
@@ -321,13 +355,12 @@ pub(super) async fn adopt_newer(
     local: &LedLog,
     base: &RemoteLog,
 ) -> Result<(), RemoteError> {
-    let (id, listed) = (local.id, cx.bucket.list(&names::log(local.id)).await?);
-    let manifests = listed.iter().filter(|name| name.ends_with(".manifest"));
+    let (id, newest) = (local.id, cx.bucket.newest_manifest(local.id).await?);
     // Those of an earlier era are from the future that a takeover has abandoned.
     let floor = base
         .version
         .max(names::era_start(cx.era().unwrap_or(u64::MAX)));
-    let newest = manifests.filter_map(|name| names::parse_object(name)).max();
+
     let Some(newest) = newest.filter(|object| object.version > floor) else {
         return Ok(());
     };
@@ -346,7 +379,7 @@ pub(super) async fn adopt_newer(
     let is_wanted = settings.is_uploaded
         || base.manifest.is_some()
         || (found.log.is_tiered && !settings.drops_history(&found.log));
-    if found.log.end < local.local_start || !is_wanted {
+    if found.log.end < local.local_start || !is_wanted || active(Mutant::NewerManifestIgnored) {
         return Ok(());
     }
     warn!(topic = %local.topic, partition = %id.partition, end = %found.log.end, "the bucket has a newer manifest than the metadata, adopting it");

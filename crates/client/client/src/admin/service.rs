@@ -12,8 +12,8 @@ use ottla_wire::{
         AlterReplicationFactorRequest, CheckDeletedTopicRequest, DescribeBalancerRequest,
         DescribeBalancerResponse, DescribeMirrorsRequest, DescribeScrubRequest,
         DescribeScrubResponse, ImportStraysRequest, ListDeletedTopicsRequest, ListStraysRequest,
-        PurgeStraysRequest, PurgeTopicRequest, RestoreTopicRequest, StartBalancerRequest,
-        StartScrubRequest, UndeleteTopicRequest,
+        PurgeStraysRequest, PurgeTopicRequest, RestoreTopicRequest, RestoreTopicResponse,
+        StartBalancerRequest, StartScrubRequest, UndeleteTopicRequest,
         describe_mirrors_response::DescribedMirror,
         import_strays_request::{ImportConfig, StrayImport},
         list_deleted_topics_response::DeletedTopic,
@@ -163,8 +163,8 @@ impl Admin {
     }
 
     /// Creates the topic `target` from `source` in the newest complete restore point up to
-    /// `time_ms`, and returns the time of that point. A partition has no leader until its records
-    /// are downloaded.
+    /// `time_ms`, and returns the time of that point and the positions of its groups, which the caller
+    /// commits. A partition has no leader until its records are downloaded.
     ///
     /// # Errors
     /// The cluster rejected the request, or no response arrived. The request is not sent again if a
@@ -174,12 +174,12 @@ impl Admin {
         source: &str,
         target: &str,
         time_ms: Option<i64>,
-    ) -> Result<i64, AdminError> {
+    ) -> Result<RestoreTopicResponse, AdminError> {
         let request = RestoreTopicRequest::default()
             .with_source(source.to_owned().into())
             .with_target(target.to_owned().into())
             .with_time_ms(time_ms.unwrap_or(-1));
-        Ok(call!(self, any IfNotSent, request)?.point_time_ms)
+        call!(self, any IfNotSent, request)
     }
 
     /// Creates, changes, promotes or deletes a mirror.

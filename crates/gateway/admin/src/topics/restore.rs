@@ -5,12 +5,13 @@ use ottla_gateway::{
     RequestContext,
     translate::{Rejection, error_code, reject, topic_names},
 };
-use ottla_metadata::{CommandError, Image, PointId};
+use ottla_metadata::{CommandError, Image};
+use ottla_remote::RestoredTopic;
 
 use ottla_types::{Level, WallClockMs};
 use ottla_wire::{
     ErrorCode,
-    messages::{RestoreTopicRequest, RestoreTopicResponse},
+    messages::{RestoreTopicRequest, RestoreTopicResponse, restore_topic_response::RestoredOffset},
 };
 
 use crate::{Admin, audit::audit, controller_call::item_result};
@@ -31,11 +32,23 @@ pub(crate) async fn restore(
     let entry = audit(cx, change).about(Subject::Topic(target.clone()));
     let result = begin(cx, source, target.clone(), time).await;
     entry.finish(result.as_ref().err().map(|rejection| rejection.code));
-    let point = result?;
+    let RestoredTopic { point, groups } = result?;
     let has_topic = |image: &Image| image.topic(&target).is_some();
     let deadline = cx.default_deadline();
     cx.broker().image_until(has_topic, deadline).await;
-    Ok(RestoreTopicResponse::default().with_point_time_ms(point.time.0))
+    let groups_error = groups.as_ref().err().map(|error| error.to_string().into());
+    let groups = groups.into_iter().flatten().map(|position| {
+        RestoredOffset::default()
+            .with_group(position.group_id.into())
+            .with_is_share_group(position.is_share_group)
+            .with_partition(position.partition.get())
+            .with_offset(position.offset)
+            .with_metadata(position.metadata.into())
+    });
+    Ok(RestoreTopicResponse::default()
+        .with_groups(groups.collect())
+        .with_groups_error(groups_error)
+        .with_point_time_ms(point.time.0))
 }
 
 async fn begin(
@@ -43,7 +56,7 @@ async fn begin(
     source: String,
     target: String,
     time: Option<WallClockMs>,
-) -> Result<PointId, Rejection> {
+) -> Result<RestoredTopic, Rejection> {
     let Some(remote) = Admin::of(cx).remote.clone() else {
         let reason = "the broker has no bucket: set ottla.remote.storage.url";
         return reject(ErrorCode::InvalidRequest, reason);

@@ -11,7 +11,7 @@ use ottla_gateway::{
     translate::{Rejection, denial, error_code, reject},
 };
 use ottla_metadata::{Command, CreatePartitions, ImportTarget, Outcome, StraySource};
-use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
+use ottla_types::{BrokerId, LeaderEpoch, PartitionId, PartitionIndex, StrayKind};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -24,6 +24,7 @@ use ottla_wire::{
 
 use super::{create_partitions::added_partitions, create_topics::check_all, mutation_quota};
 use crate::{
+    Admin,
     audit::audit,
     controller_call::{Call, execute, missing_result},
 };
@@ -87,6 +88,7 @@ pub(crate) async fn import(
             return reject(ErrorCode::InvalidRequest, "a partition is imported twice");
         }
     }
+    check_history(cx, &request, &sources).await?;
     let mut checked = [target(cx, &request)];
     let charges = mutation_quota::charge(cx, &mut checked, |target| match target {
         ImportTarget::Topic(_) => request.partition_count.try_into().unwrap_or(0),
@@ -111,6 +113,55 @@ pub(crate) async fn import(
     mutation_quota::refund(cx, &charges, &results);
     results.pop().unwrap_or_else(missing_result)?;
     Ok(ImportStraysResponse::default())
+}
+
+/// Fails if the import would leave out the records that a stray has in the bucket, under its topic id.
+async fn check_history(
+    cx: &RequestContext,
+    request: &ImportStraysRequest,
+    sources: &BTreeMap<PartitionIndex, StraySource>,
+) -> Result<(), Rejection> {
+    const CONSENT: &str = "remote.log.delete.on.disable";
+    let has_consent = request
+        .configs
+        .iter()
+        .any(|config| config.name.as_str() == CONSENT && config.value.eq_ignore_ascii_case("true"));
+    let Some(remote) = Admin::of(cx).remote.as_ref().filter(|_| !has_consent) else {
+        return Ok(());
+    };
+    let target = cx.image().topic_ids.get(request.topic.as_str()).copied();
+    for (&partition, source) in sources {
+        let Some(topic_id) = source.topic_id.filter(|id| {
+            Some(*id) != target && StrayKind::of(source.stray_id) == StrayKind::WholeLog
+        }) else {
+            continue;
+        };
+        let remote = remote.clone();
+        match ottla_bucket::runtime()
+            .spawn(async move {
+                remote
+                    .has_tiered_records(PartitionId {
+                        topic_id,
+                        partition,
+                    })
+                    .await
+            })
+            .await
+        {
+            Ok(Ok(false)) => {}
+            Ok(Ok(true)) => {
+                return reject(
+                    ErrorCode::InvalidRequest,
+                    format!(
+                        "partition {partition} was tiered, and an import would lack the records that are only in the bucket. Use `ottla backup restore-topic`, or import the rest as a new topic with the config {CONSENT}=true"
+                    ),
+                );
+            }
+            Ok(Err(error)) => return reject(error_code::remote(&error), error),
+            Err(_) => return reject(ErrorCode::UnknownServerError, "the check was interrupted"),
+        }
+    }
+    Ok(())
 }
 
 /// Authorizes and validates the topic as CreateTopics or CreatePartitions would.

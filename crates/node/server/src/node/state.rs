@@ -233,6 +233,20 @@ impl NodeState {
         Some(backlog::describe(&backlog, &image, !self.hides_names))
     }
 
+    fn restore_obstacle(&self) -> Option<String> {
+        let obstacle = self
+            .broker_role
+            .get()?
+            .remote
+            .as_ref()?
+            .restore_obstacle()?;
+        Some(if self.hides_names {
+            "the restore waits for other brokers: see ottla.restore.broker.ids".to_owned()
+        } else {
+            obstacle.to_string()
+        })
+    }
+
     fn controller_not_serving_reason(&self) -> Option<String> {
         let Some(controller) = self.controller.get() else {
             return Some("controller is starting".to_owned());
@@ -325,6 +339,7 @@ impl NodeStatus for NodeState {
         self.not_serving_reason()
             .or_else(|| self.broker_impairment())
             .or_else(|| self.broker_backlog())
+            .or_else(|| self.restore_obstacle())
             .or_else(controller)
     }
 

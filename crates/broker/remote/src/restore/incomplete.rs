@@ -1,0 +1,228 @@
+//! Makes an incomplete point consistent: the partitions that depend on a missing one are restored from
+//! the last complete point instead (P-63).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::warn;
+
+use ottla_bucket::{Bucket, BucketError, Point, names};
+use ottla_coordinator::{
+    Inputs, SourceState, StateTopic,
+    cut::{Advance, Candidate, Reach, Step, Ties, Transactions},
+    partition_for_group,
+    transaction::TxnMetadata,
+};
+use ottla_metadata::{Image, PointId};
+use ottla_types::{Offset, PartitionId, PartitionIndex};
+
+use super::{coordinators, records};
+use crate::context::RemoteError;
+
+const NO_CONSISTENT_STATE: &str = "the restore point is incomplete, and cannot be made consistent. Give the time of a \
+    complete one, or take it as it is with ottla.restore.inconsistent.enable";
+
+/// The partitions that come from an earlier point.
+pub(super) type Earlier = BTreeMap<PartitionId, PointId>;
+
+/// Replaces those partitions in `point`. Fails if the bucket does not show which they are.
+pub(super) async fn make_consistent(
+    bucket: &Bucket,
+    point: &mut Point,
+) -> Result<Earlier, RemoteError> {
+    // This cluster may not descend from the points of earlier eras.
+    let floor = names::era_start(
+        point
+            .image
+            .restored
+            .and_then(|restored| restored.era)
+            .unwrap_or(0),
+    );
+    let complete = bucket
+        .points()
+        .await?
+        .into_iter()
+        .rfind(|id| id.is_complete && (floor..point.id.number).contains(&id.number));
+    if let Some(id) = complete
+        && let base = bucket.get_point(id).await?
+        && let Some(held) = held_back(bucket, &base, point).await?
+    {
+        let topics = BTreeSet::from_iter(
+            held.iter()
+                .chain(&point.missing)
+                .filter_map(|id| point.image.topic_name(id.topic_id)),
+        );
+        warn!(
+            ?topics,
+            time = id.time.0,
+            "the restore point is incomplete: partitions of these topics go back, at most to this time"
+        );
+        point.parts.iter_mut().for_each(|part| {
+            part.partitions
+                .retain(|partition| !held.contains(&partition.id))
+        });
+        for mut part in base.parts {
+            part.partitions
+                .retain(|partition| held.contains(&partition.id));
+            point.parts.push(part);
+        }
+        return Ok(held.into_iter().map(|partition| (partition, id)).collect());
+    }
+    Err(RemoteError::Refused(NO_CONSISTENT_STATE.to_owned()))
+}
+
+/// Returns the partitions that must stay at `base`, or `None` if that would be all or is unknown.
+async fn held_back(
+    bucket: &Bucket,
+    base: &Point,
+    point: &Point,
+) -> Result<Option<BTreeSet<PartitionId>>, BucketError> {
+    let (image, missing) = (&point.image, BTreeSet::from_iter(&point.missing));
+    let candidates = BTreeMap::from_iter(image.partitions().map(|(id, _)| {
+        let reach = if missing.contains(&id) {
+            Reach::Stuck
+        } else {
+            Reach::Reached
+        };
+        // Each point has a compacted partition in a state that it once had.
+        (
+            id,
+            Candidate {
+                step: step_of(image, id),
+                is_compacted: false,
+                reach,
+            },
+        )
+    }));
+    if missing
+        .iter()
+        .any(|id| matches!(candidates[id].step, Step::Transactions | Step::Schemas))
+    {
+        return Ok(None);
+    }
+    let ends = BTreeMap::from_iter(
+        base.partitions()
+            .map(|(_, partition)| (partition.id, partition.end)),
+    );
+    let cut = |id| ends.get(&id).copied().unwrap_or_default();
+    let mut ties = Ties::default();
+    add_transactions(bucket, base, point, &cut, &mut ties).await?;
+    add_groups(bucket, point, &cut, &mut ties).await?;
+    let plan = ties.plan(&candidates, Transactions::Known);
+    let held = BTreeSet::from_iter(
+        plan.into_iter()
+            .filter(|(_, advance)| matches!(advance, Advance::Stay | Advance::ToFirstTransaction))
+            .map(|(id, _)| *id),
+    );
+    // A copy has no consistent state of its own before its promotion.
+    let was_promoted = |id: &PartitionId| {
+        base.image.mirrored.contains_key(&id.topic_id) && !image.mirrored.contains_key(&id.topic_id)
+    };
+    Ok((held.len() < candidates.len() && !held.iter().any(was_promoted)).then_some(held))
+}
+
+async fn add_transactions(
+    bucket: &Bucket,
+    base: &Point,
+    point: &Point,
+    cut: &(impl Fn(PartitionId) -> Offset + Sync),
+    ties: &mut Ties<PartitionId>,
+) -> Result<(), BucketError> {
+    let (image, topic) = (&point.image, StateTopic::Transactions);
+    let mut add = |log, transaction: &TxnMetadata| {
+        ties.add_transaction(
+            &log,
+            transaction
+                .partition_names()
+                .filter_map(|(name, index)| find(image, name, index)),
+        )
+    };
+    for (id, transaction) in &coordinators::state(bucket, base, &[topic])
+        .await?
+        .transactions
+    {
+        if let Some(log) = coordinator_of(image, topic, id) {
+            add(log, transaction);
+        }
+    }
+    coordinators::replay(bucket, point, topic, |log, header, batch| {
+        if header.next_offset() > cut(log) {
+            SourceState::transactions_in(header, batch)?
+                .iter()
+                .for_each(|transaction| add(log, transaction));
+        }
+        Ok(())
+    })
+    .await?;
+    // Compaction removes the records that name a transaction's partitions. Then it may have been any
+    // that has a batch of a transaction.
+    let compacted = compacted_since(point, topic, cut);
+    if !compacted.is_empty() {
+        let found = records::find_transactions(bucket, point, cut).await?;
+        let found = found
+            .iter()
+            .chain(&point.missing)
+            .copied()
+            .filter(|id| step_of(image, *id) != Step::Schemas);
+        compacted
+            .iter()
+            .for_each(|log| ties.add_transaction(log, found.clone()));
+    }
+    Ok(())
+}
+
+/// Adds the positions of groups since `cut`.
+async fn add_groups(
+    bucket: &Bucket,
+    point: &Point,
+    cut: &(impl Fn(PartitionId) -> Offset + Sync),
+    ties: &mut Ties<PartitionId>,
+) -> Result<(), BucketError> {
+    let (topic, find) = (StateTopic::Offsets, |topic: &str, index| {
+        find(&point.image, topic, index)
+    });
+    for log in compacted_since(point, topic, cut) {
+        ties.add_positions(&log, Inputs::Unknown, find);
+    }
+    coordinators::replay(bucket, point, topic, |log, header, batch| {
+        if header.next_offset() > cut(log) {
+            ties.add_positions(&log, SourceState::inputs_in(topic, header, batch)?, find);
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn compacted_since(
+    point: &Point,
+    topic: StateTopic,
+    cut: &impl Fn(PartitionId) -> Offset,
+) -> Vec<PartitionId> {
+    let logs = point
+        .partitions()
+        .filter(|(_, log)| point.image.topic_name(log.id.topic_id) == Some(topic.name()));
+    logs.filter(|(_, log)| log.touched > cut(log.id))
+        .map(|(_, log)| log.id)
+        .collect()
+}
+
+fn step_of(image: &Image, id: PartitionId) -> Step {
+    let topic = image.topic_name(id.topic_id).unwrap_or_default();
+    Step::of(topic, image.internal_topics.contains_key(topic))
+}
+
+fn coordinator_of(image: &Image, topic: StateTopic, key: &str) -> Option<PartitionId> {
+    let count = image
+        .topic(topic.name())?
+        .partitions
+        .len()
+        .try_into()
+        .ok()?;
+    find(image, topic.name(), partition_for_group(key, count))
+}
+
+fn find(image: &Image, topic: &str, partition: PartitionIndex) -> Option<PartitionId> {
+    Some(PartitionId {
+        topic_id: *image.topic_ids.get(topic)?,
+        partition,
+    })
+}
