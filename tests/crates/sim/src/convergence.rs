@@ -49,12 +49,17 @@ impl World {
 
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn check_convergence(&mut self) {
-        self.clients.stopping = true;
-        self.end_maintenance();
-        self.elect_as_operator();
-        if self.params.mix.has_recovery() {
+        // Another period of faults has begun.
+        if !self.faults_ended {
             return;
         }
+        self.clients.stopping = true;
+        self.end_maintenance();
+        if self.params.mix.has_recovery() {
+            self.elect_in_calm_cluster();
+            return self.queue.put(self.now + SECOND, Event::CheckConvergence);
+        }
+        self.elect_as_operator();
         let missing = self
             .remaining_demotion()
             .or_else(|| self.missing())

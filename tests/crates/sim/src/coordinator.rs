@@ -47,7 +47,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
         disks: Vec<Disk>,
         config: S::Config,
     ) -> DrivenCoordinator<S> {
-        let replicas = Arc::clone(&broker);
+        let (replicas, settings) = (Arc::clone(&broker), Arc::clone(&broker));
         let replica_status = move |id| replicas.replica_status(id);
         DrivenCoordinator {
             runtime: Runtime::new(
@@ -55,7 +55,8 @@ impl<S: StateMachine> DrivenCoordinator<S> {
                 replica_status,
                 config,
                 now(&clock, &*broker),
-            ),
+            )
+            .hold_expiry(move || settings.holds_retention()),
             outbound: Vec::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),

@@ -20,6 +20,15 @@ impl World {
         if !self.has_topic() || !self.unmounted.is_empty() || self.controllers.survivor.is_some() {
             return None;
         }
+        // A partition that is first filled on the empty directories would lose all its replicas with them.
+        let image = self.controllers.image();
+        if !image.mirrors.is_empty()
+            || image
+                .partitions()
+                .any(|(_, record)| record.restoring().is_some())
+        {
+            return None;
+        }
         let nodes = 0..self.nodes.len();
         let empty = nodes.map(|_| empty_disks(self.params.disks, rng)).collect();
         self.unmounted = self.swap_disks(empty, rng);

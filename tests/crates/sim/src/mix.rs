@@ -192,6 +192,7 @@ impl Factor {
             Feature::History,
             Feature::SizeRetention,
             Feature::ShareGroup,
+            Feature::ProducerMemory,
             Feature::SwapCrashes,
             Feature::LoneFault,
         ];

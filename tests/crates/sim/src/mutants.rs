@@ -13,7 +13,7 @@ use std::{
 
 use clap::Parser;
 use ottla_mutants::{Mutant, choose};
-use ottla_sim::{Factor, Params, run};
+use ottla_sim::{Factor, Params, run, search_seed};
 use serde_json::json;
 
 /// How the simulator detects one mutant.
@@ -38,11 +38,27 @@ impl Expected {
         Expected { factors, ..self }
     }
 
-    fn suits(&self, seed: u64) -> bool {
-        let mix = Params::of(seed).mix;
-        self.factors
+    /// Returns the suitable seeds from `from` on.
+    fn seeds(&self, from: u64) -> impl Iterator<Item = u64> {
+        let factors = Vec::from_iter(
+            self.factors
+                .iter()
+                .map(|name| name.parse::<Factor>().expect("a listed factor")),
+        );
+        let has_recovery = factors
             .iter()
-            .all(|name| mix.has(name.parse::<Factor>().expect("a listed factor")))
+            .any(|factor| matches!(factor, Factor::Recovery(_)));
+        let all = (from..).map(move |number| {
+            if has_recovery {
+                search_seed(number)
+            } else {
+                number
+            }
+        });
+        all.filter(move |seed| {
+            let mix = Params::of(*seed).mix;
+            factors.iter().all(|factor| mix.has(*factor))
+        })
     }
 }
 
@@ -109,6 +125,25 @@ const EXPECTED: &[Expected] = &[
         "block-calls",
     ]),
     caught(Mutant::StuckLeaderYieldsToAny, &["R-4", "R-5"]).with(&["stall-two", "kill"]),
+    caught(Mutant::EpochsOnlyLocal, &["R-9"]).with(&["restore-cluster"]),
+    caught(Mutant::NewerManifestIgnored, &["P-62", "P-2", "R-5"])
+        .with(&["bucket", "recover-quorum"]),
+    caught(Mutant::LastBatchNotCompared, &["P-65"])
+        .with(&["planned-promotion", "unclean-election"]),
+    caught(Mutant::CompactedCopyTrusted, &["P-65"]).with(&[
+        "planned-promotion",
+        "compaction",
+        "backlog",
+    ]),
+    caught(Mutant::ObjectsNotAudited, &["P-63"]).with(&["restore-cluster", "damaged-object"]),
+    caught(Mutant::HeldOffsetsForgotten, &["P-65"]).with(&["planned-promotion", "select-topic"]),
+    caught(Mutant::OnePartitionHoldsAll, &["P-63", "P-65"])
+        .with(&["forced-promotion", "stuck-topic"]),
+    caught(Mutant::TransactionsTieNothing, &["P-63", "P-65"])
+        .with(&["forced-promotion", "stuck-topic"]),
+    caught(Mutant::ShareGroupNotMovedBack, &["P-65"]).with(&["forced-promotion"]),
+    caught(Mutant::RetentionNotHeld, &["P-63", "P-2"]).with(&["restore-cluster"]),
+    caught(Mutant::RestoreDropsCut, &["P-65"]).with(&["forced-promotion", "restore-standby"]),
 ];
 
 #[derive(Parser)]
@@ -147,7 +182,7 @@ fn main() -> ExitCode {
             continue;
         }
         choose(Some(expected.mutant));
-        let suitable = (arguments.from..).filter(|seed| expected.suits(*seed));
+        let suitable = expected.seeds(arguments.from);
         let seeds = Vec::from_iter(suitable.take(arguments.seeds));
         let found = search(&name, &seeds, |id| expected.ids.contains(&id));
         passed &= found.caught.is_some();

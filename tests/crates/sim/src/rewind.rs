@@ -175,6 +175,19 @@ impl World {
         batches
     }
 
+    /// Like [`World::elect_as_operator`] in a run whose operator also stops brokers and creates topics.
+    pub(crate) fn elect_in_calm_cluster(&mut self) {
+        let image = self.controllers.image();
+        let is_up = self.nodes.iter().all(|node| !node.starting)
+            && image.live_brokers().count() == image.brokers.len();
+        if is_up && self.params.mix.loses_records() {
+            self.losses
+                .may_need_operator
+                .extend(image.partitions().map(|(id, _)| id));
+            self.elect_as_operator();
+        }
+    }
+
     /// Elects the longest log where no replica is eligible, as the documented procedure does.
     pub(crate) fn elect_as_operator(&mut self) {
         if self.now < self.faults_ended_at + OPERATOR_DELAY {

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     mix::FaultKind,
     net::Place,
-    params::{MS, Micros, SECOND, true_time},
+    params::{HUNG, MS, Micros, SECOND, true_time},
     rng::Rng,
     state::transactions::OUTPUT_TOPIC,
     tasks::Sim,
@@ -59,15 +59,21 @@ pub(super) fn start(world: &mut World, model: &SharedModel) {
         partition,
     };
     for group in [
-        group("readers", GroupKind::Consumer, at(TOPIC, 1)),
-        group("queue", GroupKind::Share, at(TOPIC, 1)),
-        group("audit", GroupKind::Consumer, at(OUTPUT_TOPIC, 1)),
+        group("readers0", GroupKind::Consumer, at(TOPIC, 1)),
+        group("queue1", GroupKind::Share, at(TOPIC, 1)),
+        group("audit1", GroupKind::Consumer, at(OUTPUT_TOPIC, 1)),
     ] {
         spawn(world, model, async move |client| {
             client.consume(&group).await
         });
     }
-    // The two have different coordinators.
+    let idle = group("idle0", GroupKind::Consumer, at(TOPIC, 1));
+    spawn(world, model, async move |client| {
+        client.consume(&idle).await?;
+        client.sim.sleep(HUNG).await;
+        None
+    });
+    // With these names, the first job shares no coordinator with any other application.
     let input = group("job0", GroupKind::Consumer, at(TOPIC, 1));
     spawn(world, model, async move |client| {
         client

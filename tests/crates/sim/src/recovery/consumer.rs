@@ -71,7 +71,17 @@ async fn try_read(sim: &Sim, partition: &TopicPartition) -> Option<Log> {
                     fetched.aborted,
                 )),
                 Err(FetchError::OffsetOutOfRange { .. }) => Err(Failure::Fatal),
-                Ok(_) | Err(_) => Err(Failure::Retriable),
+                other => {
+                    handler
+                        .sim
+                        .with(move |world| {
+                            world.trace.line(world.now, || {
+                                format!("a fetch of {id} at {offset} gives {other:?}")
+                            })
+                        })
+                        .await;
+                    Err(Failure::Retriable)
+                }
             }
         };
         let (bytes, aborted) = sim.on_leader(partition, Micros::MAX, fetch).await?;

@@ -302,6 +302,12 @@ impl<'a> Judge<'a> {
         for commit in &self.model.commits[group] {
             match *commit {
                 Commit::InTransaction { transaction, .. } if !self.counts(Some(transaction)) => {}
+                Commit::InTransaction { offset, .. } if offset > end => {
+                    return Err(format!(
+                        "{} has processed input beyond the cut at {end}",
+                        group.id
+                    ));
+                }
                 Commit::InTransaction { offset, .. } => (least, most) = (offset, most.max(offset)),
                 Commit::Acknowledged { offset, at } if at < self.claim.complete_at => {
                     (least, most) = (offset, most.max(offset))

@@ -15,7 +15,7 @@ use super::{
     clusters::{Cluster, Clusters},
     consumer,
     groups::STATE_PARTITIONS,
-    model::{Claim, Log, View},
+    model::{Claim, Group, Log, View},
 };
 use crate::{
     mix::{Factor, FaultKind, Recovery},
@@ -284,6 +284,24 @@ impl<'a> Operator<'a> {
         .await
     }
 
+    pub(super) async fn read_positions(
+        &self,
+        cluster: &Cluster,
+        groups: Vec<Group>,
+    ) -> Checked<BTreeMap<Group, i64>> {
+        let mut positions = BTreeMap::new();
+        for group in groups {
+            let what = format!("the position of {}", group.id);
+            positions.extend(
+                self.run_client(cluster, &what, async move |sim| {
+                    Some((group.clone(), group.position(&sim).await?))
+                })
+                .await?,
+            );
+        }
+        Ok(positions)
+    }
+
     /// Reads all partitions and groups, and holds them against the claim.
     pub(super) async fn check(
         &self,
@@ -299,15 +317,7 @@ impl<'a> Operator<'a> {
                     .insert(partition.clone(), self.read_log(cluster, partition).await?);
             }
             let groups = Vec::from_iter(self.model.borrow().commits.keys().cloned());
-            for group in groups {
-                let what = format!("the position of {}", group.id);
-                view.positions.extend(
-                    self.run_client(cluster, &what, async move |sim| {
-                        Some((group.clone(), group.position(&sim).await?))
-                    })
-                    .await?,
-                );
-            }
+            view.positions = self.read_positions(cluster, groups).await?;
             match self.model.borrow().check(&view, claim) {
                 Ok(()) => return Ok(view),
                 Err(what) => failure = what,

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use ottla_broker::cluster_job_broker;
 use ottla_client::TopicPartition;
+use ottla_config::Accepts;
 use ottla_invariants::Violation;
 use ottla_metadata::{
     Command, ElectLeaders, ElectionKind, MirrorChange, MirrorCommand, MirrorOptions, MirrorState,
@@ -16,7 +17,7 @@ use ottla_mirror::MirrorStatus;
 use super::{
     applications::{self, FRAGILE, TABLE},
     clusters::Cluster,
-    model::{Claim, View},
+    model::{Claim, Group, View},
     operator::{Checked, Operator},
 };
 use crate::{
@@ -44,6 +45,7 @@ impl Operator<'_> {
     pub(super) async fn migrate(&mut self, promotion: Recovery) -> Checked<()> {
         let mut standby = self.create_standby().await?;
         let mut complete_at = self.wait_caught_up(&standby).await?;
+        self.check_groups(&standby, complete_at).await?;
         if self.has(Recovery::UncleanElection) {
             self.elect_uncleanly().await?;
         }
@@ -55,7 +57,7 @@ impl Operator<'_> {
         }
         if self.has(Recovery::RestoreStandby) {
             self.wait_for_backup(&standby).await?;
-            standby = self.restore(&standby, false).await?.0;
+            standby = self.restore(&standby, Accepts::Complete).await?.0;
             self.reach(Recovery::RestoreStandby.name());
         }
         let forced = match promotion {
@@ -138,6 +140,11 @@ impl Operator<'_> {
         applications::stop(&mut self.active.world());
         self.idle(2 * SECOND).await;
         applications::stop(&mut standby.world());
+        // A commit that arrives after the promotion relies on its client's leader epoch (KIP-320).
+        self.wait_for_calm(standby).await?;
+        self.sleep(200 * MS).await;
+        standby.inject_faults();
+        self.idle(4 * SECOND).await;
         let time = || standby.image(|image| image.mirror_cut(MIRROR).time);
         if self
             .set_state(standby, MirrorState::Promoting(PromotionMode::Forced))
@@ -152,6 +159,9 @@ impl Operator<'_> {
             .await?;
         }
         if let Some(time) = time().filter(|_| is_promoted(standby)) {
+            // The operator's consumer sends no leader epoch, so it could read from a leader with old metadata.
+            self.wait_for_calm(standby).await?;
+            self.sleep(SECOND).await;
             return Ok(Some(claim_of(
                 standby,
                 complete_at.max(self.claimed_time(time)),
@@ -207,7 +217,8 @@ impl Operator<'_> {
                     .then_some(())
                     .ok_or_else(|| format!("{:?}", shown(standby)))
             })
-            .await?;
+            .await
+            .map_err(|late| Violation::new("P-65", late.what))?;
         }
         Ok(())
     }
@@ -249,6 +260,37 @@ impl Operator<'_> {
         self.command(source, Command::ElectLeaders { request })
             .await;
         self.wait_for_calm(source).await
+    }
+
+    /// Checks that a mirror which has caught up has the offsets too, unless its metadata can go back.
+    async fn check_groups(&self, standby: &Cluster, complete_at: Micros) -> Checked<()> {
+        // Reading the position of a share group would make it the standby's own.
+        let is_checked = |group: &&Group| {
+            ["readers0", "idle0"].contains(&group.id.as_str())
+                && !self.has(FaultKind::RecoverQuorum)
+        };
+        let groups = Vec::from_iter(
+            self.model
+                .borrow()
+                .commits
+                .keys()
+                .filter(is_checked)
+                .cloned(),
+        );
+        let view = View {
+            positions: self.read_positions(standby, groups).await?,
+            ..View::default()
+        };
+        self.model
+            .borrow()
+            .check(
+                &view,
+                &Claim {
+                    complete_at,
+                    ..Claim::default()
+                },
+            )
+            .map_err(|what| Violation::new("P-65", format!("the mirror has caught up, but {what}")))
     }
 
     /// Compares the partitions of which the model knows too little.

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use ottla_bucket::{Bucket, names};
 use ottla_client::TopicPartition;
-use ottla_config::{RETENTION_HOLD, RestoreConfig};
+use ottla_config::{Accepts, RETENTION_HOLD, RestoreConfig};
 use ottla_invariants::Violation;
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, PointId, RemoteCommand, Restoration,
@@ -23,6 +23,7 @@ use super::{
 use crate::{
     bucket::direct,
     mix::Recovery,
+    nemesis::End,
     params::{Micros, Params, SECOND},
     state::transactions::OUTPUT_TOPIC,
     tasks::{Delivery, Sim},
@@ -52,7 +53,10 @@ impl Operator<'_> {
         }
         applications::stop(&mut self.active.world());
         let (cluster, mut claim) = self
-            .restore(&Rc::clone(&self.active), healthy_end.is_some())
+            .restore(
+                &Rc::clone(&self.active),
+                healthy_end.map_or(Accepts::Complete, |_| Accepts::Incomplete),
+            )
             .await?;
         if Some(claim.ends[&input]) < healthy_end {
             return Err(Violation::new(
@@ -71,7 +75,7 @@ impl Operator<'_> {
     pub(super) async fn restore(
         &mut self,
         original: &Cluster,
-        accepts_incomplete: bool,
+        accepts: Accepts,
     ) -> Checked<(Rc<Cluster>, Claim)> {
         let bucket = bucket_of(original);
         let prepare = |time| {
@@ -80,7 +84,7 @@ impl Operator<'_> {
                 &RestoreConfig {
                     is_takeover: true,
                     time,
-                    accepts_incomplete,
+                    accepts,
                     broker_ids: BTreeSet::new(),
                 },
                 None,
@@ -249,10 +253,16 @@ impl Operator<'_> {
                 *object = bytes.into();
             });
         self.reach(Recovery::DamagedObject.name());
+        // Audits only sample the bytes, and those of a new leader begin with the first segment.
+        let leader = cluster.world().leader_of(id).filter(|_| !is_shortened);
+        leader
+            .into_iter()
+            .for_each(|node| cluster.world().end(node, End::Kill, SECOND));
         self.wait_until("the repair of an object", || {
             first_segment().is_some_and(|first| first != name)
         })
-        .await?;
+        .await
+        .map_err(|late| Violation::new("P-63", late.what))?;
         self.wait_for_backup(cluster).await?;
         let newest = points(&bucket)
             .pop()
@@ -313,7 +323,11 @@ async fn request_restore(sim: Sim) -> (String, PointId) {
             let remote = sim
                 .with(move |world| Some(world.nodes[node].remote.as_ref()?.remote.clone()))
                 .await?;
-            let point = remote.restore_topic(OUTPUT_TOPIC, &name, None).await.ok()?;
+            let point = remote
+                .restore_topic(OUTPUT_TOPIC, &name, None)
+                .await
+                .ok()?
+                .point;
             Some((name, point))
         };
         if let Some(Some(begun)) = sim.request(node, Delivery::WhileAwaited, serve).await {
