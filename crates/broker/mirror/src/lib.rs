@@ -24,6 +24,7 @@ mod import;
 mod member;
 mod messages;
 mod partial_cut;
+mod plain_producers;
 mod promotion;
 mod protocol;
 mod pull;

@@ -170,8 +170,9 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
 
 fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
     let ids = partitions(&cx.broker.image(), mirror, |_| true).into_keys();
-    let logs = Vec::from_iter(ids.filter_map(|id| cx.broker.led_log(id)));
+    // With the lock, the logs are those of the fetches that it shows.
     let mut fetches = cx.fetches.lock();
+    let logs = Vec::from_iter(ids.filter_map(|id| cx.broker.led_log(id)));
     fetches.retain(|id, _| cx.broker.leads(*id));
     let progress = logs.into_iter().map(|log| {
         let last = fetches

@@ -23,6 +23,7 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
+    plain_producers::PlainProducers,
     protocol::Fault,
     source::{Source, is_data, partitions},
 };
@@ -33,7 +34,6 @@ const IN_FLIGHT_BYTES: u64 = 96 << 20;
 const PARTITION_BYTES: u64 = 4 << 20;
 /// A partition is not fetched while this many of its appends wait for the followers.
 const UNCOMMITTED_MAX: usize = 4;
-const PLAIN_PRODUCERS_MAX: usize = 1_024;
 const WAIT: Duration = Duration::from_millis(250);
 /// The wait while a partition is left out, which may be ready soon.
 const SHORT_WAIT: Duration = Duration::from_millis(5);
@@ -52,17 +52,10 @@ struct Cursor {
     plain: Option<PlainProducers>,
 }
 
-/// The producers that have had batches outside transactions since the copy last caught up.
-#[derive(Default)]
-struct PlainProducers(BTreeSet<i64>);
-
-impl PlainProducers {
-    /// Ottla's cleaner turns committed batches into plain ones. If it removes nothing, only their marker shows that.
-    fn shows_compaction(&mut self, header: &BatchHeader) -> bool {
-        if !header.attributes.is_transactional() && self.0.len() < PLAIN_PRODUCERS_MAX {
-            self.0.insert(header.producer_id);
-        }
-        header.attributes.is_control() && self.0.contains(&header.producer_id)
+impl Cursor {
+    /// Returns whether the partition must get no cut, because a later marker may show that it was compacted.
+    fn is_in_doubt(&self) -> bool {
+        self.plain.as_ref().is_some_and(|plain| !plain.is_empty())
     }
 }
 
@@ -338,7 +331,9 @@ async fn fetch(
                 ))),
             };
             let goes_on = appended == Ok(true);
-            set_fault(cx, id, appended.err());
+            if appended.is_err() || !cursor.is_in_doubt() {
+                set_fault(cx, id, appended.err());
+            }
             goes_on.then_some((id, cursor))
         });
     (
@@ -374,6 +369,9 @@ async fn pass_last_batch(
         .is_some_and(|(own, theirs)| !is_same_batch(&own, &theirs))
     {
         return Err(diverged(last.get()));
+    }
+    if let Some(plain) = &mut cursor.plain {
+        *plain = PlainProducers::beyond_cut(cx, id, cursor.leader_epoch, last.next()).await;
     }
     cursor.position.last_epoch = own
         .and_then(|header| header.leader_epoch())
@@ -451,12 +449,14 @@ async fn append(
         .as_mut()
         .filter(|_| next.get() >= log.high_watermark)
     {
-        plain.0.clear();
+        *plain = PlainProducers::default();
+    }
+    if cursor.is_in_doubt() {
+        cx.fetches.lock().remove(&id);
     }
     if bytes == 0 {
         return Ok(true);
     }
-
     pulled.batches = log.batches.slice(..bytes);
     let end = cx
         .broker

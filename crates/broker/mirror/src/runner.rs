@@ -224,7 +224,6 @@ impl Runner<'_> {
             self.moved_at = cx.now();
         }
         self.last_group = moved?.or(self.last_group.take());
-        status.problems.extend(self.memory.groups.overflow());
         let stored = self.memory.groups.require_all();
         if mirror.state == MirrorState::Copying {
             status.waiting_for = status.waiting_for.take().or(stored
@@ -364,6 +363,7 @@ impl Runner<'_> {
         }
         status.notices.extend(self.settings.notices.iter().cloned());
         status.notices.extend(self.memory.groups.notices());
+        status.problems.extend(self.memory.groups.overflow());
         for lines in [&mut status.problems, &mut status.notices] {
             let more = lines.drain(lines.len().min(LINES_MAX)..).count();
             lines.extend((more > 0).then(|| format!("and {more} more")));

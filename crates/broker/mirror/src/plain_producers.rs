@@ -1,0 +1,74 @@
+//! Notices a compaction of the source that has removed no record.
+//!
+//! Ottla's cleaner turns committed batches into plain ones, so a cut between such a batch and its marker
+//! would commit a part of a transaction (P-65). Only the marker shows that the batch was rewritten.
+
+use std::collections::BTreeSet;
+
+use ottla_records::{BatchHeader, batches};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
+
+use crate::context::Context;
+
+const PRODUCERS_MAX: usize = 1_024;
+const READS_MAX: usize = 32;
+
+/// The producers that have had batches outside transactions since a copy last caught up.
+pub(crate) enum PlainProducers {
+    Known(BTreeSet<i64>),
+    Any,
+}
+
+impl Default for PlainProducers {
+    fn default() -> Self {
+        Self::Known(BTreeSet::new())
+    }
+}
+
+impl PlainProducers {
+    /// Reads them from a copy that ends at `end`, for a leader that starts to fetch it.
+    pub(crate) async fn beyond_cut(
+        cx: &Context,
+        id: PartitionId,
+        epoch: LeaderEpoch,
+        end: Offset,
+    ) -> Self {
+        let (mut found, mut next) = (
+            Self::default(),
+            cx.broker.image().mirror_bounds(id).unwrap_or_default().end,
+        );
+        for _ in 0..READS_MAX {
+            if next >= end {
+                return found;
+            }
+            let Ok(bytes) = cx.broker.read_batches(id, epoch, next..end).await else {
+                break;
+            };
+            for (header, _) in batches(&bytes).map_while(Result::ok) {
+                found.shows_compaction(&header);
+                next = header.next_offset();
+            }
+        }
+        Self::Any
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Known(ids) if ids.is_empty())
+    }
+
+    /// Adds the next batch, and returns whether it is the marker of one of these producers.
+    pub(crate) fn shows_compaction(&mut self, header: &BatchHeader) -> bool {
+        let (id, attributes) = (header.producer_id, header.attributes);
+        let Self::Known(ids) = self else {
+            return attributes.is_control();
+        };
+        if attributes.is_control() {
+            return ids.contains(&id);
+        }
+        if !attributes.is_transactional() && id >= 0 && ids.insert(id) && ids.len() > PRODUCERS_MAX
+        {
+            *self = Self::Any;
+        }
+        false
+    }
+}
