@@ -95,7 +95,7 @@ pub(crate) fn check_restore(image: &Image) -> Result<(), RemoteError> {
     let mut waiting = image.partitions().filter(is_restored_in_place);
     match waiting.find(|(_, record)| !record.replicas().iter().any(is_live)) {
         Some((id, record)) => Err(RemoteError::Refused(format!(
-            "{}-{} is not restored until one of the brokers {:?} starts: see ottla.restore.broker.ids",
+            "{}-{} is not restored until one of the brokers {:?} starts. To use others, start again on empty disks with ottla.restore.broker.ids",
             image.topic_name(id.topic_id).unwrap_or_default(),
             id.partition,
             Vec::from_iter(record.replicas().iter().map(|replica| replica.get())),

@@ -24,7 +24,7 @@ use crate::{
 /// The backup is stale after this many intervals without a complete point, and the time for a failover.
 const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
-const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records may expire, run \
+const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records and the offsets of idle groups may expire, run \
     `ottla config set brokers ottla.restore.retention.hold=false`";
 const DRILL_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
     or restore on empty disks with ottla.restore.mode=takeover";

@@ -222,10 +222,15 @@ async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outco
                     .map(|row| format!("{target}-{} at {}", row.partition, row.offset)),
             );
             lacking.push(format!(
-                "cannot set the offsets of group {}, which may have members ({error}): {}",
+                "cannot set the offsets of group {}, which may have members ({error}): {}. Stop them, and use `ottla group reset-offsets --to-offset`",
                 rows[0].group.as_str(),
                 offsets.join(", ")
             ));
+        } else if rows[0].is_share_group {
+            eprintln!(
+                "ottla: share group {} gets all records of {target} from its first unacknowledged one on, also those that it had acknowledged",
+                one_line(&rows[0].group)
+            );
         }
     }
     eprintln!(

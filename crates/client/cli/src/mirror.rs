@@ -181,9 +181,15 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
             let (session, name) = (open().await?, &mirror.name);
-            if status::find(&session, name).await?.state.parse() != Ok(MirrorStage::Promoted) {
+            let found = status::find(&session, name).await?;
+            if found.state.parse() != Ok(MirrorStage::Promoted) {
                 confirm.require(&format!(
                     "delete mirror {name} and all topics, ACLs, quotas and users that it has copied"
+                ))?;
+            } else if let Some(problem) = found.problems.first().filter(|_| !found.unchecked) {
+                confirm.require(&format!(
+                    "delete mirror {name}, although {}",
+                    one_line(problem)
                 ))?;
             }
             send(&session, request(name, MirrorAction::Delete), "deleted").await

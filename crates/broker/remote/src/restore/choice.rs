@@ -49,8 +49,8 @@ impl Points {
             None => "the bucket has no restore point that fits: see `ottla backup list`".to_owned(),
             Some((complete, newest)) => format!(
                 "the restore points of the last {} s are incomplete. To go back to the last complete one, give \
-                 the time {}. With ottla.restore.incomplete.enable, a whole cluster goes back to it only for groups and \
-                 for partitions that transactions tie to those or to a missing one",
+                 the time {} with --time or ottla.restore.time. A whole cluster can also keep newer records: see \
+                 ottla.restore.incomplete.enable and ottla.restore.inconsistent.enable",
                 newest.time.0.saturating_sub(complete.time.0) / 1_000,
                 complete.time.0
             ),
