@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::{
     disks::{Disk, empty_disks},
+    mix::Recovery,
     nemesis::End,
     params::MS,
     rng::Rng,
@@ -22,7 +23,8 @@ impl World {
         }
         // A partition that is first filled on the empty directories would lose all its replicas with them.
         let image = self.controllers.image();
-        if !image.mirrors.is_empty()
+        if self.params.mix.has(Recovery::RestoreTopic)
+            || !image.mirrors.is_empty()
             || image
                 .partitions()
                 .any(|(_, record)| record.restoring().is_some())

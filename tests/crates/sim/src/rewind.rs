@@ -10,6 +10,7 @@ use ottla_types::{Level, PartitionId};
 
 use crate::{
     mistakes::remove,
+    mix::FaultKind,
     net::Place,
     params::{MS, Micros, SECOND},
     rng::Rng,
@@ -180,7 +181,12 @@ impl World {
         let image = self.controllers.image();
         let is_up = self.nodes.iter().all(|node| !node.starting)
             && image.live_brokers().count() == image.brokers.len();
-        if is_up && self.params.mix.loses_records() {
+        let mix = &self.params.mix;
+        // A recovered quorum trusts no log that was absent since (P-37).
+        if is_up
+            && (mix.loses_records()
+                || mix.has(FaultKind::Unmount) && mix.has(FaultKind::RecoverQuorum))
+        {
             self.losses
                 .may_need_operator
                 .extend(image.partitions().map(|(id, _)| id));

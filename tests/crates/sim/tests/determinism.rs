@@ -4,7 +4,8 @@ use std::process::Command;
 
 use ottla_sim::run;
 
-const SEEDS: [u64; 4] = [1, 2, 3, 4];
+/// The last one has several clusters.
+const SEEDS: [u64; 5] = [1, 2, 3, 4, 1_000_000_000_000_000_057];
 
 #[test]
 fn d6_a_seed_twice_in_one_process_leaves_the_same_trace() {
