@@ -32,7 +32,12 @@ impl World {
             self.resume(node);
             // Let a controlled shutdown in progress finish, because the controller may already have
             // received the request. That broker restarts afterwards.
-            let failing = self.nodes[node].has_failing_disk();
+            // A directory that has stalled for too long stays failed until a restart.
+            let mut dirs = self.nodes[node]
+                .broker
+                .iter()
+                .flat_map(|broker| broker.handle().log_dirs());
+            let failing = dirs.any(|dir| dir.failed) || self.nodes[node].has_failing_disk();
             self.nodes[node].sync_delays.fill(0);
             self.nodes[node].blocked_shard = None;
             for disk in &mut self.nodes[node].disks {

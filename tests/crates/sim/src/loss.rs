@@ -47,7 +47,7 @@ impl World {
         let epoch = record.leader_epoch().get();
         let is_new = self.losses.epochs.get(&id) != Some(&epoch);
         if self.losses.rewound.contains_key(&id) {
-            if is_new {
+            if is_new && !self.losses.interrupted_epochs.contains(&(id, epoch)) {
                 self.on_rewound_election(id, leader, epoch);
             }
         } else if self.nodes[leader].broker.is_none() {

@@ -212,7 +212,11 @@ mod tests {
 
     #[test]
     fn every_pair_without_a_conflict_is_drawn() {
-        let mixes = Vec::from_iter((0..20_000).map(Mix::of));
+        let mixes = Vec::from_iter(
+            (0..20_000)
+                .chain((FIRST_RECOVERY_SEED..).take(5_000))
+                .map(Mix::of),
+        );
         for one in Factor::all() {
             let alone = Mix::default().with(one).unwrap();
             let with_one = Vec::from_iter(mixes.iter().filter(|mix| mix.has(one)));

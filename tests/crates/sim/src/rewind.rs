@@ -72,6 +72,15 @@ impl World {
             if world.may_rewind() {
                 world.stop_or_kill(node, choice, 300 * MS);
                 for id in shorten(world).unwrap_or_default() {
+                    let led = world
+                        .controllers
+                        .image()
+                        .partition(id)
+                        .filter(|record| record.leader() == Some(world.nodes[node].id));
+                    world
+                        .losses
+                        .interrupted_epochs
+                        .extend(led.map(|record| (id, record.leader_epoch().get())));
                     world.losses.rewound.insert(id, Vec::new());
                     world.losses.may_need_operator.insert(id);
                 }

@@ -58,6 +58,8 @@ pub(crate) struct Losses {
     /// The partitions with a rewound log, until their ISR is full again. Each has the committed
     /// batches that a leader lacked and another replica held.
     pub(crate) rewound: BTreeMap<PartitionId, Vec<BatchFacts>>,
+    /// The leader epochs whose leader was stopped and rewound. Their uploads can still be committed.
+    pub(crate) interrupted_epochs: BTreeSet<(PartitionId, i32)>,
     /// The last leader epoch that began while a partition was rewound.
     pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
     /// Partitions that may have lost their last eligible log, and then wait for an operator (P-15).
