@@ -104,6 +104,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-remote",
         &[
+            "mutants",
             "tasks",
             "budget",
             "types",
@@ -160,6 +161,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-mirror",
         &[
+            "mutants",
             "tasks",
             "types",
             "access",
@@ -197,6 +199,9 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-sim",
         &[
+            "tasks",
+            "client",
+            "mirror",
             "budget",
             "types",
             "mutants",
