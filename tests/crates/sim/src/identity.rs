@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::{
     disks::{Disk, empty_disks},
-    mix::Recovery,
+    mix::{FaultKind, Recovery},
     nemesis::End,
     params::MS,
     rng::Rng,
@@ -51,6 +51,16 @@ impl World {
             let mut rng = Rng::new(self.rng.draw());
             self.swap_disks(disks, &mut rng);
         }
+    }
+
+    /// Returns whether the controller may still take the empty directories of a broker for its own.
+    pub(crate) fn may_be_registered_unmounted(&self) -> bool {
+        self.params.mix.has(FaultKind::Unmount)
+            && self.nodes.iter().any(|node| {
+                node.broker
+                    .as_ref()
+                    .is_none_or(|broker| broker.link().broker_epoch().is_none())
+            })
     }
 
     fn swap_disks(&mut self, disks: Vec<Vec<Disk>>, rng: &mut Rng) -> Vec<Vec<Disk>> {

@@ -137,6 +137,11 @@ impl World {
             FaultKind::Upgrade => self.upgrade(),
             // What these create while the volumes are absent is lost with the empty directories.
             _ if !self.unmounted.is_empty() => return None,
+            FaultKind::RecreateTopic | FaultKind::ImportStrays
+                if self.may_be_registered_unmounted() =>
+            {
+                return None;
+            }
             FaultKind::RecreateTopic => self.delete_topic(rng)?,
             FaultKind::Undelete => self.delete_and_undelete(lasts, rng)?,
             FaultKind::RecoverQuorum => self.detach_survivor()?,
