@@ -357,6 +357,8 @@ pub enum Download {
     Begin {
         start: Offset,
         touched: Offset,
+        /// A log with a later leader epoch stays, with the error [`CopyError::AlreadyRestored`].
+        last_epoch: Option<LeaderEpoch>,
     },
     Append(Bytes),
     Flush,
@@ -385,6 +387,8 @@ pub enum CopyError {
     DiskStalled,
     #[error("the log cannot be reset")]
     NotReset,
+    #[error("the log has been in service since its restore")]
+    AlreadyRestored,
     /// Compaction of the source has removed tombstones or markers that this log still needs (ADR 13).
     #[error("the log has missed expired tombstones or markers")]
     MissedTombstones,

@@ -73,4 +73,8 @@ pub struct RestoreSource {
     pub point: PointId,
     /// The topic in the point.
     pub topic_id: TopicId,
+    /// Set by a quorum recovery, whose survivor may have missed the end of the restore. A log with a
+    /// later leader epoch has been in service since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub may_have_ended_after: Option<LeaderEpoch>,
 }

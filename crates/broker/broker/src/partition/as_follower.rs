@@ -149,6 +149,7 @@ impl Partition {
                 | CopyError::Offline
                 | CopyError::NotOpen
                 | CopyError::NotRestoring
+                | CopyError::AlreadyRestored
                 | CopyError::NotReset,
             ) => return self.replica.back_off(now.at, BACK_OFF_MS),
         }
@@ -362,8 +363,17 @@ impl Partition {
             Download::LostMarkers { end, batches } => {
                 return Ok(self.on_lost_markers(env, now, end, batches));
             }
-            Download::Begin { start, touched } => {
+            Download::Begin {
+                start,
+                touched,
+                last_epoch,
+            } => {
                 self.check_may_restore()?;
+                if last_epoch.is_some()
+                    && self.log.get().and_then(|log| log.latest_epoch()) > last_epoch
+                {
+                    return Err(CopyError::AlreadyRestored);
+                }
                 self.restart_at(env, now, start);
                 self.perform(env, now);
                 let log = self.log.get().ok_or(CopyError::Offline)?;

@@ -178,6 +178,9 @@ impl Filler<'_> {
             let begin = Download::Begin {
                 start: cursor.next,
                 touched: partition.touched,
+                last_epoch: image
+                    .partition(target)
+                    .and_then(|record| record.restoring()?.may_have_ended_after),
             };
             if self.send(partition.id, begin).await.is_some() {
                 cursors.insert(partition.id, cursor);
@@ -206,6 +209,11 @@ impl Filler<'_> {
                 self.cx.sleep_ms(2).await;
             }
         }
+        self.refusals.retain(|id, reason| {
+            let is_restored = matches!(reason, CopyError::AlreadyRestored);
+            filled.extend(is_restored.then(|| self.targets[id]));
+            !is_restored
+        });
         report(self.cx, filled).await?;
         errors.into_iter().next().map_or(Ok(()), Err)?;
         // Usually another replica was first, or this one is not open yet.

@@ -80,6 +80,7 @@ pub(crate) async fn begin(
         source: RestoreSource {
             point: id,
             topic_id: topic.topic_id,
+            may_have_ended_after: None,
         },
         last_epoch: topic
             .partitions

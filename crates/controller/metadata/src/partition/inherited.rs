@@ -13,6 +13,7 @@ use super::leadership::Leadership;
 use super::membership::{replace_isr, restrict};
 use super::reassignment::forget_finished_move;
 use super::replicas::Replica;
+use super::restart::on_quorum_recovery;
 use super::{PartitionRecord, Placement};
 use crate::{MissedMarker, Promotion, RestoreSource};
 
@@ -146,11 +147,15 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
             inherited.imported_epoch = Some(last_epoch);
         }
         InheritEvent::Downloaded(broker_id) => {
-            record.restoring()?;
+            let may_have_ended = record.restoring()?.may_have_ended_after.is_some();
             if !record.replicas().contains(&broker_id) || record.is_offline_on(broker_id) {
                 return None;
             }
             lead_alone(record, broker_id, 1);
+            if may_have_ended {
+                // Another replica may have records from after the restore (P-37).
+                on_quorum_recovery(record, Level::V2);
+            }
         }
         InheritEvent::MarkerMissed(marker) => {
             if inherited.missed_markers.contains(&marker) {

@@ -5,6 +5,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
 
 use super::context::Context;
+use super::leadership::Leadership;
 use super::membership::{Departure, leave};
 use super::offline::{self, DirectoryChange};
 use super::replicas::{Replica, Standing};
@@ -137,6 +138,11 @@ pub(super) fn on_restart_while_retained(
 /// Trusts no ISR after a quorum recovery: the partition waits for the log ends of all its replicas
 /// (P-37).
 pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
+    if let Leadership::Restoring(source) = &mut record.leadership {
+        source
+            .may_have_ended_after
+            .get_or_insert(record.leader_epoch);
+    }
     let members = [record.isr().to_vec(), record.elr().to_vec()].concat();
     record.replicas.update_known(Replica::demote);
     record.leadership.vacate();

@@ -78,6 +78,7 @@ fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
         source: RestoreSource {
             point,
             topic_id: topic_id(1),
+            may_have_ended_after: None,
         },
         last_epoch: LeaderEpoch::saturating(7),
     };
