@@ -9,7 +9,7 @@ import pytest
 
 from features.bucket.rig import BACKUP, Rig, Site, on, until
 from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
-from features.transactions.partition import EARLIEST
+from features.transactions.partition import EARLIEST, GroupOffset
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
 from harness import topics
@@ -72,6 +72,8 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     topic, producer = Topic(site, config | {"max.message.bytes": "654321"}), Producer(site, V2).start()
     written = topic.fill(2500)
     topic.delete_records(100)
+    (group := GroupOffset(topic)).commit(700)
+    producer.send_offset(group, 800)
     topic.fill(10, "open", producer)
     point = rig.next_point()
     producer.commit()
@@ -82,6 +84,7 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     copy = topic.at(site, "copy")
     copy.wait_stable()
     assert (copy.offset(EARLIEST), copy.configs()["max.message.bytes"]) == (100, "654321")
+    assert GroupOffset(copy, group.group).stable() == 700
     written += copy.fill(10, "new")
     assert copy.keys() == written[100:]
     assert topic.keys() == []

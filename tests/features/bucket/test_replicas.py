@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from faults.operations.test_quorum import recover
-from features.bucket.rig import Rig, Site, until
+from features.bucket.rig import BACKUP, Rig, Site, until
 from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
 from features.mirror.rig import Mirror
 from features.transactions.partition import EARLIEST, batch
@@ -175,4 +175,46 @@ def test_controllers_from_an_older_copy_find_the_history(rig: Rig, config: dict[
     written += topic.fill(2000)
     topic.settle()
     await_retention(site)
+    assert topic.keys() == written
+
+
+def test_a_stray_is_not_imported_without_its_history_by_mistake(rig: Rig) -> None:
+    site = rig.start(brokers=1)
+    (cluster := site.cluster).stop(1)
+    metadata, copy = cluster.data_dir(1) / "__cluster_metadata", cluster.directory / "copy"
+    shutil.copytree(metadata, copy)
+    cluster.start()
+    topic = Topic(site, TIERED)
+    written, first = topic.fill(2500), topic.settle()
+    cluster.stop(1)
+    shutil.rmtree(metadata)
+    copy.rename(metadata)
+    recover(site.operator, 1, "--execute")
+    cluster.start()
+    until("the stray", lambda: site.operator.json("stray list"))
+    assert "only in the bucket" in site.operator.run(f"stray import {topic.topic} --execute", code=1)
+    site.operator.run(f"stray import {topic.topic} --execute --config remote.log.delete.on.disable=true")
+    assert topic.keys() == written[first:]
+
+
+def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start(BACKUP, brokers=1)
+    written = (topic := Topic(site)).fill(10)
+    rig.next_point()
+    site.destroy()
+    proxy.inject(Fault.HELD, "^GET [^?]*/tails/")
+    (cluster := rig.define(rig.restoring(), brokers=1)).start_node(1)
+    until("a download", lambda: proxy.hits)
+    cluster.kill(1)
+    proxy.heal()
+    metadata, copy = cluster.data_dir(1) / "__cluster_metadata", cluster.directory / "copy"
+    shutil.copytree(metadata, copy)
+    cluster.start()
+    topic = topic.at(site := Site(cluster))
+    written += topic.fill(10, "new")
+    cluster.stop(1)
+    shutil.rmtree(metadata)
+    copy.rename(metadata)
+    recover(site.operator, 1, "--execute")
+    cluster.start()
     assert topic.keys() == written

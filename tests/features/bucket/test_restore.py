@@ -6,7 +6,9 @@ from features.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
 from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
 from features.registry import rest
 from features.transactions.partition import EARLIEST, GroupOffset
-from harness import requests, topics
+from features.transactions.producer import Producer
+from features.transactions.protocol import V2
+from harness import http, requests, topics
 from harness.properties import REGISTRY
 from harness.store_proxy import Fault, StoreProxy
 from harness.stores import MINIO, SERVERS
@@ -233,3 +235,53 @@ def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
     site.operator.run(f"config set brokers {HOLD}=false")
     until("the expiry", lambda: topic.offset(EARLIEST) == 100)
     site.operator.run("cluster health --wait 1m")
+
+
+def test_a_takeover_never_has_fewer_replicas_than_the_point(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    _populate(rig, site)
+    site.destroy()
+    owners = rig.store.names("owners/")
+    assert "has 3 replicas" in rig.refusal(rig.restoring() | {"ottla.restore.broker.ids": "1"})
+    assert rig.store.names("owners/") == owners
+
+
+def test_a_node_is_not_ready_while_its_restore_waits_for_other_brokers(rig: Rig) -> None:
+    site = rig.start(BACKUP)
+    Topic(site, {"min.insync.replicas": "1"}, replicas=[3]).fill(1)
+    rig.next_point()
+    site.destroy()
+    (cluster := rig.define(rig.restoring(), brokers=1)).start_node(1)
+    address = cluster.nodes[1].http
+    until("the advice", lambda: "ottla.restore.broker.ids" in str(http.get(address, "/readyz")))
+    assert not http.is_ready(address)
+
+
+def test_an_incomplete_point_splits_no_transaction_without_consent(rig: Rig, proxy: StoreProxy) -> None:
+    site = rig.start(BACKUP)
+    debits, plain, producer = Topic(site), Topic(site), Producer(site, V2).start()
+    credits = Topic(site, {"min.insync.replicas": "1"}, replicas=[3])
+
+    def transfer(value: str) -> None:
+        producer.send(debits, value)
+        producer.send(credits, value)
+        producer.commit()
+        credits.wait_stable()
+
+    def incomplete() -> int:
+        return sum(name.endswith("-incomplete") for name in rig.store.names("points/"))
+
+    transfer("early")
+    rig.next_point()
+    proxy.inject(Fault.DOWN)
+    transfer("late")
+    site.cluster.kill(3)
+    keys, before = plain.fill(10), incomplete()
+    proxy.heal()
+    until("incomplete points", lambda: incomplete() >= before + 6)
+    site.cluster.kill(1, 2)
+
+    for consent, expected in {"incomplete": ["early"], "inconsistent": ["early", "late"]}.items():
+        drill = rig.start(rig.restoring("drill") | {f"ottla.restore.{consent}.enable": "true"})
+        assert (debits.at(drill).read(), credits.at(drill).read()) == (expected, ["early"])
+        assert plain.at(drill).keys() == keys

@@ -229,3 +229,12 @@ def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -
     specs = "earliest-local", "latest-tiered"
     found = [site.operator.json(f"topic offsets {topic.topic} --spec {it}") for it in specs]
     assert ([it[0]["offset"] for it in found], topic.keys()) == ([10, 9], keys)
+
+
+def test_a_timestamp_in_the_future_keeps_no_segment_on_the_brokers(rig: Rig) -> None:
+    config = {"remote.storage.enable": "true", "local.retention.ms": "1"}
+    config["message.timestamp.after.max.ms"] = str(1 << 62)
+    topic = Topic(rig.start(brokers=1), PLAIN | config)
+    written = topic.fill(1, time=1 << 43) + topic.fill(2500)
+    topic.settle()
+    assert topic.keys() == written

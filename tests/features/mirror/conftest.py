@@ -14,6 +14,8 @@ from features.mirror.rig import KAFKA, OTTLA, Kafka, Start, ottla
 from harness import stores
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
+from harness.scenario import Skipped
+from harness.store_proxy import StoreProxy
 
 
 def _clusters(request: pytest.FixtureRequest, binary: Path) -> Iterator[Start]:
@@ -57,10 +59,23 @@ def here(shared_cluster: Callable[[str, int], Site]) -> Iterator[Site]:
 
 
 @pytest.fixture
+def proxy(workspace: Path) -> Iterator[StoreProxy]:
+    """A proxy in front of MinIO. In a test that has it, the bucket is there, and otherwise in a directory."""
+    with ExitStack() as stack:
+        try:
+            server = stack.enter_context(stores.serve(stores.MINIO, workspace))
+        except Skipped as reason:
+            pytest.skip(str(reason))
+        yield stack.enter_context(StoreProxy(server))
+
+
+@pytest.fixture
 def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterator[Rig]:
     """Starts clusters with a bucket, which end with the test."""
+    proxy = request.getfixturevalue("proxy") if "proxy" in request.fixturenames else None
+    store = stores.S3(proxy.upstream, proxy.port) if proxy else stores.Directory(workspace / "bucket")
     with ExitStack() as stack:
-        yield Rig(binary, stores.Directory(workspace / "bucket"), stack, request.session)
+        yield Rig(binary, store, stack, request.session)
 
 
 @pytest.fixture

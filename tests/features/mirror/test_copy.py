@@ -326,4 +326,4 @@ def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Si
     ))
     topic.configure(_FROZEN)
     mirror.run("resume")
-    _stops_and_refills(mirror, topic, "delete.retention.ms", ["a=1"])
+    _stops_and_refills(mirror, topic, "has missed a deletion", ["a=1"])

@@ -9,14 +9,15 @@ import pytest
 from examples import clients, test_streams
 from examples.applications import Applications
 from features.bucket import transfers
-from features.bucket.rig import Site, until
+from features.bucket.rig import BACKUP, Rig, Site, until
 from features.bucket.test_transactions import check_transfers, commit_times
-from features.bucket.topic import Topic
+from features.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
 from features.mirror.rig import KAFKA, Mirror, Start, consume
 from features.share.queues import create_group
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
 from harness import topics
+from harness.store_proxy import Fault, StoreProxy
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1500)]
 
@@ -38,6 +39,20 @@ class _Count:
 
     def feed_until(self, what: str, condition: Callable[[], object]) -> None:
         self.apps.until(what, lambda: self.feed() or condition())
+
+    def wait_for_output(self) -> None:
+        committed = len(clients.read(self.site.bootstrap, _OUTPUT))
+        self.feed_until("more output", lambda: len(clients.read(self.site.bootstrap, _OUTPUT)) > committed)
+
+    def survive_kill(self, side: Site, node: int) -> None:
+        """Goes on counting while a node is killed, and until it is in sync again."""
+        self.feed()
+        side.cluster.kill(node)
+        self.wait_for_output()
+        side.cluster.start_node(node)
+        self.feed_until(f"node {node}", lambda: side.cluster.is_serving(node))
+        for topic in until("the topics", lambda: topics.describe_all(side.admin)):
+            topics.wait_in_sync(side.cluster, topic)
 
     def finish(self, site: Site) -> int:
         """Starts the application on `site`, checks that it counts each flight there once, and returns their number."""
@@ -78,14 +93,7 @@ def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications
     prices.compact_until("a gap", lambda: "job-19" not in prices.read())
     mirror = Mirror(source, here)
     for node, side in itertools.product((1, 2), (source, here)):
-        count.feed()
-        side.cluster.kill(node)
-        committed = len(clients.read(source.bootstrap, _OUTPUT))
-        count.feed_until("more output", lambda: len(clients.read(source.bootstrap, _OUTPUT)) > committed)
-        side.cluster.start_node(node)
-        count.feed_until(f"node {node}", lambda: side.cluster.is_serving(node))
-        for topic in until("the topics", lambda: topics.describe_all(side.admin)):
-            topics.wait_in_sync(side.cluster, topic)
+        count.survive_kill(side, node)
         work(source)
     write(source)
     count.feed()
@@ -134,3 +142,44 @@ def test_a_forced_move_after_kafka_dies_in_mid_transaction(start: Start, apps: A
         Producer(here, V2, f"worker-{worker}").start()
     assert sum(check_transfers(here)) >= sum(moved) + sum(commits("target"))
     count.finish(here)
+
+
+def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
+    start: Start, rig: Rig, proxy: StoreProxy, apps: Applications
+) -> None:
+    source, here = start(KAFKA), rig.start(BACKUP)
+    count, mirror = _Count(apps, source), Mirror(source, here).wait()
+    names = [name for name in topics.describe_all(here.admin) if not name.startswith("__")]
+    for name in names:
+        topics.configure(here.bootstrap, name, TIERED | {"segment.ms": "1000"})
+
+    count.survive_kill(source, 1)
+    count.survive_kill(here, 1)
+    proxy.inject(Fault.DOWN)
+    count.survive_kill(here, 2)
+    proxy.heal()
+    apps.stop("before")
+    mirror.wait().promote()
+    source.kill()
+
+    count.site = here
+    test_streams.start(apps, here.bootstrap, "classic", "moved", "exactly_once_v2")
+    count.wait_for_output()
+    proxy.inject(Fault.DOWN)
+    count.feed_until("the outage to show", lambda: here.metric("ottla_remote_up") < 3)
+    proxy.heal()
+    count.survive_kill(here, 3)
+    count.survive_kill(here, 1)
+    counts = next(name for name in names if name.endswith("-changelog") and "planes" not in name)
+    for name in ("flights", _OUTPUT, counts):
+        count.feed_until(f"{name} to leave the disks", lambda: Topic(here, topic=name).offset(EARLIEST_LOCAL) > 0)
+    safe, points = count.fed, len(rig.points())
+    count.feed_until("restore points under load", lambda: len(rig.points()) >= points + 3)
+    here.destroy()
+    apps.close()
+
+    rig.backup("verify")
+    before = count.fed
+    restored = count.finish(rig.start(rig.restoring())) - (count.fed - before)
+    print(f"{restored} of {before} flights were restored")
+    assert safe <= restored <= before

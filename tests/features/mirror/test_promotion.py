@@ -54,6 +54,12 @@ def test_retries_are_stored_once_zombies_stay_fenced_and_no_id_is_reused(source:
 
     topic.append("stray")
     mirror.reports("problems", f"1 records in {topic.topic}")
+    (group := GroupOffset(topic)).commit(1)
+    late = f"{topic.topic}-late"
+    source.operator.run(f"topic create {late} -p 1")
+    mirror.reports("problems", f"not copied before the promotion: {group.group}")
+    mirror.reports("problems", f"a topic {late} that was not promoted")
+    assert not here.attempt(f"mirror delete {mirror.name}")
 
 
 @of(KAFKA, OTTLA)
@@ -344,14 +350,14 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
 
 
 def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
-    """Recreates a topic on the source, after which only partitions without transactions get further cuts."""
+    """Recreates a topic on the source, after which the partitions that transactions tie to it get no further cut."""
     scratch.brokers.operator.run(f"topic delete {scratch.topic} --yes")
     scratch.brokers.operator.run(f"topic create {scratch.topic} -p 1")
     mirror.reports("problems", "recreated")
 
 
 @of(KAFKA, OTTLA)
-def test_a_stuck_topic_holds_back_only_partitions_with_transactions(source: Site, rig: Rig) -> None:
+def test_a_stuck_topic_holds_back_only_the_partitions_of_its_transactions(source: Site, rig: Rig) -> None:
     plain, early, late, scratch = copied = [Topic(source) for _ in range(4)]
     (producer := Producer(source, V2).start()).send(early, "open at the cut")
     mirror = Mirror(source, here := rig.start(brokers=1), *copied).wait()
@@ -376,6 +382,7 @@ def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Sit
     mirror = Mirror(source, here, topic, scratch).wait()
     here.operator.run(f"config set group/{group} share.auto.offset.reset=earliest")
     _hold_cut(mirror, scratch)
+    producer.send(scratch, "tied")
     topic.fill(5, "lost", producer)
     producer.commit()
     consume(here, "share", group, topic.topic, 5)
@@ -388,7 +395,7 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
     source, here = start(extra=REGISTRY, brokers=1), start(extra=REGISTRY)
     theirs, own, scratch = rest.nodes(source.cluster)[1], rest.nodes(here.cluster), Topic(source)
     theirs.register("first-value", rest.record(first="long"))
-    assert Producer(source, V1).start().add_partitions(rest.TOPIC) == [Code.NONE]
+    assert Producer(source, V1).start().add_partitions(rest.TOPIC, scratch.topic) == [Code.NONE] * 2
     _hold_cut(mirror := Mirror(source, here).wait(), scratch)
     lost = theirs.register("price-value", rest.record(price="long"))
     until("the schema", lambda: own[2].error(f"GET /schemas/ids/{lost}") is None)
@@ -407,3 +414,15 @@ def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_
         second.promote("--force")
     first.run("delete", "--yes")
     assert here.operator.json("quota list") == source.operator.json("quota list")
+
+
+def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start: Start) -> None:
+    source, here = start(brokers=1), start(extra={"ottla.state.bytes.max": str(1 << 20)}, brokers=1)
+    (topic := Topic(source)).fill(10)
+    for number in range(30):
+        GroupOffset(topic, f"{number:g<30000}").commit(1)
+    (group := GroupOffset(topic)).commit(7)
+    mirror = Mirror(source, here, topic)
+    mirror.reports("problems", "the largest are not copied")
+    mirror.promote("--force")
+    assert GroupOffset(topic.at(here), group.group).stable() == 7
