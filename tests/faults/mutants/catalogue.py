@@ -61,6 +61,17 @@ MUTANTS = (
     Mutant("MU-47", "the detector demotes a slow broker although the others are as slow"),
     Mutant("MU-48", "a controller that has lost most brokers fences them instead of resigning"),
     Mutant("MU-49", "a stuck leader gives way to a replica outside the ELR"),
+    Mutant("MU-50", "a leader knows no epoch that is only in the bucket"),
+    Mutant("MU-51", "after a quorum recovery, a leader does not look for newer uploads"),
+    Mutant("MU-52", "a mirror goes on at its end without comparing its last batch and epoch"),
+    Mutant("MU-53", "a cut passes over records that the source had compacted, without a comparison"),
+    Mutant("MU-54", "a damaged segment is not uploaded again"),
+    Mutant("MU-55", "a group that was ahead of the copy is not imported again"),
+    Mutant("MU-56", "no partition moves beyond the last whole cut or complete point"),
+    Mutant("MU-57", "the partitions of one transaction are cut at different times"),
+    Mutant("MU-58", "a share group stays beyond the cut of a forced promotion"),
+    Mutant("MU-59", "retention applies at once in a restored cluster"),
+    Mutant("MU-60", "a restored standby has no cut"),
 )
 
 
