@@ -16,9 +16,10 @@ use ottla_broker::{CopyError, Download};
 use ottla_bucket::{Part, Point};
 use ottla_metadata::{Image, PointId, RemoteCommand};
 use ottla_tasks::Backoff;
-use ottla_types::{Offset, PartitionId};
+use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use super::{
+    metadata::SKIPPED_EPOCHS,
     records::{self, Cursor, Sink},
     topic::OpenTransactions,
 };
@@ -151,6 +152,23 @@ async fn report(cx: &Context, partitions: Vec<PartitionId>) -> Result<(), Remote
     .await
 }
 
+/// Returns a leader epoch between those of the point and those after its restore. Controllers from an
+/// older copy of their disks do not know that the restore has ended, so the log must show it.
+fn last_restored_epoch(
+    image: &Image,
+    point: &Point,
+    original: PartitionId,
+    target: PartitionId,
+) -> Option<LeaderEpoch> {
+    if target != original {
+        return image.partition(target)?.inherited().imported_epoch;
+    }
+    let former = point.image.partition(original)?.leader_epoch();
+    Some(LeaderEpoch::saturating(
+        former.get().saturating_add(SKIPPED_EPOCHS),
+    ))
+}
+
 struct Filler<'a> {
     cx: &'a Context,
     targets: Targets,
@@ -178,9 +196,7 @@ impl Filler<'_> {
             let begin = Download::Begin {
                 start: cursor.next,
                 touched: partition.touched,
-                last_epoch: image
-                    .partition(target)
-                    .and_then(|record| record.restoring()?.may_have_ended_after),
+                last_epoch: last_restored_epoch(image, point, partition.id, target),
             };
             if self.send(partition.id, begin).await.is_some() {
                 cursors.insert(partition.id, cursor);

@@ -26,7 +26,7 @@ use crate::context::RemoteError;
 /// At least this many producer ids are skipped: those of a hundred controller failovers.
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 43;
 /// At least this many leader epochs are skipped, which is more than a quorum recovery does.
-const SKIPPED_EPOCHS: i32 = 1_100_000;
+pub(super) const SKIPPED_EPOCHS: i32 = 1_100_000;
 
 /// Chooses a point, unless a restore has `begun`, and returns the metadata to start with.
 ///
