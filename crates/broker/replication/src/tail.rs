@@ -11,6 +11,10 @@ use ottla_types::{LeaderEpoch, Offset, StrayKind};
 
 use crate::lineage::{self, EpochStart};
 
+/// A distance between leader epochs that takes more than elections. Controllers skip at least twice as
+/// many when their metadata has gone back in time (C-16, C-19).
+const EPOCH_JUMP_MIN: i32 = 5_000;
+
 /// The leader's log, as it describes it to a follower that has diverged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderLog {
@@ -29,6 +33,14 @@ pub struct Outage {
     pub ended_in: LeaderEpoch,
     /// The number of replicas that have been in the ISR since, with a log from before it.
     pub witnesses: usize,
+}
+
+impl Outage {
+    /// Returns whether the leader of `epoch` is known to have taken over within a live ISR. That is
+    /// unknown before a jump, because the controllers may have forgotten an earlier outage.
+    fn vouches_for(self, epoch: LeaderEpoch) -> bool {
+        (1..EPOCH_JUMP_MIN).contains(&(self.ended_in.get() - epoch.get()))
+    }
 }
 
 /// What the metadata says about the elections that led to the current leader.
@@ -92,7 +104,7 @@ impl Tail<'_> {
         let next_epoch = leader.and_then(|leader| leader.next_epoch);
         let outage = elections
             .outage
-            .filter(|outage| next_epoch.is_none_or(|next| next >= outage.ended_in));
+            .filter(|outage| !next_epoch.is_some_and(|next| outage.vouches_for(next)));
         if from >= self.log.end || (outage.is_none() && from >= self.high_watermark) {
             return Verdict::Discard;
         }
@@ -228,5 +240,33 @@ mod tests {
             judge(0, elections, leader(4, 6, 4)),
             Verdict::SetAside(PossibleLoss)
         );
+    }
+
+    #[test]
+    fn p33_controllers_that_went_back_in_time_may_have_forgotten_an_outage() {
+        let epoch = LeaderEpoch::new(3);
+        let leader = LeaderLog {
+            last_epoch: epoch,
+            log_end_offset: Offset::saturating(7),
+            next_epoch: epoch,
+        };
+        let kept = Verdict::SetAside(PossibleLoss);
+        for (ended_in, expected) in [(4, Verdict::Discard), (10_002, kept), (1_000_002, kept)] {
+            let outage = Some(Outage {
+                ended_in: LeaderEpoch::saturating(ended_in),
+                witnesses: 1,
+            });
+            assert_eq!(
+                judge(
+                    0,
+                    Elections {
+                        outage,
+                        ..Elections::default()
+                    },
+                    leader
+                ),
+                expected
+            );
+        }
     }
 }
