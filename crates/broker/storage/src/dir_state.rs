@@ -241,11 +241,13 @@ impl DirState {
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
+        self.ensure_online()?;
         self.check_sync("sync", dir, self.files.sync_dir(dir))
     }
 
     /// Removes a file that may be missing.
     pub(crate) fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
+        self.ensure_online()?;
         match self.files.remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => self.check_write("remove", path, result),
