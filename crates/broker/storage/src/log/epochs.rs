@@ -113,7 +113,10 @@ impl LeaderEpochs {
             }
         }
         for offset in offsets {
-            if offset < end && at(offset)? != listed(&self.cache, offset) {
+            if offset < end
+                && at(offset)? != listed(&self.cache, offset)
+                && !log.may_be_shifted(offset)
+            {
                 return Ok(false);
             }
         }

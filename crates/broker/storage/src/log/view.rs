@@ -69,6 +69,14 @@ impl LogView<'_> {
         Ok(None)
     }
 
+    /// Returns whether a lookup of `offset` may find the wrong batch. No checksum covers a base offset,
+    /// and in a compacted log one that is too high shows only as damage at the batch after it.
+    pub(super) fn may_be_shifted(&self, offset: Offset) -> bool {
+        let damage = LogReader::new(Arc::clone(self.shared)).corruption();
+        offset < self.cleaner_marks().touched
+            && damage.is_some_and(|damage| (damage.segment..damage.offset).contains(&offset))
+    }
+
     /// Returns the largest timestamp of segment `at`. Falls back to the file's modification time if
     /// the records have no timestamps or the time index is invalid (S-3).
     pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
