@@ -426,3 +426,33 @@ def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start:
     mirror.reports("problems", "the largest are not copied")
     mirror.promote("--force")
     assert GroupOffset(topic.at(here), group.group).stable() == 7
+
+
+def test_force_moves_back_a_group_whose_offsets_exceed_one_batch(start: Start) -> None:
+    source, here, name = start(brokers=1), start(brokers=1), unique("wide")
+    source.operator.run(f"topic create {name} -p 50")
+    mirror = Mirror(source, here, topic := Topic(source, topic=name)).wait()
+    group = GroupOffset(copy := topic.at(here), "g" * 30_000)
+    for index in range(50):
+        entry = copy.entry(PartitionIndex=index, CommittedOffset=5, CommittedLeaderEpoch=-1)
+        group.call("OffsetCommit", 8, GenerationIdOrMemberEpoch=-1, GroupInstanceId=None, Topics=entry)
+
+    def offsets() -> list[int]:
+        (fetched,) = group.call("OffsetFetch", 7, Topics=None)["Topics"]
+        return [partition["CommittedOffset"] for partition in fetched["Partitions"]]
+
+    assert offsets() == [5] * 50
+    mirror.promote("--force")
+    assert offsets() == [0] * 50
+
+
+def test_force_waits_for_a_transaction_with_an_offset_beyond_the_cut(start: Start) -> None:
+    source, here = start(brokers=1), start(brokers=1)
+    (topic := Topic(source)).fill(10)
+    mirror, group = Mirror(source, here, topic).wait(), GroupOffset(topic.at(here))
+    (producer := Producer(here, V2).start()).send_offset(group, 15)
+    mirror.run("promote", "--force --yes --no-wait")
+    mirror.reports("waiting_for", group.group)
+    producer.commit()
+    mirror.reports("state", "promoted")
+    assert group.stable() == 10

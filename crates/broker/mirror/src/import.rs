@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use ottla_coordinator::{
-    CommitKind, GroupType,
+    CommitKind, CommittedTopic, GroupType, OffsetsRecord,
     share::{SyncItem, SyncShareState},
     transaction::{ImportProducer, TxnError},
 };
@@ -14,7 +14,7 @@ use ottla_coordinator_runtime::groups::{
     DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
 };
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, PartitionId};
+use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
 
 use crate::{
     context::Context,
@@ -29,6 +29,10 @@ const OFFSETS_PER_COMMIT: usize = 200;
 pub(crate) enum ImportError {
     #[error("cannot store a transactional id ({error}): {id}")]
     Producer { id: String, error: TxnError },
+    #[error("cannot move a group back to the cut ({error}), so reset or delete it: {id}")]
+    Rewind { id: String, error: GroupError },
+    #[error("an open transaction would move a group beyond the cut, so end or abort it: {0}")]
+    PendingOffset(String),
     #[error(transparent)]
     Group(GroupError),
 }
@@ -177,10 +181,7 @@ async fn import_offsets(
             continue;
         }
         let commit = MirroredCommit(commit(group_id, topics), CommitKind::Mirrored);
-        let results = cx.groups.call(commit).await?.into_iter();
-        results
-            .flat_map(|topic| topic.partitions)
-            .try_for_each(|(_, result)| result)?;
+        require_committed(cx.groups.call(commit).await?)?;
     }
     Ok(is_whole)
 }
@@ -222,19 +223,59 @@ async fn import_shares(
 
 /// Lowers the offsets beyond the cut, with which a group would skip the records that replace the lost
 /// ones. Members of a group see the truncation themselves (KIP-320).
-pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), GroupError> {
-    let (image, groups) = (cx.broker.image(), cx.groups.list(|_| true).await?);
+///
+/// Each partition has its own write, which is no larger than one that the group has made itself.
+pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), ImportError> {
+    let image = cx.broker.image();
+    check_pending_offsets(cx, mirror).await?;
+    let groups = cx.groups.list(|_| true).await.map_err(ImportError::Group)?;
     let all = Vec::from_iter(groups.iter().map(|group| async {
-        match group.group_type {
-            GroupType::Share => load_shares(cx, mirror, &image, &group.group_id).await,
-            _ => rewind_group(cx, mirror, &image, &group.group_id).await,
+        let id = group.group_id.clone();
+        let result = match group.group_type {
+            GroupType::Share => load_shares(cx, mirror, &image, &id).await,
+            _ => rewind_group(cx, mirror, &image, &id).await,
+        };
+        match result {
+            Err(error) if !may_pass(&error) => Err(ImportError::Rewind { id, error }),
+            result => result.map_err(ImportError::Group),
         }
     }));
-    let mut results = stream::iter(all).buffer_unordered(GROUPS_AT_A_TIME);
-    while let Some(result) = results.next().await {
-        result.err().filter(may_pass).map_or(Ok(()), Err)?;
-    }
-    Ok(())
+    let results = stream::iter(all).buffer_unordered(GROUPS_AT_A_TIME);
+    results.try_collect().await
+}
+
+/// Returns where a partition is cut, if it is a copy of this mirror.
+fn cut_of(image: &Image, mirror: &str, topic: &str, partition: PartitionIndex) -> Option<i64> {
+    let topic_id = *image.topic_ids.get(topic)?;
+    let bounds = image.mirror_bounds(PartitionId {
+        topic_id,
+        partition,
+    })?;
+    (image.mirrored.get(&topic_id)?.mirror == mirror).then_some(bounds.end.get())
+}
+
+/// Fails while a transaction could still commit an offset beyond the cut.
+async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportError> {
+    let (image, mirror) = (cx.broker.image(), mirror.to_owned());
+    let group_beyond = move |record: &OffsetsRecord| {
+        let OffsetsRecord::Offset {
+            group_id,
+            topic,
+            partition,
+            value,
+        } = record
+        else {
+            return None;
+        };
+        let cut = cut_of(&image, &mirror, topic, *partition)?;
+        (value.as_ref()?.offset > cut).then(|| group_id.clone())
+    };
+    let found = cx.groups.scan(move |groups| {
+        let mut pending = groups.committed().open_records();
+        Vec::from_iter(pending.find_map(|(_, record)| group_beyond(record)))
+    });
+    let group = found.await.map_err(ImportError::Group)?.pop();
+    group.map_or(Ok(()), |id| Err(ImportError::PendingOffset(id)))
 }
 
 /// Loads the share partitions that were reset beyond the cut and never read. That gives them a leader
@@ -257,13 +298,12 @@ async fn load_shares(
             SyncItem::Load(image.partition(id)?.leader_epoch(), state.start_offset),
         ))
     }));
-    if !items.is_empty() {
-        cx.groups
-            .call(SyncShareState {
-                group_id: group_id.to_owned(),
-                items,
-            })
-            .await?;
+    let loads = Vec::from_iter(items.into_iter().map(|item| SyncShareState {
+        group_id: group_id.to_owned(),
+        items: vec![item],
+    }));
+    for result in cx.groups.call_all(loads).await {
+        result?;
     }
     Ok(())
 }
@@ -281,24 +321,9 @@ async fn rewind_group(
         require_stable: false,
     };
     for topic in cx.groups.call(fetch).await? {
-        let is_copy = |id: &&_| {
-            image
-                .mirrored
-                .get(*id)
-                .is_some_and(|mirrored| mirrored.mirror == mirror)
-        };
-        let Some(&topic_id) = image.topic_ids.get(&topic.name).filter(is_copy) else {
-            continue;
-        };
         let beyond = topic.partitions.into_iter().filter_map(|fetched| {
             let (partition, own) = (fetched.partition, fetched.committed?);
-            let offset = image
-                .mirror_bounds(PartitionId {
-                    topic_id,
-                    partition,
-                })?
-                .end
-                .get();
+            let offset = cut_of(image, mirror, &topic.name, partition)?;
             let (leader_epoch, metadata) = (None, String::new());
             (own.offset > offset).then_some(CommitPartition {
                 partition,
@@ -307,15 +332,19 @@ async fn rewind_group(
                 metadata,
             })
         });
-        let (name, partitions) = (topic.name, Vec::from_iter(beyond));
-        if !partitions.is_empty() {
-            cx.groups
-                .call(MirroredCommit(
-                    commit(group_id, vec![CommitTopic { name, partitions }]),
-                    CommitKind::Rewind,
-                ))
-                .await?;
+        let commits = Vec::from_iter(beyond.map(|partition| {
+            let (name, partitions) = (topic.name.clone(), vec![partition]);
+            let request = commit(group_id, vec![CommitTopic { name, partitions }]);
+            MirroredCommit(request, CommitKind::Rewind)
+        }));
+        for result in cx.groups.call_all(commits).await {
+            require_committed(result?)?;
         }
     }
     Ok(())
+}
+
+fn require_committed(topics: Vec<CommittedTopic>) -> Result<(), GroupError> {
+    let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+    partitions.try_for_each(|(_, result)| result)
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use ottla_broker::{ControllerError, FetchError};
-use ottla_coordinator::{GroupError, SourceState, StateTopic, transaction::TxnMetadata};
+use ottla_coordinator::{SourceState, StateTopic, transaction::TxnMetadata};
 use ottla_metadata::MirrorState;
 use ottla_records::{BatchHeader, batches};
 use ottla_rpc::convert::PeerFailure;
@@ -130,8 +130,6 @@ pub(crate) enum ServeError {
     Read(#[from] FetchError),
     #[error(transparent)]
     Import(#[from] import::ImportError),
-    #[error(transparent)]
-    Rewind(#[from] GroupError),
     #[error(transparent)]
     Metadata(#[from] ControllerError),
 }
