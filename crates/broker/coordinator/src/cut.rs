@@ -263,6 +263,29 @@ mod tests {
     }
 
     #[test]
+    fn p65_a_transaction_beyond_the_limit_of_dependencies_is_not_split() {
+        let mut ties = Ties {
+            dependency_count: DEPENDENCIES_MAX,
+            ..Ties::default()
+        };
+        ties.add_transaction(&"log", ["debits", "credits"]);
+        let candidate = |reach| Candidate {
+            step: Step::Records,
+            is_compacted: false,
+            reach,
+        };
+        let all = [
+            ("debits", candidate(Reach::Stuck)),
+            ("credits", candidate(Reach::Reached)),
+        ]
+        .into();
+        assert_eq!(
+            ties.plan(&all, Transactions::Known)[&"credits"],
+            Advance::Stay
+        );
+    }
+
+    #[test]
     fn p65_a_partition_holds_up_only_what_depends_on_it() {
         for (lacking, reach, expected) in [
             ("table", Reach::Stuck, "groups table"),

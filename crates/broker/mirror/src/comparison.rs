@@ -81,14 +81,12 @@ impl Comparisons {
                 continue;
             };
             let bounds = round.bounds(id);
-            if own.touched
-                <= if has_had_cut {
-                    bounds.end
-                } else {
-                    bounds.start
-                }
-                || active(Mutant::CompactedCopyTrusted)
-            {
+            let trusted_end = if has_had_cut {
+                bounds.end
+            } else {
+                bounds.start
+            };
+            if own.touched <= trusted_end || active(Mutant::CompactedCopyTrusted) {
                 all.remove(&id);
                 continue;
             }
@@ -119,38 +117,8 @@ impl Comparisons {
                 && all
                     .get(&id)
                     .is_some_and(|known| round.cx.now() > known.needed_at + WAIT_MAX);
-            let limit = match all
-                .get(&id)
-                .filter(|known| own.touched <= known.copied)
-                .map(|known| &known.state)
-            {
-                Some(State::Equal(end)) => Limit::NotBefore(*end),
-                Some(State::Differs(offset)) => {
-                    status.problems.push(format!("{name} has missed a deletion or the end of a transaction, which shows at offset {offset}: {COPY_AGAIN}"));
-                    Limit::Stuck
-                }
-                Some(State::Failed(error @ MirrorError::Refused(_))) => {
-                    status.problems.push(format!(
-                        "{name} cannot be compared with the source: {error}"
-                    ));
-                    Limit::Stuck
-                }
-                _ if is_late => {
-                    status.problems.push(format!("{name} has no recent cut, because its comparison with the source has not ended yet"));
-                    Limit::Stuck
-                }
-                Some(State::Failed(error)) => {
-                    status.waiting_for = Some(format!("another comparison of {name}: {error}"));
-                    Limit::NotBefore(Offset::MAX)
-                }
-                Some(State::Due | State::Suspect(_)) => {
-                    status
-                        .waiting_for
-                        .get_or_insert_with(|| format!("the comparison of {name}"));
-                    Limit::NotBefore(Offset::MAX)
-                }
-                None => Limit::NotBefore(Offset::MAX),
-            };
+            let current = all.get(&id).filter(|known| own.touched <= known.copied);
+            let limit = report(&name, current.map(|known| &known.state), is_late, status);
             round.limits.entry(id).or_insert(limit);
         }
     }
@@ -195,6 +163,40 @@ impl Comparisons {
             known.not_before <= now && !matches!(known.state, State::Equal(_) | State::Differs(_))
         });
         due.min_by_key(|known| known.not_before).cloned()
+    }
+}
+
+/// Adds the state of the comparison of partition `name` to `status`, and returns what it means for the cut.
+fn report(name: &str, state: Option<&State>, is_late: bool, status: &mut MirrorStatus) -> Limit {
+    match state {
+        Some(State::Equal(end)) => Limit::NotBefore(*end),
+        Some(State::Differs(offset)) => {
+            status.problems.push(format!("{name} has missed a deletion or the end of a transaction, which shows at offset {offset}: {COPY_AGAIN}"));
+            Limit::Stuck
+        }
+        Some(State::Failed(error @ MirrorError::Refused(_))) => {
+            status.problems.push(format!(
+                "{name} cannot be compared with the source: {error}"
+            ));
+            Limit::Stuck
+        }
+        _ if is_late => {
+            status.problems.push(format!(
+                "{name} has no recent cut, because its comparison with the source has not ended yet"
+            ));
+            Limit::Stuck
+        }
+        Some(State::Failed(error)) => {
+            status.waiting_for = Some(format!("another comparison of {name}: {error}"));
+            Limit::NotBefore(Offset::MAX)
+        }
+        Some(State::Due | State::Suspect(_)) => {
+            status
+                .waiting_for
+                .get_or_insert_with(|| format!("the comparison of {name}"));
+            Limit::NotBefore(Offset::MAX)
+        }
+        None => Limit::NotBefore(Offset::MAX),
     }
 }
 
@@ -316,4 +318,20 @@ fn next_part(bytes: &mut Bytes) -> Option<Bytes> {
         }
     }
     (length > 0).then(|| bytes.split_to(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p65_a_late_comparison_is_a_problem_and_holds_up_no_other_table() {
+        let mut status = MirrorStatus::default();
+        assert!(
+            report("t-0", Some(&State::Due), false, &mut status) == Limit::NotBefore(Offset::MAX)
+        );
+        assert!(status.problems.is_empty() && status.waiting_for.is_some());
+        assert!(report("t-0", Some(&State::Due), true, &mut status) == Limit::Stuck);
+        assert_eq!(status.problems.len(), 1);
+    }
 }

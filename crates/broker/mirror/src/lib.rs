@@ -20,7 +20,6 @@ mod context;
 mod cut;
 mod groups;
 mod import;
-
 mod member;
 mod messages;
 mod partial_cut;

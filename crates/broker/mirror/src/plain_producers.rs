@@ -72,3 +72,45 @@ impl PlainProducers {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, end_transaction_marker};
+    use ottla_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    fn header(batch: &[u8]) -> BatchHeader {
+        batches(batch).next().unwrap().unwrap().0
+    }
+
+    fn data(builder: BatchBuilder, producer: i64) -> BatchHeader {
+        let mut builder = builder.producer(ProducerId(producer), ProducerEpoch(0), 0);
+        builder.push(0, None, None, &[]);
+        header(&builder.build())
+    }
+
+    fn marker(producer: i64) -> BatchHeader {
+        header(&end_transaction_marker(
+            0,
+            ProducerId(producer),
+            ProducerEpoch(0),
+            true,
+            0,
+        ))
+    }
+
+    #[test]
+    fn p65_a_marker_after_a_plain_batch_of_its_producer_shows_a_compaction() {
+        let mut plain = PlainProducers::default();
+        assert!(!plain.shows_compaction(&data(BatchBuilder::new(0).transactional(), 1)));
+        assert!(plain.is_empty());
+        assert!(!plain.shows_compaction(&data(BatchBuilder::new(0), 2)));
+        assert!(!plain.shows_compaction(&marker(1)));
+        assert!(plain.shows_compaction(&marker(2)));
+        for producer in (3..).take(PRODUCERS_MAX) {
+            plain.shows_compaction(&data(BatchBuilder::new(0), producer));
+        }
+        assert!(plain.shows_compaction(&marker(1)), "too many to remember");
+    }
+}

@@ -115,10 +115,14 @@ async fn check_copy_has_cut(cx: &Context, name: &str, image: &Image) -> Result<(
             .mirror_bounds(own.id)
             .is_some_and(|bounds| own.log_end_offset.max(bounds.start) < bounds.end)
     };
-    progress.values().find(is_short).map_or(Ok(()), |own| {
-let topic = image.topic_name(own.id.topic_id).unwrap_or_default();
-Err(MirrorError::Refused(format!("{topic}-{} has lost records of the cut: resume the mirror, or accept an incomplete copy", own.id.partition)))
-})
+    let Some(own) = progress.values().find(is_short) else {
+        return Ok(());
+    };
+    Err(MirrorError::Refused(format!(
+        "{}-{} has lost records of the cut: resume the mirror, or accept an incomplete copy",
+        image.topic_name(own.id.topic_id).unwrap_or_default(),
+        own.id.partition
+    )))
 }
 
 async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), MirrorError> {
