@@ -197,7 +197,10 @@ def test_a_stray_is_not_imported_without_its_history_by_mistake(rig: Rig) -> Non
     assert topic.keys() == written[first:]
 
 
-def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(rig: Rig, proxy: StoreProxy) -> None:
+@pytest.mark.parametrize("deleted", [0, 20])
+def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(
+    rig: Rig, proxy: StoreProxy, deleted: int
+) -> None:
     site = rig.start(BACKUP, brokers=1)
     written = (topic := Topic(site)).fill(10)
     rig.next_point()
@@ -212,9 +215,10 @@ def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(rig: Rig,
     cluster.start()
     topic = topic.at(site := Site(cluster))
     written += topic.fill(10, "new")
+    topic.delete_records(deleted)
     cluster.stop(1)
     shutil.rmtree(metadata)
     copy.rename(metadata)
     recover(site.operator, 1, "--execute")
     cluster.start()
-    assert topic.keys() == written
+    assert (topic.keys(), topic.offset()) == (written[deleted:], 20)

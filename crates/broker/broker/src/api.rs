@@ -357,7 +357,10 @@ pub enum Download {
     Begin {
         start: Offset,
         touched: Offset,
-        /// A log with a later leader epoch stays, with the error [`CopyError::AlreadyRestored`].
+        /// Where the download will end.
+        end: Offset,
+        /// A log with a later leader epoch stays, with the error [`CopyError::AlreadyRestored`]. So does
+        /// one that has reached `end` and has deleted records, which may leave it without any epoch.
         last_epoch: Option<LeaderEpoch>,
     },
     Append(Bytes),

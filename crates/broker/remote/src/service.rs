@@ -6,7 +6,6 @@ use ottla_broker::BrokerHandle;
 use ottla_bucket::Bucket;
 use ottla_budget::Usage;
 use ottla_config::ServerConfig;
-
 use ottla_metadata::RemoteLog;
 use ottla_rpc::peer::{BackupCall, BackupReply};
 use ottla_tasks::Task;

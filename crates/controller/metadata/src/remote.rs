@@ -73,8 +73,8 @@ pub struct RestoreSource {
     pub point: PointId,
     /// The topic in the point.
     pub topic_id: TopicId,
-    /// Set by a quorum recovery, whose survivor may have missed the end of the restore. A log with a
-    /// later leader epoch has been in service since.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub may_have_ended_after: Option<LeaderEpoch>,
+    /// Whether the metadata went back in time, so that a replica may have been in service since the
+    /// restore. The longest log then leads, instead of the first that is downloaded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_ended: bool,
 }

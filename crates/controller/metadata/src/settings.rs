@@ -57,6 +57,7 @@ impl Image {
                 .or_else(default)
         };
         TopicRules {
+            level: self.level(),
             min_insync_replicas: value(MIN_INSYNC_REPLICAS).and_then(parse_min_isr),
             unclean_leader_election: value(UNCLEAN_LEADER_ELECTION_ENABLE)
                 .map_or_else(|| self.files_allow_unclean_elections(), is_true)

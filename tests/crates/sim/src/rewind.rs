@@ -191,14 +191,21 @@ impl World {
         let is_up = self.nodes.iter().all(|node| !node.starting)
             && image.live_brokers().count() == image.brokers.len();
         let mix = &self.params.mix;
-        // A recovered quorum trusts no log that was absent since (P-37).
-        if is_up
-            && (mix.loses_records()
-                || mix.has(FaultKind::Unmount) && mix.has(FaultKind::RecoverQuorum))
-        {
-            self.losses
-                .may_need_operator
-                .extend(image.partitions().map(|(id, _)| id));
+        // A recovered quorum waits for every directory that its survivor saw in use (P-37). One that
+        // stood in for an unmounted disk never returns.
+        let was_recovered = mix.has(FaultKind::RecoverQuorum);
+        let all = mix.loses_records() || (was_recovered && mix.has(FaultKind::Unmount));
+        // Nor can it tell a broker's first start in a restored cluster from one on a wrong disk.
+        let is_on_new_disks = |record: &PartitionRecord| {
+            was_recovered
+                && image.restored.is_some()
+                && record.refilling().len() == record.replicas().len()
+        };
+        if is_up {
+            let waiting = image
+                .partitions()
+                .filter(|(_, record)| all || is_on_new_disks(record));
+            self.losses.may_need_operator = waiting.map(|(id, _)| id).collect();
             self.elect_as_operator();
         }
     }

@@ -366,12 +366,14 @@ impl Partition {
             Download::Begin {
                 start,
                 touched,
+                end,
                 last_epoch,
             } => {
                 self.check_may_restore()?;
-                if last_epoch.is_some()
-                    && self.log.get().and_then(|log| log.latest_epoch()) > last_epoch
-                {
+                if self.log.get().is_some_and(|log| {
+                    (last_epoch.is_some() && log.latest_epoch() > last_epoch)
+                        || (log.log_start_offset() > start && log.log_end_offset() >= end)
+                }) {
                     return Err(CopyError::AlreadyRestored);
                 }
                 self.restart_at(env, now, start);

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use ottla_broker::{LedLog, ReplicaRole};
 use ottla_coordinator::cut::Step;
 use ottla_coordinator_runtime::transactions::TRANSACTIONS_TOPIC;
-
 use ottla_storage::LogReader;
 use ottla_types::{MonotonicMs, PartitionId};
 

@@ -56,7 +56,8 @@ pub(crate) async fn run(cx: &Context) {
             cx.sleep_ms(RETRY_MS / 4).await;
             continue;
         }
-        let result = restore(cx, &image, point, targets, &mut filled).await;
+        let result = restore(cx, &image, point, targets.clone(), &mut filled).await;
+        let result = result.and_then(|()| require_accepted(&cx.broker.image(), &targets));
         if result.is_err() {
             cx.broker.clock().sleep(backoff.next_delay()).await;
         }
@@ -138,6 +139,22 @@ async fn restore(
     result.and(report(cx, targets.into_values().collect()).await)
 }
 
+/// Fails if the controller has ignored the report of one of these partitions.
+fn require_accepted(image: &Image, targets: &Targets) -> Result<(), RemoteError> {
+    let is_restoring = |id: &&PartitionId| {
+        image
+            .partition(**id)
+            .is_some_and(|record| record.restoring().is_some())
+    };
+    targets.values().find(is_restoring).map_or(Ok(()), |id| {
+        Err(RemoteError::Refused(format!(
+            "{}-{} waits for another replica, because its disk here has failed or was replaced",
+            image.topic_name(id.topic_id).unwrap_or_default(),
+            id.partition
+        )))
+    })
+}
+
 async fn report(cx: &Context, partitions: Vec<PartitionId>) -> Result<(), RemoteError> {
     if partitions.is_empty() {
         return Ok(());
@@ -196,6 +213,7 @@ impl Filler<'_> {
             let begin = Download::Begin {
                 start: cursor.next,
                 touched: partition.touched,
+                end: partition.end,
                 last_epoch: last_restored_epoch(image, point, partition.id, target),
             };
             if self.send(partition.id, begin).await.is_some() {

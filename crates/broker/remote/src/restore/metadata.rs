@@ -308,7 +308,7 @@ fn partition(
     let source = RestoreSource {
         point: restored.point,
         topic_id: id.topic_id,
-        may_have_ended_after: None,
+        may_have_ended: false,
     };
     former.restored(replicas, LeaderEpoch::saturating(leader_epoch), source)
 }

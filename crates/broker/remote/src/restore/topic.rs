@@ -80,7 +80,7 @@ pub(crate) async fn begin(
         source: RestoreSource {
             point: id,
             topic_id: topic.topic_id,
-            may_have_ended_after: None,
+            may_have_ended: false,
         },
         last_epoch: topic
             .partitions

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use ottla_mutants::in_order;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use super::PartitionRecord;
 use crate::{BrokerFlag, BrokerRecord, DiskFault};
@@ -23,6 +23,8 @@ pub(crate) struct TopicRules {
     pub(crate) min_insync_replicas: Option<usize>,
     /// Whether an out-of-sync replica may be elected if no in-sync one is available.
     pub(crate) unclean_leader_election: bool,
+    /// The cluster's level of `ottla.version`.
+    pub(crate) level: Level,
 }
 
 impl TopicRules {

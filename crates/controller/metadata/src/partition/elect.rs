@@ -8,7 +8,7 @@
 mod lengths;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use self::lengths::{complete_logs, longest_first, longest_logs};
 use super::PartitionRecord;
@@ -69,7 +69,18 @@ impl PartitionRecord {
 
 /// Elects a leader for a leaderless partition, uncleanly if its topic allows that.
 pub(super) fn elect(record: &mut PartitionRecord, cx: Context<'_>) {
-    elect_with(record, cx, cx.rules.unclean_leader_election);
+    let unclean = cx.rules.unclean_leader_election && !awaits_report(record, cx);
+    elect_with(record, cx, unclean);
+}
+
+/// Returns whether a running replica has yet to report its log after a quorum recovery.
+fn awaits_report(record: &PartitionRecord, cx: Context<'_>) -> bool {
+    let is_due = |id: &BrokerId| {
+        cx.electable.brokers.contains(id)
+            && !record.is_offline_on(*id)
+            && !(record.reported_logs().iter()).any(|log| log.broker_id == *id)
+    };
+    cx.rules.level >= Level::V2 && record.awaits_all_logs() && record.replicas().iter().any(is_due)
 }
 
 /// Elects a leader for a leaderless partition, if any replica qualifies.

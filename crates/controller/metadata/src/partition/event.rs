@@ -100,7 +100,7 @@ impl PartitionRecord {
                 reassignment::complete(&mut next, cx);
             }
             Event::QuorumRecovered(level) => restart::on_quorum_recovery(&mut next, level),
-            Event::LeaderEpochRaised(_) => {}
+            Event::LeaderEpochRaised(_) => restart::doubt_restore(&mut next),
             Event::Committing { replaces, level } => {
                 if comparison::is_enabled(level) {
                     comparison::track(replaces, &mut next);

@@ -13,7 +13,7 @@ use super::leadership::Leadership;
 use super::membership::{replace_isr, restrict};
 use super::reassignment::forget_finished_move;
 use super::replicas::Replica;
-use super::restart::on_quorum_recovery;
+use super::restart::end_doubted_restore;
 use super::{PartitionRecord, Placement};
 use crate::{MissedMarker, Promotion, RestoreSource};
 
@@ -87,6 +87,11 @@ pub(crate) struct Undelete<'a> {
 }
 
 impl PartitionRecord {
+    /// Returns whether the partition is being restored, according to metadata that went back in time.
+    pub(super) fn restore_may_have_ended(&self) -> bool {
+        self.restoring().is_some_and(|source| source.may_have_ended)
+    }
+
     /// Returns the first state of this partition in a cluster that is restored from a backup.
     #[must_use]
     pub fn restored(
@@ -147,14 +152,14 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
             inherited.imported_epoch = Some(last_epoch);
         }
         InheritEvent::Downloaded(broker_id) => {
-            let may_have_ended = record.restoring()?.may_have_ended_after.is_some();
+            let may_have_ended = record.restoring()?.may_have_ended;
             if !record.replicas().contains(&broker_id) || record.is_offline_on(broker_id) {
                 return None;
             }
-            lead_alone(record, broker_id, 1);
             if may_have_ended {
-                // Another replica may have records from after the restore (P-37).
-                on_quorum_recovery(record, Level::V2);
+                end_doubted_restore(record, broker_id)?;
+            } else {
+                lead_alone(record, broker_id, 1);
             }
         }
         InheritEvent::MarkerMissed(marker) => {

@@ -120,22 +120,27 @@ pub(super) fn on_report(
 pub(crate) struct DirectoryChange {
     /// Directories that the controllers have never known. An operator may have moved logs there.
     added: Vec<Uuid>,
+    /// Unknown directories that were in use before the previous registration, and are no older than
+    /// the known ones. They are outdated, unless a recovered quorum has missed their addition.
+    unrecorded: Vec<Uuid>,
     has_absent: bool,
-    /// Whether a directory is back after an absence, or is an older copy.
-    pub(crate) has_outdated: bool,
+    /// Whether a known directory is back after an absence, or is an older copy.
+    has_outdated: bool,
 }
 
 impl DirectoryChange {
     pub(crate) fn between(former: &BrokerRecord, registration: &Registration) -> DirectoryChange {
-        let (mut added, mut has_outdated) = (Vec::new(), false);
+        let (mut added, mut unrecorded, mut has_outdated) = (Vec::new(), Vec::new(), false);
         for (id, recorded) in registration.directories() {
             if former.directory_ids.contains(&id) {
                 has_outdated |= recorded < former.directory_epoch.recorded
                     && !active(Mutant::OutdatedDiskTrusted);
-            } else if recorded.is_none_or(|epoch| epoch > former.epoch)
-                && !former.former_directory_ids.contains(&id)
-            {
+            } else if former.former_directory_ids.contains(&id) {
+                has_outdated = true;
+            } else if recorded.is_none_or(|epoch| epoch > former.epoch) {
                 added.push(id);
+            } else if recorded >= former.directory_epoch.recorded {
+                unrecorded.push(id);
             } else {
                 has_outdated = true;
             }
@@ -143,9 +148,15 @@ impl DirectoryChange {
         let is_present = |id| registration.directory_ids.contains(id);
         DirectoryChange {
             added,
+            unrecorded,
             has_absent: !former.directory_ids.iter().all(is_present),
             has_outdated,
         }
+    }
+
+    /// Returns whether a directory may hold an outdated log of this partition.
+    pub(super) fn may_be_outdated(&self, record: &PartitionRecord) -> bool {
+        self.has_outdated || !(self.unrecorded.is_empty() || elects_by_length(record))
     }
 
     /// Takes a replica offline if its log may be absent or outdated.
@@ -157,10 +168,11 @@ impl DirectoryChange {
     ) {
         let (broker_id, recorded) = (former.broker_id, former.directory_epoch.recorded);
         let is_marked = record.is_offline_on(broker_id);
-        if !(self.has_absent || self.has_outdated || is_marked) {
+        if !(self.has_absent || self.may_be_outdated(record) || is_marked) {
             return;
         }
-        let added = self.added.iter().copied();
+        let missed = self.unrecorded.iter().filter(|_| elects_by_length(record));
+        let added = self.added.iter().chain(missed).copied();
         let returned = (record.absent_logs().iter()).find(|log| log.is_back(registration));
         let fault = match (record.disk_fault(broker_id), returned) {
             // The partition has had no leader since, so the directories used meanwhile got nothing.
@@ -199,6 +211,12 @@ impl DirectoryChange {
         };
         record.replicas.set_disk_fault(broker_id, Some(fault));
     }
+}
+
+/// Returns whether the partition has had no leader since the metadata went back in time, and will
+/// elect the longest of all its logs (P-37).
+fn elects_by_length(record: &PartitionRecord) -> bool {
+    record.awaits_all_logs() || record.restore_may_have_ended()
 }
 
 /// Updates a replica's mark for a new registration: the broker reports a full disk again, and an

@@ -83,6 +83,17 @@ pub(super) fn on_restart(
     {
         absent::remember(record, former);
     }
+    if record.restore_may_have_ended() {
+        // The metadata may be from before the broker's first start.
+        let is_other_disk = match restart.former {
+            Some(former) if !former.directory_ids.is_empty() => is_replaced,
+            Some(_) | None => registration.directory_epoch.recorded.is_none(),
+        };
+        if is_other_disk || log.is_damaged {
+            record.replicas.set_standing(broker_id, Standing::Refilling);
+        }
+        return;
+    }
     if record.awaits_all_logs() {
         // The replica stays a candidate: its report will show what it has.
         if is_replaced {
@@ -126,7 +137,8 @@ pub(super) fn on_restart_while_retained(
         absent::remember(record, former);
     }
     let lost_records = log.has_lost_records(registration);
-    let has_outdated = (restart.change.as_ref()).is_some_and(|change| change.has_outdated);
+    let has_outdated =
+        (restart.change.as_ref()).is_some_and(|change| change.may_be_outdated(record));
     if lost_records || has_outdated || restart.data != DataState::Clean {
         record.replicas.update(broker_id, Replica::demote);
         lose_recovered_replica(record, broker_id);
@@ -138,11 +150,7 @@ pub(super) fn on_restart_while_retained(
 /// Trusts no ISR after a quorum recovery: the partition waits for the log ends of all its replicas
 /// (P-37).
 pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
-    if let Leadership::Restoring(source) = &mut record.leadership {
-        source
-            .may_have_ended_after
-            .get_or_insert(record.leader_epoch);
-    }
+    doubt_restore(record);
     let members = [record.isr().to_vec(), record.elr().to_vec()].concat();
     record.replicas.update_known(Replica::demote);
     record.leadership.vacate();
@@ -164,6 +172,32 @@ pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
             record.replicas.set_last_known(&[first]);
         }
     }
+}
+
+/// Notes that the metadata went back in time, and may have missed the end of a restore.
+pub(super) fn doubt_restore(record: &mut PartitionRecord) {
+    if let Leadership::Restoring(source) = &mut record.leadership
+        && !std::mem::replace(&mut source.may_have_ended, true)
+    {
+        // From now on, a refilling replica is one that may have lost newer records than the point's.
+        record.replicas.update_known(Replica::end_refill);
+    }
+}
+
+/// Ends a restore that may have ended before, now that `broker_id` has the point. The longest log will
+/// lead, or an operator must elect if every replica has lost its log (P-37). Returns `None` while a
+/// replica that has kept its log can still report.
+pub(super) fn end_doubted_restore(record: &mut PartitionRecord, broker_id: BrokerId) -> Option<()> {
+    let lost = record.refilling().to_vec();
+    if lost.contains(&broker_id) && lost.len() < record.replicas().len() {
+        return None;
+    }
+    record.leadership = Leadership::Vacant(Box::default());
+    if !lost.contains(&broker_id) {
+        (record.leadership).update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
+        record.replicas.set_all_last_known();
+    }
+    Some(())
 }
 
 /// Notes that a replica lost its log after a quorum recovery. Once that is true of every replica

@@ -20,6 +20,7 @@ fn set(ids: &[i32]) -> Electable {
 
 fn min_isr_2(electable: &Electable) -> Context<'_> {
     let rules = TopicRules {
+        level: ottla_types::Level::V2,
         min_insync_replicas: Some(2),
         unclean_leader_election: false,
     };

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
+use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, WallClockMs};
 
 use super::balancer::finalize;
 use super::world::{World, new_topic, part, topic_id};
@@ -60,8 +60,8 @@ fn the_bucket_changes_only_while_it_has_no_segments() {
     assert_eq!(rebuilt, world.folded);
 }
 
-#[test]
-fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
+/// Returns three brokers that are to download the only partition of topic 2.
+fn restoring() -> World {
     let mut world = World::with_brokers(3);
     finalize(&mut world);
     let point = PointId {
@@ -78,19 +78,70 @@ fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
         source: RestoreSource {
             point,
             topic_id: topic_id(1),
-            may_have_ended_after: None,
+            may_have_ended: false,
         },
         last_epoch: LeaderEpoch::saturating(7),
     };
     assert!(accepts(&mut world, restore));
+    world
+}
+
+fn downloaded(broker: i32, broker_epoch: BrokerEpoch) -> RemoteCommand {
+    RemoteCommand::Downloaded {
+        broker_id: BrokerId(broker),
+        broker_epoch,
+        partitions: vec![part(2, 0)],
+    }
+}
+
+#[test]
+fn p37_controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
+    let (mut world, id) = (restoring(), part(2, 0));
+    // Not even that elects the first to report, which may have half of the point.
+    world.set_topic_config("t2", "unclean.leader.election.enable", "true");
+    world.fence(1);
+    let mut registration = world.registration(1);
+    registration.directory_epoch.recorded = Some(BrokerEpoch::saturating(1_000));
+    let broker_epoch = world.register(registration);
+    world.unfence(1);
+    assert!(accepts(&mut world, downloaded(1, broker_epoch)));
+    for (broker, epoch, end) in [(1, 7, 50), (2, 9, 60), (3, 9, 55)] {
+        assert_eq!(world.record(id).leader(), None);
+        super::quorum::report(&mut world, broker, id, Some(epoch), end);
+    }
+    assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
+}
+
+#[test]
+fn p37_a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore() {
+    for emptied in [&[1][..], &[1, 2, 3]] {
+        let (mut world, id) = (restoring(), part(2, 0));
+        super::quorum::recover(&mut world, 1);
+        for broker in 1..=3 {
+            let mut registration = world.registration(broker);
+            if emptied.contains(&broker) {
+                registration.directory_ids = vec![uuid::Uuid::max()];
+            }
+            world.register(registration);
+            world.unfence(broker);
+        }
+        for broker in 1..=2 {
+            let report = downloaded(broker, world.epoch(broker));
+            assert!(accepts(&mut world, report));
+        }
+        (1..=3).for_each(|broker| super::quorum::report(&mut world, broker, id, Some(7), 50));
+        assert_eq!(world.record(id).leader().is_some(), emptied.len() < 3);
+        world.elect(crate::ElectionKind::Unclean, None);
+        assert!(world.record(id).leader().is_some());
+    }
+}
+
+#[test]
+fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
+    let mut world = restoring();
     let (id, stale) = (part(2, 0), world.epoch(2));
     world.restart_unclean(2);
     assert_eq!(world.record(id).leader(), None);
-    let downloaded = |broker, broker_epoch| RemoteCommand::Downloaded {
-        broker_id: BrokerId(broker),
-        broker_epoch,
-        partitions: vec![id],
-    };
     assert!(!accepts(&mut world, downloaded(2, stale)));
     for broker in [3, 1] {
         let report = downloaded(broker, world.epoch(broker));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_types::{BrokerEpoch, BrokerId, Level, PartitionId};
 use uuid::Uuid;
 
+use super::quorum::{recover, report};
 use super::world::{World, ids};
 use crate::ReplicaCondition::{self, Failed, Found, Full, Lost, Writable};
 use crate::{
@@ -116,6 +117,32 @@ fn adding_or_reordering_directories_takes_nothing_offline() {
         assert_eq!(rig.leaders()[1], Some(1));
         assert!(rig.world.record(rig.shared).disk_faults().next().is_none());
     }
+}
+
+#[test]
+fn p37_a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it() {
+    for is_late in [false, true] {
+        let mut rig = Rig::new();
+        let survivor = rig.world.clone();
+        rig.start(&[A, B, C]);
+        rig.world = survivor;
+        recover(&mut rig.world, 1);
+        rig.start(if is_late { &[A, B] } else { &[A, B, C] });
+        assert!(!rig.world.record(rig.only).is_offline_on(ONE));
+        report(&mut rig.world, 1, rig.only, Some(0), 50);
+        assert_eq!(rig.leaders(), [None, Some(1)]);
+        rig.start(&[C]);
+        assert_eq!(rig.report(Found(C), rig.only), is_late);
+    }
+}
+
+#[test]
+fn p61_a_forgotten_old_disk_does_not_stand_in_for_an_absent_one_after_a_recovery() {
+    let mut rig = Rig::new();
+    rig.recorded.insert(C, BrokerEpoch::saturating(1));
+    recover(&mut rig.world, 1);
+    rig.start(&[A, C]);
+    assert!(rig.report(Found(C), rig.only));
 }
 
 #[test]

@@ -7,7 +7,6 @@ use ottla_gateway::{
 };
 use ottla_metadata::{CommandError, Image};
 use ottla_remote::RestoredTopic;
-
 use ottla_types::{Level, WallClockMs};
 use ottla_wire::{
     ErrorCode,
