@@ -4,7 +4,7 @@ use std::{
     path::Path,
     sync::{
         Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -98,11 +98,7 @@ pub(crate) fn hunt(search: &Search) -> bool {
             bar.set_message(format!("{} seeds, {failed} fail", totals.seeds));
         }
     };
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
-        }
-    });
+    on_all_cores(work);
     bar.finish_and_clear();
     let Ok(totals) = totals.into_inner() else {
         return false;
@@ -116,6 +112,14 @@ pub(crate) fn hunt(search: &Search) -> bool {
         return false;
     }
     passed
+}
+
+fn on_all_cores(work: impl Fn() + Copy + Send) {
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
 }
 
 fn report(totals: &Totals, took: Duration, demand_coverage: bool) -> bool {
@@ -151,8 +155,7 @@ pub(crate) fn known(file: &Path) -> bool {
             return false;
         }
     };
-    let mut passed = true;
-    let mut count = 0;
+    let mut seeds = Vec::new();
     for line in text.lines() {
         let seed = line.split('#').next().unwrap_or_default().trim();
         if seed.is_empty() {
@@ -162,12 +165,18 @@ pub(crate) fn known(file: &Path) -> bool {
             eprintln!("invalid seed: {line}");
             return false;
         };
-        count += 1;
-        if let Some(violation) = run(seed, false).failed() {
-            println!("seed {seed} VIOLATES {violation}");
-            passed = false;
-        }
+        seeds.push(seed);
     }
+    let (next, passed) = (AtomicUsize::new(0), AtomicBool::new(true));
+    on_all_cores(|| {
+        while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Some(violation) = run(seed, false).failed() {
+                println!("seed {seed} VIOLATES {violation}");
+                passed.store(false, Ordering::Relaxed);
+            }
+        }
+    });
+    let (count, passed) = (seeds.len(), passed.into_inner());
     println!("{count} known seeds");
     passed
 }

@@ -178,13 +178,24 @@ async fn fetch(
         isolation: Isolation::ReadUncommitted,
         reader: Reader::Consumer { rack: None },
     };
-    let results = positions.iter().zip(broker.fetch(request).await).map(|(position, response)| match response.result {
-_ if matches!(link, SourceLink::Denies(topic) if *topic == *position.partition.topic) => Err(ErrorCode::TopicAuthorizationFailed),
-Ok(fetched) => Ok(FetchedLog { high_watermark: fetched.high_watermark.get(), diverges_at: fetched.diverging.map(|(_, end)| end.get()), batches: bytes_of(fetched.records).ok_or(ErrorCode::KafkaStorageError)? }),
-Err(FetchError::OffsetOutOfRange { .. }) => Err(ErrorCode::OffsetOutOfRange),
-Err(FetchError::NotServed(_)) => Err(ErrorCode::NotLeaderOrFollower),
-Err(FetchError::Storage | FetchError::Lost | FetchError::ShuttingDown) => Err(ErrorCode::KafkaStorageError),
-});
+    let responses = positions.iter().zip(broker.fetch(request).await);
+    let results = responses.map(|(position, response)| {
+        if matches!(link, SourceLink::Denies(topic) if *topic == *position.partition.topic) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        let fetched = response.result.map_err(|error| match error {
+            FetchError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            FetchError::NotServed(_) => ErrorCode::NotLeaderOrFollower,
+            FetchError::Storage | FetchError::Lost | FetchError::ShuttingDown => {
+                ErrorCode::KafkaStorageError
+            }
+        })?;
+        Ok(FetchedLog {
+            high_watermark: fetched.high_watermark.get(),
+            diverges_at: fetched.diverging.map(|(_, end)| end.get()),
+            batches: bytes_of(fetched.records).ok_or(ErrorCode::KafkaStorageError)?,
+        })
+    });
     Some(results.collect())
 }
 
