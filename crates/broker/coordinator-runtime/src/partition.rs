@@ -26,8 +26,8 @@ use self::{responses::Responses, state::ReplayedState, writes::Writes};
 
 /// Delay before a failed log read is retried.
 const READ_BACKOFF_MS: u64 = 100;
-/// Delay before a timer asks again for a leadership confirmation that failed.
-const CONFIRM_BACKOFF_MS: u64 = 200;
+/// The least time between two leadership confirmations for timers, whose periods clients choose.
+const CONFIRM_INTERVAL_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -57,7 +57,7 @@ pub(crate) struct Partition<S: StateMachine> {
     reading_checkpoint: bool,
     /// The earliest time for the next log read, after a failed one.
     read_after: MonotonicMs,
-    /// The earliest time at which a timer starts a leadership confirmation, after a failed one.
+    /// The earliest time at which a timer starts another leadership confirmation.
     confirm_after: MonotonicMs,
     /// Whether the partition had an input in this step and so may have effects to perform.
     dirty: bool,
@@ -183,7 +183,10 @@ impl<S: StateMachine> Partition<S> {
             Some(deadline) if self.may_fire(deadline) => {
                 self.if_active(|machine| machine.on_time(env.context()));
             }
-            Some(_) => self.confirm_leadership(env),
+            Some(_) => {
+                self.confirm_after = env.now.monotonic.plus_ms(CONFIRM_INTERVAL_MS);
+                self.confirm_leadership(env);
+            }
             None => {}
         }
     }
@@ -270,10 +273,7 @@ impl<S: StateMachine> Partition<S> {
         self.dirty = true;
     }
 
-    pub(crate) fn on_confirmed(&mut self, now: MonotonicMs, ticket: Ticket, leads: bool) {
-        if !leads {
-            self.confirm_after = now.plus_ms(CONFIRM_BACKOFF_MS);
-        }
+    pub(crate) fn on_confirmed(&mut self, ticket: Ticket, leads: bool) {
         self.responses.finish_confirmation(ticket, leads);
         self.dirty = true;
     }

@@ -205,7 +205,7 @@ impl<S: StateMachine> Runtime<S> {
             }
             Event::Confirmed(ticket, leads) => {
                 if let Some(partition) = self.partitions.get_mut(&ticket.partition) {
-                    partition.on_confirmed(env.now.monotonic, ticket, leads);
+                    partition.on_confirmed(ticket, leads);
                 }
             }
             Event::Completed(ticket, completion) => {
