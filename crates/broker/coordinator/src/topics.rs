@@ -24,6 +24,10 @@ pub trait Topics {
     fn cut_between(&self, _id: PartitionId, _earlier: LeaderEpoch, _later: LeaderEpoch) -> LogCut {
         LogCut::None
     }
+    /// Returns the offset to which the forced promotion of a mirror is about to cut a partition.
+    fn pending_cut(&self, _name: &str, _partition: PartitionIndex) -> Option<Offset> {
+        None
+    }
     /// Returns the partition's previous topic id if its log was imported from a stray directory.
     fn former_topic_id(&self, _name: &str, _partition: PartitionIndex) -> Option<TopicId> {
         None

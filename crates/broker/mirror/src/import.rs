@@ -13,8 +13,8 @@ use ottla_coordinator_runtime::groups::{
     AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
     DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
 };
-use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex};
+use ottla_metadata::{Image, MirrorState, PromotionMode};
+use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
 
 use crate::{
     context::Context,
@@ -31,8 +31,10 @@ pub(crate) enum ImportError {
     Producer { id: String, error: TxnError },
     #[error("cannot move a group back to the cut ({error}), so reset or delete it: {id}")]
     Rewind { id: String, error: GroupError },
-    #[error("an open transaction would move a group beyond the cut, so end or abort it: {0}")]
-    PendingOffset(String),
+    #[error(
+        "the open transaction of producer {producer} would move a group beyond the cut, so end or abort it: {id}"
+    )]
+    PendingOffset { producer: ProducerId, id: String },
     #[error(transparent)]
     Group(GroupError),
 }
@@ -227,7 +229,14 @@ async fn import_shares(
 /// Each partition has its own write, which is no larger than one that the group has made itself.
 pub(crate) async fn rewind(cx: &Context, mirror: &str) -> Result<(), ImportError> {
     let image = cx.broker.image();
-    check_pending_offsets(cx, mirror).await?;
+    let forced = MirrorState::Promoting(PromotionMode::Forced);
+    if image
+        .mirrors
+        .get(mirror)
+        .is_some_and(|own| own.state == forced)
+    {
+        check_pending_offsets(cx, mirror).await?;
+    }
     let groups = cx.groups.list(|_| true).await.map_err(ImportError::Group)?;
     let all = Vec::from_iter(groups.iter().map(|group| async {
         let id = group.group_id.clone();
@@ -254,7 +263,8 @@ fn cut_of(image: &Image, mirror: &str, topic: &str, partition: PartitionIndex) -
     (image.mirrored.get(&topic_id)?.mirror == mirror).then_some(bounds.end.get())
 }
 
-/// Fails while a transaction could still commit an offset beyond the cut.
+/// Fails while a transaction could still commit an offset beyond the cut. The coordinators accept no
+/// more of those, so that ends with the transaction's timeout.
 async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportError> {
     let (image, mirror) = (cx.broker.image(), mirror.to_owned());
     let group_beyond = move |record: &OffsetsRecord| {
@@ -272,10 +282,14 @@ async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportE
     };
     let found = cx.groups.scan(move |groups| {
         let mut pending = groups.committed().open_records();
-        Vec::from_iter(pending.find_map(|(_, record)| group_beyond(record)))
+        Vec::from_iter(
+            pending.find_map(|(producer, record)| Some((producer, group_beyond(record)?))),
+        )
     });
     let group = found.await.map_err(ImportError::Group)?.pop();
-    group.map_or(Ok(()), |id| Err(ImportError::PendingOffset(id)))
+    group.map_or(Ok(()), |(producer, id)| {
+        Err(ImportError::PendingOffset { producer, id })
+    })
 }
 
 /// Loads the share partitions that were reset beyond the cut and never read. That gives them a leader

@@ -85,7 +85,7 @@ mod tests {
     }
 
     fn data(builder: BatchBuilder, producer: i64) -> BatchHeader {
-        let mut builder = builder.producer(ProducerId(producer), ProducerEpoch(0), 0);
+        let mut builder = builder.producer(ProducerId(producer), ProducerEpoch::saturating(0), 0);
         builder.push(0, None, None, &[]);
         header(&builder.build())
     }
@@ -94,7 +94,7 @@ mod tests {
         header(&end_transaction_marker(
             0,
             ProducerId(producer),
-            ProducerEpoch(0),
+            ProducerEpoch::saturating(0),
             true,
             0,
         ))

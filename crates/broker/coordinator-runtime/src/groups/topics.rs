@@ -1,8 +1,8 @@
 //! Resolves the group coordinator's topic lookups against the metadata image.
 
 use ottla_coordinator::{LogCut, Topics};
-use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex, TopicId};
+use ottla_metadata::{Image, MirrorState, PromotionMode};
+use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 
 pub(super) struct ImageTopics<'a>(pub(super) &'a Image);
 
@@ -33,6 +33,17 @@ impl Topics for ImageTopics<'_> {
             }
             Some(_) | None => LogCut::None,
         }
+    }
+
+    fn pending_cut(&self, name: &str, partition: PartitionIndex) -> Option<Offset> {
+        let image = Some(self.0).filter(|image| !image.mirrored.is_empty())?;
+        let topic_id = *image.topic_ids.get(name)?;
+        let mirror = image.mirrors.get(&image.mirrored.get(&topic_id)?.mirror)?;
+        let bounds = image.mirror_bounds(PartitionId {
+            topic_id,
+            partition,
+        })?;
+        (mirror.state == MirrorState::Promoting(PromotionMode::Forced)).then_some(bounds.end)
     }
 
     fn former_topic_id(&self, name: &str, partition: PartitionIndex) -> Option<TopicId> {

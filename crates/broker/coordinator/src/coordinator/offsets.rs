@@ -186,6 +186,13 @@ impl Coordinator {
         {
             return Err(GroupError::OffsetMetadataTooLarge);
         }
+        // Clients do not retry after this error, and go back to their committed offsets.
+        if matches!(kind, CommitKind::Plain | CommitKind::Transactional)
+            && (topics.pending_cut(topic, partition.partition))
+                .is_some_and(|cut| partition.offset > cut.get())
+        {
+            return Err(GroupError::IllegalGeneration);
+        }
         Ok(())
     }
 
