@@ -349,6 +349,23 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
     assert "a=gone" not in topic.at(here).read()
 
 
+@of(KAFKA, OTTLA)
+def test_a_missed_abort_is_noticed_although_its_key_was_written_again(source: Site, here: Site) -> None:
+    topic, producer = Topic(source, COMPACT), Producer(source, V1).start()
+    producer.send(topic, "a=aborted")
+    (mirror := Mirror(source, here, topic).wait()).pause()
+    producer.abort()
+    topic.wait_stable()
+    end = topic.offset()
+    producer.send(topic, "a=kept")
+    producer.commit()
+    topic.compact_until("the removal", lambda: all(
+        record.offset >= end for found in topic.stored_batches() for record in found
+    ))
+    mirror.run("resume")
+    mirror.reports("problems", "may have removed the end of the transaction", limit_s=30)
+
+
 def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
     """Recreates a topic on the source, after which the partitions that transactions tie to it get no further cut."""
     scratch.brokers.operator.run(f"topic delete {scratch.topic} --yes")
@@ -453,6 +470,7 @@ def test_force_waits_for_a_transaction_with_an_offset_beyond_the_cut(start: Star
     (producer := Producer(here, V2).start()).send_offset(group, 15)
     mirror.run("promote", "--force --yes --no-wait")
     mirror.reports("waiting_for", group.group)
+    assert producer.txn_offset_commit(group, 16) == Code.ILLEGAL_GENERATION
     producer.commit()
     mirror.reports("state", "promoted")
     assert group.stable() == 10

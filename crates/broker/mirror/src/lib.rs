@@ -22,6 +22,7 @@ mod groups;
 mod import;
 mod member;
 mod messages;
+mod open_transactions;
 mod partial_cut;
 mod plain_producers;
 mod promotion;

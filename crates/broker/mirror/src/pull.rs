@@ -23,6 +23,7 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
+    open_transactions::check_markers,
     plain_producers::PlainProducers,
     protocol::Fault,
     source::{Source, is_data, partitions},
@@ -323,7 +324,7 @@ async fn fetch(
                         Err(fault) => Err(fault),
                     }
                 }
-                Ok(log) => append(cx, id, &mut cursor, log).await,
+                Ok(log) => append(cx, source, id, &mut cursor, log).await,
                 Err(ErrorCode::ThrottlingQuotaExceeded) => return Some((id, cursor)),
                 Err(ErrorCode::OffsetOutOfRange) => Err(Fault::OutOfRange),
                 Err(code) => Err(Fault::Failing(format!(
@@ -406,6 +407,7 @@ fn diverged(offset: i64) -> Fault {
 /// Returns whether the cursor is still at the end of the local log.
 async fn append(
     cx: &Context,
+    source: &Source,
     id: PartitionId,
     cursor: &mut Cursor,
     log: FetchedLog,
@@ -457,6 +459,16 @@ async fn append(
     if bytes == 0 {
         return Ok(true);
     }
+    if has_gap(from, &log.batches) {
+        check_markers(
+            cx,
+            source,
+            id,
+            cursor.leader_epoch,
+            &cursor.position.partition,
+        )
+        .await?;
+    }
     pulled.batches = log.batches.slice(..bytes);
     let end = cx
         .broker
@@ -469,6 +481,14 @@ async fn append(
         .or(cursor.position.last_epoch);
     cursor.appended.push_back(next);
     Ok(end == next)
+}
+
+/// Returns whether offsets from `from` on are in no batch, or in a marker's batch that is empty.
+fn has_gap(mut from: Offset, fetched: &[u8]) -> bool {
+    batches(fetched).map_while(Result::ok).any(|(header, _)| {
+        std::mem::replace(&mut from, header.next_offset()) < header.first_offset()
+            || (header.attributes.is_control() && header.record_count == 0)
+    })
 }
 
 fn empty(cursor: &Cursor, from: Offset) -> Pulled {

@@ -49,6 +49,10 @@ pub(crate) struct Table {
     committed: Entries,
     /// The records of each producer's open transaction.
     open: BTreeMap<i64, Entries>,
+    /// The first batch with records of each open transaction.
+    first_batches: BTreeMap<i64, BatchHeader>,
+    /// The offset of the last batch that a later transaction's marker has committed.
+    unmarked: Option<i64>,
     /// How many more entries it takes.
     room: usize,
 }
@@ -76,6 +80,8 @@ impl Table {
             offsets: start..start,
             committed: Entries::new(),
             open: BTreeMap::new(),
+            first_batches: BTreeMap::new(),
+            unmarked: None,
             room: entries_max,
         }
     }
@@ -90,7 +96,7 @@ impl Table {
         self.offsets.end = header.next_offset().max(self.offsets.end);
         if header.attributes.is_control() {
             if let Some(marker) = end_transaction(batch)? {
-                self.end_transaction(header.producer_id, marker.commit);
+                self.end_transaction(header, marker.commit);
             }
             return Ok(());
         }
@@ -106,6 +112,9 @@ impl Table {
                 continue;
             }
             let entries = if header.attributes.is_transactional() {
+                self.first_batches
+                    .entry(header.producer_id)
+                    .or_insert(*header);
                 self.open.entry(header.producer_id).or_default()
             } else {
                 &mut self.committed
@@ -147,9 +156,19 @@ impl Table {
         only_in(self, other)
             .or_else(|| only_in(other, self))
             .or_else(open_in_one)
+            // Later records can hide an aborted one from the table, but not from a consumer.
+            .or(self.unmarked.filter(|_| self.unmarked != other.unmarked))
     }
 
-    fn end_transaction(&mut self, producer_id: i64, commit: bool) {
+    fn end_transaction(&mut self, marker: &BatchHeader, commit: bool) {
+        let producer_id = marker.producer_id;
+        // A commit raises the producer's epoch by one at most (KIP-890).
+        if let Some(first) = self.first_batches.remove(&producer_id)
+            && commit
+            && marker.producer_epoch > first.producer_epoch.saturating_add(1)
+        {
+            self.unmarked = Some(first.base_offset);
+        }
         let (entries, before) = (
             self.open.remove(&producer_id).unwrap_or_default(),
             self.committed.len(),
