@@ -179,6 +179,7 @@ async fn fetch(
         reader: Reader::Consumer { rack: None },
     };
     let responses = positions.iter().zip(broker.fetch(request).await);
+    let corrupt = handler.corrupt_batches().await;
     let results = responses.map(|(position, response)| {
         if matches!(link, SourceLink::Denies(topic) if *topic == *position.partition.topic) {
             return Err(ErrorCode::TopicAuthorizationFailed);
@@ -193,20 +194,36 @@ async fn fetch(
         Ok(FetchedLog {
             high_watermark: fetched.high_watermark.get(),
             diverges_at: fetched.diverging.map(|(_, end)| end.get()),
-            batches: bytes_of(fetched.records).ok_or(ErrorCode::KafkaStorageError)?,
+            batches: bytes_of(fetched.records, &corrupt).ok_or(ErrorCode::KafkaStorageError)?,
         })
     });
     Some(results.collect())
 }
 
-/// Returns `None` if the records cannot be read. No page cache hides a corrupt batch here.
-pub(crate) fn bytes_of(records: FetchedRecords) -> Option<Bytes> {
+impl Handler {
+    /// Returns the batches on the node's disks in which a bit was flipped.
+    pub(crate) async fn corrupt_batches(&self) -> Vec<Vec<u8>> {
+        let node = self.node;
+        let list = move |world: &mut World| {
+            let injected = world.nodes[node].corrupt.iter();
+            injected.map(|bad| bad.corrupt.clone()).collect()
+        };
+        self.sim.with(list).await
+    }
+}
+
+/// Returns `None` if the records cannot be read, or one is `corrupt`. A broker trusts the cached part of
+/// its active segment (P-28), but no page cache hides a bit flip on the disk here.
+pub(crate) fn bytes_of(records: FetchedRecords, corrupt: &[Vec<u8>]) -> Option<Bytes> {
     let bytes = match records {
         FetchedRecords::Empty => Bytes::new(),
         FetchedRecords::Memory(bytes) => bytes,
         FetchedRecords::File(slice) => slice.read().ok()?,
     };
-    let is_intact = ottla_records::batches(&bytes)
-        .all(|batch| batch.is_ok_and(|(_, batch)| ottla_records::check_crc(batch)));
+    let is_intact = ottla_records::batches(&bytes).all(|batch| {
+        batch.is_ok_and(|(_, batch)| {
+            ottla_records::check_crc(batch) && corrupt.iter().all(|bad| bad != batch)
+        })
+    });
     is_intact.then_some(bytes)
 }

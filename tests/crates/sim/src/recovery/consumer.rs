@@ -67,7 +67,8 @@ async fn try_read(sim: &Sim, partition: &TopicPartition) -> Option<Log> {
             };
             match broker.fetch(request).await.remove(0).result {
                 Ok(fetched) if !fetched.records.is_empty() => Ok((
-                    bytes_of(fetched.records).ok_or(Failure::Retriable)?,
+                    bytes_of(fetched.records, &handler.corrupt_batches().await)
+                        .ok_or(Failure::Retriable)?,
                     fetched.aborted,
                 )),
                 Err(FetchError::OffsetOutOfRange { .. }) => Err(Failure::Fatal),
