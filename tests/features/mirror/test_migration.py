@@ -16,7 +16,7 @@ from features.mirror.rig import KAFKA, Mirror, Start, consume
 from features.share.queues import create_group
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
-from harness import topics
+from harness import topics, waiting
 from harness.store_proxy import Fault, StoreProxy
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1500)]
@@ -70,6 +70,19 @@ class _Count:
         return len(flights)
 
 
+def _catch_up(mirror: Mirror) -> Mirror:
+    """Like `Mirror.wait`, but accepts that Streams purges its repartition topic ahead of a mirror that lags."""
+
+    def attempt() -> bool:
+        if gaps := [it for it in mirror.status()["problems"] if "accept-gaps" in it]:
+            assert all("-repartition" in it for it in gaps), gaps
+            mirror.run("accept-gaps")
+        return mirror.here.attempt(f"mirror status {mirror.name} --wait=25s")
+
+    waiting.until("the mirror to catch up", 100, attempt)
+    return mirror
+
+
 def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications) -> None:
     source, here = start(KAFKA), start()
     count, jobs = _Count(apps, source), Topic(source)
@@ -98,7 +111,7 @@ def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications
     write(source)
     count.feed()
     apps.stop("before")
-    mirror.wait().promote()
+    _catch_up(mirror).promote()
     source.kill()
 
     assert clients.table(clients.read(here.bootstrap, prices.topic))[b"price"] == written[-1].encode()
@@ -124,7 +137,7 @@ def test_a_forced_move_after_kafka_dies_in_mid_transaction(start: Start, apps: A
     count, debits = _Count(apps, source), Topic(source, topic=transfers.DEBITS)
     transfer("source", source)
     mirror, safe = Mirror(source, here), commits("source")
-    mirror.wait()
+    _catch_up(mirror)
     # Varies the time between the last cut and the end of the source.
     more = sum(commits("source")) + 10 + 7 * number
     count.feed_until("more transfers", lambda: sum(commits("source")) >= more)
@@ -148,7 +161,7 @@ def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
     start: Start, rig: Rig, proxy: StoreProxy, apps: Applications
 ) -> None:
     source, here = start(KAFKA), rig.start(BACKUP)
-    count, mirror = _Count(apps, source), Mirror(source, here).wait()
+    count, mirror = _Count(apps, source), _catch_up(Mirror(source, here))
     names = [name for name in topics.describe_all(here.admin) if not name.startswith("__")]
     for name in names:
         topics.configure(here.bootstrap, name, TIERED | {"segment.ms": "1000"})
@@ -159,7 +172,7 @@ def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
     count.survive_kill(here, 2)
     proxy.heal()
     apps.stop("before")
-    mirror.wait().promote()
+    _catch_up(mirror).promote()
     source.kill()
 
     count.site = here
