@@ -39,6 +39,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The coordinator's name in log lines. Its checkpoint file is `NAME.checkpoint`.
     const NAME: &'static str;
     const CHECKPOINT_FORMAT: ottla_format::Format;
+    /// Whether a timer fires only after the leadership has been confirmed. A replaced leader hears
+    /// from no client, and what it concludes from that silence commits if it is elected again.
+    const CONFIRMS_TIMERS: bool = false;
 
     type Config: Send + 'static;
     type Record: Send + 'static;

@@ -26,6 +26,8 @@ use self::{responses::Responses, state::ReplayedState, writes::Writes};
 
 /// Delay before a failed log read is retried.
 const READ_BACKOFF_MS: u64 = 100;
+/// The least time between two leadership confirmations for timers, whose periods clients choose.
+const CONFIRM_INTERVAL_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -55,6 +57,8 @@ pub(crate) struct Partition<S: StateMachine> {
     reading_checkpoint: bool,
     /// The earliest time for the next log read, after a failed one.
     read_after: MonotonicMs,
+    /// The earliest time at which a timer starts another leadership confirmation.
+    confirm_after: MonotonicMs,
     /// Whether the partition had an input in this step and so may have effects to perform.
     dirty: bool,
 }
@@ -69,6 +73,7 @@ impl<S: StateMachine> Partition<S> {
             responses: Responses::new(),
             reading_checkpoint: false,
             read_after: MonotonicMs(0),
+            confirm_after: MonotonicMs(0),
             dirty: false,
         }
     }
@@ -158,8 +163,42 @@ impl<S: StateMachine> Partition<S> {
         }
         self.perform_effects(env, None);
         self.responses.send_unchanged(env.now.monotonic);
+        if self.responses.has_unconfirmed() {
+            self.confirm_leadership(env);
+        }
+    }
+
+    /// Returns when [`Partition::fire_timers`] has work, unless a confirmation ends first.
+    pub(crate) fn next_deadline(&self) -> Option<MonotonicMs> {
+        let deadline = self.active()?.next_deadline()?;
+        if self.may_fire(deadline) {
+            return Some(deadline);
+        }
+        (!self.responses.is_confirming()).then_some(deadline.max(self.confirm_after))
+    }
+
+    /// Fires the due timers, or starts the leadership confirmation that they wait for.
+    pub(crate) fn fire_timers(&mut self, env: &mut Env<S>) {
+        match self.next_deadline().filter(|at| *at <= env.now.monotonic) {
+            Some(deadline) if self.may_fire(deadline) => {
+                self.if_active(|machine| machine.on_time(env.context()));
+            }
+            Some(_) => {
+                self.confirm_after = env.now.monotonic.plus_ms(CONFIRM_INTERVAL_MS);
+                self.confirm_leadership(env);
+            }
+            None => {}
+        }
+    }
+
+    fn may_fire(&self, deadline: MonotonicMs) -> bool {
+        !S::CONFIRMS_TIMERS || self.responses.is_confirmed_since(deadline)
+    }
+
+    /// Starts a leadership confirmation, unless one is in flight.
+    fn confirm_leadership(&mut self, env: &mut Env<S>) {
         if let Some(epoch) = self.role.epoch()
-            && self.responses.needs_confirmation()
+            && !self.responses.is_confirming()
         {
             let ticket = env.ticket(self.id);
             let deadline = env

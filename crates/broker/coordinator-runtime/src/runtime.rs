@@ -319,10 +319,7 @@ impl<S: StateMachine> Runtime<S> {
             self.for_each_active(|machine, _| machine.on_stall(late_ms));
         }
         for partition in self.partitions.values_mut() {
-            let deadline = partition.active().and_then(S::next_deadline);
-            if deadline.is_some_and(|deadline| deadline <= now) {
-                partition.if_active(|machine| machine.on_time(self.env.context()));
-            }
+            partition.fire_timers(&mut self.env);
         }
         if self.next_expiry <= now {
             self.next_expiry = now.plus_ms(self.env.config.expiry_interval_ms.max(1));
@@ -377,8 +374,8 @@ impl<S: StateMachine> Runtime<S> {
     }
 
     fn next_deadline(&self) -> MonotonicMs {
-        self.machines()
-            .filter_map(S::next_deadline)
+        (self.partitions.values())
+            .filter_map(Partition::next_deadline)
             .chain(self.parked.front().map(|(deadline, _)| *deadline))
             .chain(self.checkpointer.next_deadline(self.env.now.monotonic))
             .fold(self.next_poll.min(self.next_expiry), MonotonicMs::min)

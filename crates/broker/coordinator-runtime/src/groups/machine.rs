@@ -35,6 +35,8 @@ pub struct GroupMetrics {
 impl StateMachine for Coordinator {
     const NAME: &'static str = "groups";
     const CHECKPOINT_FORMAT: ottla_format::Format = ottla_format::GROUP_CHECKPOINT;
+    /// A member may be sending its heartbeats to a successor (G-10).
+    const CONFIRMS_TIMERS: bool = true;
 
     type Config = GroupsConfig;
     type Record = OffsetsRecord;

@@ -75,8 +75,17 @@ impl<R> Responses<R> {
         }
     }
 
-    pub(super) fn needs_confirmation(&self) -> bool {
-        self.confirming.is_none() && !self.unconfirmed.is_empty()
+    /// Returns whether the last confirmation succeeded, and started no earlier than `time`.
+    pub(super) fn is_confirmed_since(&self, time: MonotonicMs) -> bool {
+        self.confirmed >= Some(time)
+    }
+
+    pub(super) fn is_confirming(&self) -> bool {
+        self.confirming.is_some()
+    }
+
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
     }
 
     pub(super) fn start_confirmation(&mut self, ticket: Ticket, now: MonotonicMs) {

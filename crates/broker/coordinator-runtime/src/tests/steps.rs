@@ -17,6 +17,8 @@ struct Steps {
     log: Arc<dyn BrokerAccess>,
     runtime: Runtime<Coordinator>,
     now: Now,
+    /// The result of each leadership confirmation.
+    leads: bool,
 }
 
 impl Steps {
@@ -38,7 +40,12 @@ impl Steps {
         };
         let runtime = Runtime::new(BROKERS[0], status_of, config, now);
         let image = Event::Image(log.image());
-        let mut steps = Steps { log, runtime, now };
+        let mut steps = Steps {
+            log,
+            runtime,
+            now,
+            leads: true,
+        };
         steps.run(image).await;
         steps
     }
@@ -54,7 +61,7 @@ impl Steps {
                         events.push_back(Event::Appended(ticket, result));
                     }
                     Work::Confirm(ticket, ..) => {
-                        events.push_back(Event::Confirmed(ticket, true));
+                        events.push_back(Event::Confirmed(ticket, self.leads));
                     }
                     Work::Disk(job) => events.push_back(Event::Disk(job.skipped())),
                     Work::Tail(_) | Work::Metrics(_) => {}
@@ -110,6 +117,21 @@ async fn a_sync_gets_a_response_if_leadership_ends_in_the_same_step() {
             other => panic!("{other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn g10_a_coordinator_that_is_cut_off_expires_no_member() {
+    let cluster = Cluster::new();
+    let mut steps = Steps::new(&cluster).await;
+    let joined = steps.join().await;
+    steps.send(sync_request(&joined)).await.unwrap().unwrap();
+    let written = cluster.produced_batches();
+    steps.leads = false;
+    steps.pass_ms(120_000).await;
+    assert_eq!(cluster.produced_batches(), written);
+    steps.leads = true;
+    steps.pass_ms(1_000).await;
+    assert!(cluster.produced_batches() > written);
 }
 
 #[tokio::test]
