@@ -130,6 +130,12 @@ impl Contact {
         last.gone_at.is_some() || last.alive_at.elapsed() >= self.lease + extension
     }
 
+    /// Returns whether a leader that is not known to be dead has sent nothing for `limit`.
+    pub(crate) fn is_silent_for(&self, limit: Duration) -> bool {
+        let last = *self.last.lock();
+        last.gone_at.is_none() && last.alive_at.elapsed() > limit
+    }
+
     /// Returns whether a leader's message was accepted within `limit`.
     pub(crate) fn is_within(&self, limit: Duration) -> bool {
         self.renewed_at().is_some_and(|at| at.elapsed() <= limit)

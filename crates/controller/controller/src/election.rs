@@ -224,7 +224,9 @@ impl Elections {
                 pause = WATCH_RETRY_BROKEN;
             }
             // A leader that is heard again after a refusal is alive, behind a broken proxy perhaps.
-            if *refused != Some(leader)
+            // But if it then falls silent, that was a message from before its death.
+            let is_silent = self.contact.is_silent_for(self.timing.heartbeat * 2);
+            if (*refused != Some(leader) || is_silent)
                 && let Some(address) = self.peers.address(leader.node_id)
                 && self.peers.dial(&address.to_string(), DIAL_LIMIT).await == Dial::Refused
             {

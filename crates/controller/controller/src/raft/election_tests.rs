@@ -88,6 +88,19 @@ async fn a_dead_leaders_lease_is_not_waited_for() {
 }
 
 #[tokio::test]
+async fn a_message_that_outlives_its_leader_does_not_keep_the_lease() {
+    let mut net = led_by_1(LIMIT * 10).await;
+    let (leader, contact) = (net.handle(1).quorum.me(), net.handle(2).contact);
+    net.kill(3).await;
+    net.kill(1).await;
+    pre_vote_becomes(&net, 3, true).await;
+    // As at the end of an append that was still being synced.
+    contact.renew(leader);
+    pre_vote_becomes(&net, 3, true).await;
+    net.stop_all().await;
+}
+
+#[tokio::test]
 async fn p19_a_leader_that_was_wrongly_found_dead_regains_its_lease() {
     let mut net = led_by_1(LIMIT * 10).await;
     let leader = net.handle(1).quorum.me();
