@@ -354,6 +354,7 @@ def test_a_missed_abort_is_noticed_although_its_key_was_written_again(source: Si
     topic, producer = Topic(source, COMPACT), Producer(source, V1).start()
     producer.send(topic, "a=aborted")
     (mirror := Mirror(source, here, topic).wait()).pause()
+    topic.at(here).configure({"delete.retention.ms": "86400000"})
     producer.abort()
     topic.wait_stable()
     end = topic.offset()

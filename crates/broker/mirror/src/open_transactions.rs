@@ -6,13 +6,14 @@
 
 use std::fmt::Display;
 
-use ottla_client::TopicPartition;
+use ottla_client::{ConfigResource, TopicPartition};
 use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::Context,
     protocol::Fault,
+    settings::describe,
     source::{Mark, Source},
 };
 
@@ -25,20 +26,19 @@ pub(crate) async fn check_markers(
     epoch: LeaderEpoch,
     partition: &TopicPartition,
 ) -> Result<(), Fault> {
-    let image = cx.broker.image();
-    let topic = image.topic_name(id.topic_id).unwrap_or_default();
-    let kept_ms = cx
-        .broker
-        .topic_settings(&image, topic)
-        .config
-        .delete_retention_ms;
+    let mut open = cx.broker.describe_producers(id).await.map_err(failing)?;
+    open.retain(|producer| producer.transaction_start_offset.is_some());
+    if open.is_empty() {
+        return Ok(());
+    }
+    let kept_ms = markers_kept_ms(cx, source, id, &partition.topic).await?;
     let horizon = cx
         .broker
         .time()
         .timestamp
         .0
         .saturating_sub_unsigned(kept_ms);
-    for producer in cx.broker.describe_producers(id).await.map_err(failing)? {
+    for producer in open {
         let start = producer.transaction_start_offset;
         let Some(start) = start.filter(|_| producer.last_timestamp < horizon) else {
             continue;
@@ -69,6 +69,34 @@ pub(crate) async fn check_markers(
         }
     }
     Ok(())
+}
+
+/// Returns the lower `delete.retention.ms` of the source and the copy. The source's may have been
+/// raised since it was copied.
+async fn markers_kept_ms(
+    cx: &Context,
+    source: &Source,
+    id: PartitionId,
+    source_name: &str,
+) -> Result<u64, Fault> {
+    let resource = ConfigResource::Topic(source_name.to_owned());
+    let described = describe(source, &[resource]).await.map_err(failing)?;
+    let theirs = described.iter().filter_map(|(_, configs)| {
+        configs
+            .get("delete.retention.ms")?
+            .value
+            .as_ref()?
+            .parse()
+            .ok()
+    });
+    let image = cx.broker.image();
+    let topic = image.topic_name(id.topic_id).unwrap_or_default();
+    let own = cx
+        .broker
+        .topic_settings(&image, topic)
+        .config
+        .delete_retention_ms;
+    Ok(theirs.fold(own, u64::min))
 }
 
 fn failing(error: impl Display) -> Fault {

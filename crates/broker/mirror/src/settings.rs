@@ -157,7 +157,7 @@ pub(crate) async fn topic_configs(
 }
 
 /// Returns the configs of topics or groups, by name.
-async fn describe(
+pub(crate) async fn describe(
     source: &Source,
     resources: &[Resource],
 ) -> Result<Vec<(String, BTreeMap<String, ConfigEntry>)>, MirrorError> {
