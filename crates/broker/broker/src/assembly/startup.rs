@@ -208,7 +208,10 @@ impl Parts {
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
         let (mut missing, mut lost) = (Vec::new(), Vec::new());
         for (id, record) in image.partitions_of(broker_id) {
+            // Without that proof, the log may never have been created.
+            let had_records = || self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
             let is_electable = record.isr().contains(&broker_id)
+                || (record.restore_may_have_ended() && had_records())
                 || record.elr().contains(&broker_id)
                 || record.recovered_isr().contains(&broker_id)
                 || record
@@ -228,9 +231,12 @@ impl Parts {
             if is_electable && !found.contains(&id) && !is_awaited {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
-                // Without that proof, the log may never have been created.
-                let had_records = self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
-                if had_records { &mut lost } else { &mut missing }.push(id);
+                if had_records() {
+                    &mut lost
+                } else {
+                    &mut missing
+                }
+                .push(id);
             }
         }
         let metrics = &self.shared.metrics;

@@ -88,7 +88,7 @@ pub(crate) struct Undelete<'a> {
 
 impl PartitionRecord {
     /// Returns whether the partition is being restored, according to metadata that went back in time.
-    pub(super) fn restore_may_have_ended(&self) -> bool {
+    pub fn restore_may_have_ended(&self) -> bool {
         self.restoring().is_some_and(|source| source.may_have_ended)
     }
 
