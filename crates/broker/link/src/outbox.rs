@@ -369,6 +369,7 @@ mod tests {
     fn log(end: i64) -> LogReport {
         LogReport {
             log_start_offset: None,
+            commits: None,
             id: id(),
             last_epoch: None,
             log_end_offset: Offset::saturating(end),

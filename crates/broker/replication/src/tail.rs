@@ -11,10 +11,6 @@ use ottla_types::{LeaderEpoch, Offset, StrayKind};
 
 use crate::lineage::{self, EpochStart};
 
-/// A distance between leader epochs that takes more than elections. Controllers skip at least twice as
-/// many when their metadata has gone back in time (C-16, C-19).
-const EPOCH_JUMP_MIN: i32 = 5_000;
-
 /// The leader's log, as it describes it to a follower that has diverged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderLog {
@@ -39,7 +35,7 @@ impl Outage {
     /// Returns whether the leader of `epoch` is known to have taken over within a live ISR. That is
     /// unknown before a jump, because the controllers may have forgotten an earlier outage.
     fn vouches_for(self, epoch: LeaderEpoch) -> bool {
-        (1..EPOCH_JUMP_MIN).contains(&(self.ended_in.get() - epoch.get()))
+        self.ended_in.follows_by_elections(epoch)
     }
 }
 

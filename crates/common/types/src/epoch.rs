@@ -70,3 +70,14 @@ epoch!(
     ProducerEpoch,
     i16
 );
+
+impl LeaderEpoch {
+    /// A distance between leader epochs that takes more than elections. Controllers skip at least twice
+    /// as many when their metadata has gone back in time (C-16, C-19), and so do restores and promotions.
+    pub const JUMP_MIN: u16 = 5_000;
+
+    /// Returns whether this epoch is later than `earlier`, without a jump between them.
+    pub fn follows_by_elections(self, earlier: LeaderEpoch) -> bool {
+        (1..i32::from(LeaderEpoch::JUMP_MIN)).contains(&(self.get() - earlier.get()))
+    }
+}

@@ -21,7 +21,8 @@ use ottla_types::{
 
 use crate::{
     AlterPartitionError, CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs,
-    InternalTopicSpec, LogEnd, MissedMarker, PartitionRecord, QuotaAlteration, Registration,
+    InternalTopicSpec, KnownCommits, LogEnd, MissedMarker, PartitionRecord, QuotaAlteration,
+    Registration,
 };
 pub use balance::{BalanceCommand, PlannedMove};
 pub use imports::{ImportTarget, StraySource};
@@ -371,6 +372,9 @@ pub struct LogReport {
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
+    /// From level 2 on, unless the log is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commits: Option<KnownCommits>,
 }
 
 /// The type of a requested leader election (KIP-460).

@@ -70,7 +70,9 @@ impl Command {
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::SetDemotions { .. } => Level::V2,
             Command::ReportLogs { logs, .. }
-                if logs.iter().any(|log| log.log_start_offset.is_some()) =>
+                if logs
+                    .iter()
+                    .any(|log| log.log_start_offset.is_some() || log.commits.is_some()) =>
             {
                 Level::V2
             }

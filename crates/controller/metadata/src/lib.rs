@@ -75,8 +75,8 @@ pub use mirror::{
 };
 pub use ottla_types::{BrokerFlag, PromotionMode};
 pub use partition::{
-    AbsentLog, Inherited, InvalidPartition, LogEnd, MISSED_CHANGES_MAX, Members, PartitionRecord,
-    ReportedLog, StoredPartition,
+    AbsentLog, Inherited, InvalidPartition, KnownCommits, LogEnd, MISSED_CHANGES_MAX, Members,
+    PartitionRecord, ReportedLog, StoredPartition,
 };
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
 pub use record::{InternalTopic, QuotaAlteration, Record, RetainedTopic};

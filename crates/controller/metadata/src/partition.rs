@@ -39,7 +39,7 @@ pub use event::MISSED_CHANGES_MAX;
 pub use inherited::Inherited;
 pub(crate) use inherited::{InheritEvent, Undelete};
 use leadership::Leadership;
-pub use leadership::{AbsentLog, LogEnd, ReportedLog};
+pub use leadership::{AbsentLog, KnownCommits, LogEnd, ReportedLog};
 pub(crate) use offline::DirectoryChange;
 pub(crate) use reassignment::{MoveEvent, PlacementEvent};
 pub(crate) use replica_event::ReplicaEvent;
@@ -280,7 +280,8 @@ impl PartitionRecord {
             || self.challenge().is_some()
             || !self.uncompared().is_empty()
             || self.has_disk_faults()
-            || (self.reported_logs().iter()).any(|log| log.log_start_offset.is_some())
+            || (self.reported_logs().iter())
+                .any(|log| log.log_start_offset.is_some() || log.commits.is_some())
             || self.managed()
             || self.balancing()
             || self.wanted_replicas().is_some()

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use ottla_link::Report;
-use ottla_metadata::{Image, LogReport, PartitionRecord, ReportedLog};
+use ottla_metadata::{Image, KnownCommits, LogReport, PartitionRecord, ReportedLog};
 use ottla_replication::{Role, lineage};
 use ottla_storage::Log;
 use ottla_types::{Level, Offset};
@@ -113,6 +113,31 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
             last_epoch,
             log_end_offset,
             contains,
+            commits: known_commits(cx, record).filter(|_| image.level() >= Level::V2),
         }));
     }
+}
+
+/// Returns `None` for an empty log.
+fn known_commits(cx: Context<'_>, record: &PartitionRecord) -> Option<KnownCommits> {
+    let (epochs, marks) = (cx.log.epochs(), cx.replica.marks());
+    let (start, committed) = (marks.log_start_offset, cx.replica.high_watermark());
+    let last_epoch = lineage::last_record_epoch(epochs, start, marks.log_end_offset)?;
+    let (_, epoch_start) = *epochs.iter().find(|(epoch, _)| *epoch == last_epoch)?;
+    // Only committed records are compacted, and a gap can make an epoch seem to start earlier.
+    let compacted = cx.log.get()?.cleaner_marks().touched;
+    let is_protected = lineage::loses_committed_records(
+        epochs,
+        start..committed,
+        start,
+        record.last_unclean_epoch(),
+    );
+    Some(KnownCommits {
+        protected_end: if is_protected {
+            committed
+        } else {
+            Offset::ZERO
+        },
+        uncommitted_epoch_start: (epoch_start >= committed.max(compacted)).then_some(epoch_start),
+    })
 }

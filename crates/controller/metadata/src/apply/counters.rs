@@ -17,7 +17,7 @@ pub const PRODUCER_ID_BLOCK: i32 = 1000;
 /// million activations.
 const SKIPPED_BLOCKS: u32 = 1 << 25;
 /// The least number of leader epochs to skip; at most twice as many are.
-const SKIPPED_EPOCHS: u16 = 10_000;
+const SKIPPED_EPOCHS: u16 = 2 * LeaderEpoch::JUMP_MIN;
 
 impl Draft<'_> {
     /// Returns whether the broker's directory holds a registration that this metadata lacks.

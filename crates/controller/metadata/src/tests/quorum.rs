@@ -36,6 +36,7 @@ pub(super) fn report(
         broker_epoch: world.epoch(broker),
         logs: vec![LogReport {
             log_start_offset: None,
+            commits: None,
             id,
             last_epoch: epoch.map(LeaderEpoch::saturating),
             log_end_offset: Offset::saturating(end),
@@ -114,10 +115,46 @@ fn r17_of_equal_logs_one_leads_that_has_applied_the_deletions() {
                 log_end_offset: Offset::saturating(50),
                 contains: Default::default(),
                 log_start_offset: Some(Offset::saturating(start)),
+                commits: None,
             }],
         });
     }
     assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
+}
+
+#[test]
+fn p37_an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
+    // Broker 1 wrote from offset 100 on in epoch 1. The others have 112 records of epoch 0.
+    let cases = [(Some(100), 112, 2), (Some(100), 100, 1), (None, 112, 1)];
+    for (uncommitted_from, committed_elsewhere, leader) in cases {
+        let mut world = World::with_brokers(3);
+        super::balancer::finalize(&mut world);
+        let id = world.create_on(1, &[1, 2, 3]);
+        recover(&mut world, 1);
+        for (broker, epoch, end, committed, uncommitted_from) in [
+            (1, 1, 120, 100, uncommitted_from),
+            (2, 0, 112, 90, None),
+            (3, 0, 112, committed_elsewhere, None),
+        ] {
+            world.start(broker);
+            world.apply(Command::ReportLogs {
+                broker_id: BrokerId(broker),
+                broker_epoch: world.epoch(broker),
+                logs: vec![LogReport {
+                    id,
+                    last_epoch: LeaderEpoch::new(epoch),
+                    log_end_offset: Offset::saturating(end),
+                    contains: Default::default(),
+                    log_start_offset: None,
+                    commits: Some(crate::KnownCommits {
+                        protected_end: Offset::saturating(committed),
+                        uncommitted_epoch_start: uncommitted_from.map(Offset::saturating),
+                    }),
+                }],
+            });
+        }
+        assert_eq!(world.record(id).leader(), Some(BrokerId(leader)));
+    }
 }
 
 #[test]

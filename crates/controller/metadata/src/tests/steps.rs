@@ -418,6 +418,7 @@ pub(super) fn command(world: &mut World, step: &Step) -> Option<Command> {
         Step::ReportLogs { broker, length } => {
             let all = image.partitions().map(|(id, _)| LogReport {
                 log_start_offset: None,
+                commits: None,
                 id,
                 last_epoch: None,
                 log_end_offset: Offset::saturating(length),

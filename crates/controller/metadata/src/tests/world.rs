@@ -234,6 +234,7 @@ impl World {
         let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
         let logs = vec![LogReport {
             log_start_offset: None,
+            commits: None,
             id: partition,
             last_epoch,
             log_end_offset,
