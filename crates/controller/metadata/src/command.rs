@@ -372,7 +372,7 @@ pub struct LogReport {
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
-    /// From level 2 on, unless the log is empty.
+    /// From level 2 on, unless the log has never had a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<KnownCommits>,
 }

@@ -14,6 +14,9 @@ use crate::{
     view::{ReadReplicas, TransactionView, View},
 };
 
+/// Bounds the size of a [`LogReport`].
+const UNCOMMITTED_EPOCHS_MAX: usize = 8;
+
 /// Replaces the view that fetches and other readers see.
 pub(super) fn publish_view(
     cx: Context<'_>,
@@ -118,12 +121,10 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
     }
 }
 
-/// Returns `None` for an empty log.
+/// Returns `None` for a log that is not open.
 fn known_commits(cx: Context<'_>, record: &PartitionRecord) -> Option<KnownCommits> {
     let (epochs, marks) = (cx.log.epochs(), cx.replica.marks());
     let (start, committed) = (marks.log_start_offset, cx.replica.high_watermark());
-    let last_epoch = lineage::last_record_epoch(epochs, start, marks.log_end_offset)?;
-    let (_, epoch_start) = *epochs.iter().find(|(epoch, _)| *epoch == last_epoch)?;
     // Only committed records are compacted, and a gap can make an epoch seem to start earlier.
     let compacted = cx.log.get()?.cleaner_marks().touched;
     let is_protected = lineage::loses_committed_records(
@@ -132,12 +133,13 @@ fn known_commits(cx: Context<'_>, record: &PartitionRecord) -> Option<KnownCommi
         start,
         record.last_unclean_epoch(),
     );
+    let uncommitted = committed.max(compacted)..marks.log_end_offset;
+    let uncommitted = epochs
+        .iter()
+        .filter(|(_, start)| uncommitted.contains(start));
+    let committed_in = lineage::last_record_epoch(epochs, start, committed);
     Some(KnownCommits {
-        protected_end: if is_protected {
-            committed
-        } else {
-            Offset::ZERO
-        },
-        uncommitted_epoch_start: (epoch_start >= committed.max(compacted)).then_some(epoch_start),
+        protected: (committed_in.filter(|_| is_protected), committed),
+        uncommitted_epochs: uncommitted.take(UNCOMMITTED_EPOCHS_MAX).copied().collect(),
     })
 }

@@ -127,7 +127,7 @@ impl Draft<'_> {
                 log_end_offset: log.log_end_offset,
                 contains: log.contains.clone(),
                 log_start_offset: log.log_start_offset,
-                commits: log.commits,
+                commits: log.commits.clone(),
             });
             self.on_replica(log.id, broker_id, event, &electable);
         }

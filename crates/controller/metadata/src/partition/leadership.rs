@@ -1,6 +1,6 @@
 //! Who leads a partition, and what the controller collects for an election while nobody does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -147,20 +147,20 @@ pub struct ReportedLog {
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
-    /// From level 2 on, unless the log is empty.
+    /// From level 2 on, unless the log has never had a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<KnownCommits>,
 }
 
 /// What a replica knows about which of its records are committed. After a crash it knows only what
 /// its last checkpoint says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownCommits {
-    /// The offset below which the replica refuses to truncate.
-    pub protected_end: Offset,
-    /// Where the log's last epoch starts, if no record of that epoch is known to be committed.
-    pub uncommitted_epoch_start: Option<Offset>,
+    /// The end of the records that the replica refuses to truncate.
+    pub protected: LogEnd,
+    /// The start offsets of the first few epochs of which no record is known to be committed.
+    pub uncommitted_epochs: BTreeMap<LeaderEpoch, Offset>,
 }
 
 /// The leader epoch of a log's last record and its end offset, which identify its contents.

@@ -124,17 +124,16 @@ fn r17_of_equal_logs_one_leads_that_has_applied_the_deletions() {
 
 #[test]
 fn p37_an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
-    // Broker 1 wrote from offset 100 on in epoch 1. The others have 112 records of epoch 0.
-    let cases = [(Some(100), 112, 2), (Some(100), 100, 1), (None, 112, 1)];
-    for (uncommitted_from, committed_elsewhere, leader) in cases {
+    // Broker 1 has epochs 1 and 2 from offsets 100 and 115 on. The others have 112 records of epoch 0.
+    for (committed_elsewhere, leader) in [(112, 2), (100, 1)] {
         let mut world = World::with_brokers(3);
         super::balancer::finalize(&mut world);
         let id = world.create_on(1, &[1, 2, 3]);
         recover(&mut world, 1);
-        for (broker, epoch, end, committed, uncommitted_from) in [
-            (1, 1, 120, 100, uncommitted_from),
-            (2, 0, 112, 90, None),
-            (3, 0, 112, committed_elsewhere, None),
+        for (broker, epoch, end, committed, starts) in [
+            (1, 2, 120, 100, &[100, 115][..]),
+            (2, 0, 112, 90, &[]),
+            (3, 0, 112, committed_elsewhere, &[]),
         ] {
             world.start(broker);
             world.apply(Command::ReportLogs {
@@ -147,8 +146,11 @@ fn p37_an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records()
                     contains: Default::default(),
                     log_start_offset: None,
                     commits: Some(crate::KnownCommits {
-                        protected_end: Offset::saturating(committed),
-                        uncommitted_epoch_start: uncommitted_from.map(Offset::saturating),
+                        protected: (Some(LeaderEpoch::ZERO), Offset::saturating(committed)),
+                        uncommitted_epochs: (1..)
+                            .map(LeaderEpoch::saturating)
+                            .zip(starts.iter().copied().map(Offset::saturating))
+                            .collect(),
                     }),
                 }],
             });

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use ottla_types::{BrokerId, LeaderEpoch, Offset};
+use ottla_types::{BrokerId, Offset};
 
-use crate::{PartitionRecord, ReportedLog};
+use crate::{LogEnd, PartitionRecord, ReportedLog};
 
 /// Returns the election candidates, longest log first. A replica that has not reported ranks above
 /// those known to be empty.
@@ -16,8 +16,10 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
         Reverse(log.map_or((None, Offset::saturating(i64::MAX)), |log| {
             // Ignore epochs after a stale leader: one record from its newer epoch must not outrank
             // a longer log.
-            let epoch = counted_epoch(record, log).filter(|_| !record.leader_was_stale());
-            (epoch, log.log_end_offset)
+            match record.leader_was_stale() {
+                true => (None, log.log_end_offset),
+                false => counted_end(record, log),
+            }
         }))
     });
     candidates
@@ -33,11 +35,7 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     let length = |broker: &BrokerId| {
         let mut reports = record.reported_logs().iter();
         let log = reports.find(|log| log.broker_id == *broker)?;
-        Some((
-            counted_epoch(record, log),
-            log.log_end_offset,
-            log.log_start_offset,
-        ))
+        Some((counted_end(record, log), log.log_start_offset))
     };
     let lengths: Option<Vec<_>> = record.last_known_elr().iter().map(length).collect();
     let longest = lengths.and_then(|lengths| lengths.into_iter().max());
@@ -47,27 +45,19 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
         .collect()
 }
 
-/// Returns the log's last epoch, unless another replica has committed older records in its place.
+/// Returns the log's end, without a tail in whose place another replica has committed older records.
 ///
 /// A leader commits the records of earlier epochs without writing one of its own. They can so
 /// replace the tail of an epoch in between, as in figure 8 of the Raft paper.
-fn counted_epoch(record: &PartitionRecord, log: &ReportedLog) -> Option<LeaderEpoch> {
-    let (epoch, logs) = (log.last_epoch?, record.reported_logs());
-    let starts = (logs.iter().filter(|other| other.last_epoch == Some(epoch)))
-        .map(|other| other.commits?.uncommitted_epoch_start);
-    // `None` is the least, so one replica that knows of a commit in this epoch decides.
-    let Some(start) = starts.min().flatten() else {
-        return Some(epoch);
+fn counted_end(record: &PartitionRecord, log: &ReportedLog) -> LogEnd {
+    let known = (record.reported_logs().iter()).filter_map(|log| log.commits.as_ref());
+    let Some((Some(committed_in), committed_end)) = known.map(|known| known.protected).max() else {
+        return log.end();
     };
-    let replaces_it = |other: &ReportedLog| {
-        other
-            .last_epoch
-            .is_some_and(|older| epoch.follows_by_elections(older))
-            && other
-                .commits
-                .is_some_and(|commits| commits.protected_end > start)
-    };
-    (!logs.iter().any(replaces_it)).then_some(epoch)
+    let mut tail = log.commits.iter().flat_map(|own| &own.uncommitted_epochs);
+    let replaced = tail
+        .find(|(epoch, start)| epoch.follows_by_elections(committed_in) && **start < committed_end);
+    replaced.map_or(log.end(), |(_, start)| (Some(committed_in), *start))
 }
 
 /// Returns the replicas whose log contains the log of every other replica, after a stale leader
