@@ -1,9 +1,6 @@
 //! The ids of deleted topics: a broker's evidence that it may delete their logs (S-20).
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,43 +10,87 @@ use ottla_types::TopicId;
 /// more keeps the logs of the oldest ones as strays.
 const TOMBSTONES_MAX: usize = 100_000;
 
+/// The most ids in a [`Chunk`]. A deletion copies two chunks at most.
+const CHUNK_IDS_MAX: u16 = 1_024;
+
 /// The most recently deleted topics. Cheap to clone; encoded as a list, oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<TopicId>", into = "Vec<TopicId>")]
 pub struct Tombstones {
-    order: Arc<VecDeque<TopicId>>,
-    ids: Arc<BTreeSet<TopicId>>,
+    /// Oldest first.
+    chunks: Arc<VecDeque<Arc<Chunk>>>,
+}
+
+/// Consecutive deletions, sorted by id.
+type Chunk = Vec<Tombstone>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Tombstone {
+    topic_id: TopicId,
+    /// The order of deletion within the chunk.
+    position: u16,
 }
 
 impl Tombstones {
     /// Returns whether this topic is known to have been deleted.
     pub fn contains(&self, topic_id: &TopicId) -> bool {
-        self.ids.contains(topic_id)
+        (self.chunks.iter()).any(|chunk| {
+            chunk
+                .binary_search_by_key(topic_id, |it| it.topic_id)
+                .is_ok()
+        })
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = TopicId> {
-        self.order.iter().copied()
+        self.chunks.iter().flat_map(|chunk| {
+            let mut in_order = chunk.to_vec();
+            in_order.sort_unstable_by_key(|it| it.position);
+            in_order.into_iter().map(|it| it.topic_id)
+        })
     }
 
     pub(crate) fn insert(&mut self, topic_id: TopicId) {
-        let (order, ids) = (Arc::make_mut(&mut self.order), Arc::make_mut(&mut self.ids));
-        if ids.insert(topic_id) {
-            order.push_back(topic_id);
+        if !self.contains(&topic_id) {
+            self.push(topic_id);
         }
-        if order.len() > TOMBSTONES_MAX
-            && let Some(oldest) = order.pop_front()
+        if self.chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > TOMBSTONES_MAX {
+            let chunks = Arc::make_mut(&mut self.chunks);
+            let oldest = chunks[0].iter().map(|it| it.position).min();
+            Arc::make_mut(&mut chunks[0]).retain(|it| Some(it.position) != oldest);
+            chunks.retain(|chunk| !chunk.is_empty());
+        }
+    }
+
+    fn push(&mut self, topic_id: TopicId) {
+        let chunks = Arc::make_mut(&mut self.chunks);
+        if let Some(last) = chunks.back_mut()
+            && let Ok(position @ ..CHUNK_IDS_MAX) = u16::try_from(last.len())
         {
-            ids.remove(&oldest);
+            let last = Arc::make_mut(last);
+            let at = last.partition_point(|it| it.topic_id < topic_id);
+            last.reserve_exact(usize::from(CHUNK_IDS_MAX - position));
+            last.insert(at, Tombstone { topic_id, position });
+        } else {
+            chunks.push_back(Arc::new(vec![Tombstone {
+                topic_id,
+                position: 0,
+            }]));
         }
+    }
+}
+
+impl PartialEq for Tombstones {
+    /// A decoded list has other chunks than one from which ids were evicted.
+    fn eq(&self, other: &Tombstones) -> bool {
+        self.chunks == other.chunks || self.iter().eq(other.iter())
     }
 }
 
 impl From<Vec<TopicId>> for Tombstones {
     fn from(ids: Vec<TopicId>) -> Tombstones {
-        Tombstones {
-            ids: Arc::new(ids.iter().copied().collect()),
-            order: Arc::new(ids.into()),
-        }
+        let mut all = Tombstones::default();
+        ids.into_iter().for_each(|topic_id| all.push(topic_id));
+        all
     }
 }
 
@@ -74,6 +115,8 @@ mod tests {
         all.insert(id(TOMBSTONES_MAX));
         assert!(!all.contains(&id(0)));
         assert!(all.contains(&id(1)) && all.contains(&id(TOMBSTONES_MAX)));
+        assert!(all.iter().eq((1..=TOMBSTONES_MAX).map(id)));
+        assert!(all == decode(&encode(&all)).unwrap());
     }
 
     #[test]

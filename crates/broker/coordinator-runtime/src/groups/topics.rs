@@ -12,7 +12,8 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn is_deleted(&self, _name: &str, topic_id: TopicId) -> bool {
-        self.0.deleted_topics.contains(&topic_id)
+        // The first lookup is much cheaper, and decides for most offsets.
+        !self.0.topics.contains_key(&topic_id) && self.0.deleted_topics.contains(&topic_id)
     }
 
     fn is_retained(&self, topic_id: TopicId) -> bool {

@@ -457,7 +457,7 @@ fn database_options() -> Options {
 
 fn family_options(name: &str) -> Options {
     let mut options = Options::default();
-    options.set_write_buffer_size(if name == META { 1 << 20 } else { 8 << 20 });
+    options.set_write_buffer_size(if name == META { 1 << 20 } else { 2 << 20 });
     let mut table = BlockBasedOptions::default();
     table.set_format_version(TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(2 << 20));
