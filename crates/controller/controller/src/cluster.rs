@@ -83,9 +83,11 @@ impl Cluster {
         }
         if !decided.records.is_empty() {
             applied.revision += 1;
-            applied
-                .changes
-                .push(index, Bytes::from(Record::encode_all(&decided.records)));
+            // Spare capacity would not count against the buffer's limit.
+            let encoded =
+                Record::encode_for_brokers(&decided.records, applied.state.image().level())
+                    .into_boxed_slice();
+            applied.changes.push(index, encoded.into());
         }
         applied.index = index;
         Ok(decided.outcome)

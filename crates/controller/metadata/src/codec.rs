@@ -4,12 +4,19 @@
 //! This crate's types have `encode` and `decode` methods, which are compiled once. The generic
 //! functions are for the messages of other crates.
 
+mod packed;
+
 use serde::{Serialize, de::DeserializeOwned};
 
+use ottla_types::Level;
+
+use self::packed::{PackedImage, PackedRecords};
 use crate::{ClusterState, Command, Image, Outcome, Record};
 
 /// The format version that [`encode`] writes.
 const VERSION: u8 = 1;
+/// The format version of the packed forms.
+const PACKED_VERSION: u8 = 2;
 
 /// Why bytes could not be decoded as a versioned MessagePack value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,11 +58,53 @@ impl Record {
         encode(&records)
     }
 
+    /// Encodes records in the smallest form that the brokers of a cluster at `level` can read.
+    pub fn encode_for_brokers(records: &[Record], level: Level) -> Vec<u8> {
+        match level >= Level::V2 {
+            true => encode_as(PACKED_VERSION, &PackedRecords::new(records)),
+            false => Record::encode_all(records),
+        }
+    }
+
+    /// Decodes either form.
+    ///
     /// # Errors
     /// The bytes are malformed, or hold a variant or field that this binary does not know.
     pub fn decode_all(bytes: &[u8]) -> Result<Vec<Record>, CodecError> {
-        decode(bytes)
+        match bytes {
+            [PACKED_VERSION, body @ ..] => decode_body::<PackedRecords<'_>>(body)?
+                .unpack()
+                .ok_or_else(missing_state),
+            _ => decode(bytes),
+        }
     }
+}
+
+impl Image {
+    /// Encodes the image in the smallest form that the brokers at its level can read.
+    pub fn encode_for_brokers(&self) -> Vec<u8> {
+        match self.level() >= Level::V2 {
+            true => encode_as(PACKED_VERSION, &PackedImage::new(self.clone())),
+            false => self.encode(),
+        }
+    }
+
+    /// Decodes the result of [`Image::encode_for_brokers`].
+    ///
+    /// # Errors
+    /// As for [`Image::decode`].
+    pub fn decode_from_controller(bytes: &[u8]) -> Result<Image, CodecError> {
+        match bytes {
+            [PACKED_VERSION, body @ ..] => decode_body::<PackedImage>(body)?
+                .unpack()
+                .ok_or_else(missing_state),
+            _ => Image::decode(bytes),
+        }
+    }
+}
+
+fn missing_state() -> CodecError {
+    CodecError::Malformed("the state of a partition is missing".to_owned())
 }
 
 /// Encodes a value.
@@ -63,7 +112,11 @@ impl Record {
 /// # Panics
 /// If `T` fails to serialize, which the types of this crate never do.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+    encode_as(VERSION, value)
+}
+
+fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+    let mut bytes = vec![version];
     rmp_serde::encode::write_named(&mut bytes, value)
         .expect("plain data into memory cannot fail to encode");
     bytes
@@ -74,10 +127,14 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Errors
 /// The input has an unknown version, is malformed, or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let (&version, mut body) = bytes.split_first().ok_or(CodecError::Empty)?;
+    let (&version, body) = bytes.split_first().ok_or(CodecError::Empty)?;
     if version != VERSION {
         return Err(CodecError::UnknownVersion(version));
     }
+    decode_body(body)
+}
+
+fn decode_body<T: DeserializeOwned>(mut body: &[u8]) -> Result<T, CodecError> {
     let value = rmp_serde::decode::from_read(&mut body)
         .map_err(|error| CodecError::Malformed(error.to_string()))?;
     if body.is_empty() {

@@ -33,7 +33,7 @@ type Partitions = BTreeMap<PartitionIndex, Arc<PartitionRecord>>;
 
 /// How many preceding partitions are searched for an equal record. Placement repeats itself after
 /// a few rounds over the brokers, and elections treat equal partitions alike.
-const SHARING_DISTANCE: usize = 64;
+pub(crate) const SHARING_DISTANCE: usize = 64;
 
 fn insert_shared(partitions: &mut Partitions, index: PartitionIndex, state: &PartitionRecord) {
     let mut nearby = partitions.range(..index).rev().take(SHARING_DISTANCE);

@@ -12,7 +12,7 @@ use ottla_metadata::{
     codec::{decode, encode},
     violations_between,
 };
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level};
 
 use crate::allocations::within;
 
@@ -28,14 +28,20 @@ pub fn run(input: &[u8]) {
             }
         }
         1 => {
-            if let Some(records) = round_trip::<Vec<Record>>(body) {
+            if let Some(records) =
+                round_trip::<Vec<Record>>(body).or_else(|| Record::decode_all(body).ok())
+            {
+                let packed = Record::encode_for_brokers(&records, Level::V2);
+                assert_eq!(Record::decode_all(&packed).as_ref(), Ok(&records));
                 let mut image = Image::default();
                 records.iter().for_each(|record| image.apply(record));
                 let _ = image.violations();
             }
         }
         2 => {
-            if let Some(image) = round_trip::<Image>(body) {
+            if let Some(image) =
+                round_trip::<Image>(body).or_else(|| Image::decode_from_controller(body).ok())
+            {
                 let _ = image.violations();
             }
         }

@@ -131,7 +131,7 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), UpdateError> {
         }
     }
     if let Some(bytes) = &update.image {
-        let image = Image::decode(bytes).map_err(UpdateError::Image)?;
+        let image = Image::decode_from_controller(bytes).map_err(UpdateError::Image)?;
         if let Some(cluster_id) = &image.cluster_id {
             check_cluster_id(link, cluster_id)?;
         }

@@ -162,7 +162,7 @@ async fn follow(
         while !wanted(image) {
             let update = updates.message().await.unwrap().expect("an update");
             if let Some(bytes) = &update.image {
-                *image = Image::decode(bytes).unwrap();
+                *image = Image::decode_from_controller(bytes).unwrap();
             }
             assert!(update.index >= image.index, "indices only rise");
             let records = Record::decode_all(&update.records).unwrap();

@@ -119,7 +119,7 @@ impl ControllerService {
             }
             Update::Image(image) => {
                 let index = image.index;
-                let encoding = tokio::task::spawn_blocking(move || image.encode());
+                let encoding = tokio::task::spawn_blocking(move || image.encode_for_brokers());
                 let image = Bytes::from(encoding.await.ok()?);
                 self.send(updates, index, Some(image), no_records()).await?;
                 Some(index)

@@ -8,7 +8,7 @@ use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
 use super::Draft;
 use crate::elections::electable;
-use crate::partition::{Event, ReplicaEvent};
+use crate::partition::{Electable, Event, ReplicaEvent};
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
 impl Draft<'_> {
@@ -26,8 +26,12 @@ impl Draft<'_> {
         {
             return Outcome::Refused(CommandError::StaleBrokerEpoch);
         }
+        let electable = electable(self.image, live);
         let result = |proposal: &AlterPartition| {
-            (proposal.id, self.alter_partition(broker_id, proposal, live))
+            (
+                proposal.id,
+                self.alter_partition(broker_id, proposal, live, &electable),
+            )
         };
         Outcome::AlteredPartitions(proposals.iter().map(result).collect())
     }
@@ -37,6 +41,7 @@ impl Draft<'_> {
         sender: BrokerId,
         proposal: &AlterPartition,
         live: &BTreeSet<BrokerId>,
+        electable: &Electable,
     ) -> Result<PartitionRecord, AlterPartitionError> {
         let PartitionId {
             topic_id,
@@ -55,8 +60,7 @@ impl Draft<'_> {
             isr: &isr,
             is_recovered: proposal.recovered,
         };
-        let electable = electable(self.image, live);
-        let cx = self.image.context(&topic.name, &electable);
+        let cx = self.image.context(&topic.name, electable);
         let state = before.after(Event::Replica(sender, event, cx));
         let state = state.expect("a proposal always moves the partition epoch");
         self.emit(Record::Partition {

@@ -105,6 +105,12 @@ fn golden_log_yields_the_same_records() {
             };
             let name = name.split([' ', '(']).next().unwrap();
             applied.insert(name.to_owned());
+            assert_eq!(
+                Record::encode_for_brokers(&records, Level::V1),
+                Record::encode_all(&records)
+            );
+            let packed = Record::encode_for_brokers(&records, Level::V2);
+            assert_eq!(Record::decode_all(&packed).unwrap(), records);
             if !records.is_empty() || outcome != Outcome::Done {
                 let hash = hash(&[Record::encode_all(&records), outcome.encode()].concat());
                 writeln!(results, "{number}.{index} {name} {hash:08x}").unwrap();
@@ -128,4 +134,30 @@ fn golden_log_yields_the_same_records() {
 fn hash(bytes: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     bytes.iter().fold(0x811c_9dc5, step)
+}
+
+#[test]
+fn brokers_get_equal_partition_states_once() {
+    let mut world = super::world::World::with_brokers(3);
+    super::balancer::finalize(&mut world);
+    let first = world.create_on(1, &[1, 2, 3]);
+    let second = world.create_on(2, &[3, 2]);
+    let record = |index| Record::Partition {
+        id: ottla_types::PartitionId {
+            partition: ottla_types::PartitionIndex(index),
+            ..first
+        },
+        state: world
+            .record(if index % 2 == 0 { first } else { second })
+            .clone(),
+    };
+    let records = Vec::from_iter((0..1_000).map(record));
+    assert!(Record::encode_for_brokers(&records, Level::V2).len() < 6_000);
+    let mut image = world.state.image().clone();
+    for record in &records {
+        image.apply(record);
+    }
+    let packed = image.encode_for_brokers();
+    assert!(packed.len() < image.encode().len() / 20);
+    assert_eq!(crate::Image::decode_from_controller(&packed), Ok(image));
 }

@@ -123,16 +123,11 @@ fn leaders(
     version: i16,
     is_visible: impl Fn(&str) -> bool,
 ) -> BTreeSet<BrokerId> {
-    let leaders_of = |topic: &Arc<TopicImage>| -> Vec<BrokerId> {
-        if !is_visible(&topic.name) {
-            return Vec::new();
-        }
-        let states = topic.partitions.values();
-        states.filter_map(|state| state.leader()).collect()
-    };
-    requested(image, request, version)
-        .flat_map(leaders_of)
-        .collect()
+    let mut leaders = BTreeSet::new();
+    for topic in requested(image, request, version).filter(|topic| is_visible(&topic.name)) {
+        leaders.extend(topic.partitions.values().filter_map(|state| state.leader()));
+    }
+    leaders
 }
 
 /// Returns the existing topics that the request asks for.
