@@ -21,7 +21,10 @@ pub use self::{
     },
     config::{GroupsConfig, OFFSETS_TOPIC},
     machine::GroupMetrics,
-    share_calls::{AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets, MirroredShares},
+    share_calls::{
+        AlterShareOffsets, DeleteShareOffsets, DescribeShareOffsets, HighestShareOffsets,
+        MirroredShares,
+    },
 };
 pub use ottla_coordinator::{
     Assigned, Assignor, ClassicState, CommitPartition, CommitRequest, CommitTopic, CommittedOffset,

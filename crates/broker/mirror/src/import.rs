@@ -6,12 +6,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use ottla_coordinator::{
     CommitKind, CommittedTopic, GroupType, OffsetsRecord,
-    share::{SyncItem, SyncShareState},
+    share::{SyncItem, SyncResult, SyncShareState},
     transaction::{ImportProducer, TxnError},
 };
 use ottla_coordinator_runtime::groups::{
     AlterShareOffsets, CommitPartition, CommitRequest, CommitTopic, DeleteOffsets,
-    DescribeShareOffsets, FetchOffsetsRequest, GroupError, MirroredCommit, MirroredShares,
+    DescribeShareOffsets, FetchOffsetsRequest, GroupError, HighestShareOffsets, MirroredCommit,
+    MirroredShares,
 };
 use ottla_metadata::{Image, MirrorState, PromotionMode};
 use ottla_types::{LeaderEpoch, PartitionId, PartitionIndex, ProducerId};
@@ -35,6 +36,8 @@ pub(crate) enum ImportError {
         "the open transaction of producer {producer} would move a group beyond the cut, so end or abort it: {id}"
     )]
     PendingOffset { producer: ProducerId, id: String },
+    #[error("some offsets of groups are not replicated yet")]
+    Uncommitted,
     #[error(transparent)]
     Group(GroupError),
 }
@@ -300,16 +303,16 @@ async fn load_shares(
     image: &Image,
     group_id: &str,
 ) -> Result<(), GroupError> {
-    let states = cx
+    let offsets = cx
         .groups
-        .call(DescribeShareOffsets(group_id.to_owned()))
+        .call(HighestShareOffsets(group_id.to_owned()))
         .await?;
-    let items = Vec::from_iter(states.into_iter().filter_map(|(id, state)| {
+    let items = Vec::from_iter(offsets.into_iter().filter_map(|(id, offset)| {
         let is_beyond = image.mirrored.get(&id.topic_id)?.mirror == mirror
-            && state.start_offset > image.mirror_bounds(id)?.end;
+            && offset > image.mirror_bounds(id)?.end;
         is_beyond.then_some((
             id,
-            SyncItem::Load(image.partition(id)?.leader_epoch(), state.start_offset),
+            SyncItem::Load(image.partition(id)?.leader_epoch(), offset),
         ))
     }));
     let loads = Vec::from_iter(items.into_iter().map(|item| SyncShareState {
@@ -317,7 +320,9 @@ async fn load_shares(
         items: vec![item],
     }));
     for result in cx.groups.call_all(loads).await {
-        result?;
+        if matches!(result?[..], [SyncResult::Fenced]) {
+            return Err(GroupError::IllegalGeneration);
+        }
     }
     Ok(())
 }

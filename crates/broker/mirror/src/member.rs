@@ -157,6 +157,7 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
         Call::Rewind(mirror) => {
             // This broker must know the final cut, and which groups it coordinates.
             cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
+            require_earlier_commits(cx).await?;
             import::rewind(cx, &mirror).await?;
             Ok(Reply::Imported(Vec::new()))
         }
@@ -164,6 +165,22 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
             cx.statuses.lock().clone().into_iter().collect(),
         )),
     }
+}
+
+/// Fails if an offset that a group has written so far could be committed after the rewind.
+async fn require_earlier_commits(cx: &Context) -> Result<(), ServeError> {
+    let written = cx
+        .broker
+        .led_logs(|topic| *topic == *cx.groups.topic().name);
+    // This takes longer than a healthy write.
+    cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
+    let is_committed = written.iter().all(|before| {
+        (cx.broker.led_log(before.id))
+            .is_some_and(|now| now.high_watermark >= before.log_end_offset)
+    });
+    is_committed
+        .then_some(())
+        .ok_or(import::ImportError::Uncommitted.into())
 }
 
 fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {

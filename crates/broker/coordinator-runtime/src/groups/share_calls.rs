@@ -50,6 +50,22 @@ impl Call<Coordinator> for DescribeShareOffsets {
     }
 }
 
+/// Asks for [`Coordinator::highest_share_offsets`] of the group with this id.
+pub struct HighestShareOffsets(pub String);
+
+impl Call<Coordinator> for HighestShareOffsets {
+    type Response = BTreeMap<PartitionId, Offset>;
+    const CONFIRM_LEADERSHIP: bool = true;
+
+    fn key(&self) -> &str {
+        &self.0
+    }
+
+    fn serve(self, groups: &mut Coordinator, _: Context<'_>, _: ReplyToken) -> Outcome<Self> {
+        Served::Done(Ok(groups.highest_share_offsets(&self.0)))
+    }
+}
+
 /// Sets start offsets in a share group without members, and discards their in-flight state.
 pub struct AlterShareOffsets {
     /// The group, which is created if it does not exist.

@@ -57,6 +57,22 @@ impl Coordinator {
         }
     }
 
+    /// Returns the highest start offset from which each share partition of a group may go on. A failed
+    /// write counts, because the next load repeats it.
+    pub fn highest_share_offsets(&self, group_id: &str) -> BTreeMap<PartitionId, Offset> {
+        let committed = self
+            .committed
+            .group(group_id)
+            .into_iter()
+            .flat_map(|group| &group.shares);
+        let mut highest = BTreeMap::new();
+        for (id, state) in committed.chain(self.share_writes.uncommitted(group_id)) {
+            let offset = highest.entry(*id).or_insert(state.start_offset);
+            *offset = state.start_offset.max(*offset);
+        }
+        highest
+    }
+
     fn share_growth(&self, group_id: &str, id: PartitionId, runs_bytes: usize) -> Cost {
         let stored = self.committed.group(group_id);
         let old = stored.and_then(|group| group.shares.get(&id));
@@ -76,6 +92,18 @@ impl Coordinator {
     ) {
         if offsets.is_empty() && !group_id.is_empty() && !self.groups.contains_key(group_id) {
             return self.outbox.reply(token, Reply::AlterShares(Ok(())));
+        }
+        let cut_of =
+            |id: &PartitionId| topics.pending_cut(topics.topic_name(id.topic_id)?, id.partition);
+        // As for the commit of a consumer group.
+        if offsets
+            .iter()
+            .any(|(id, offset)| cut_of(id).is_some_and(|cut| *offset > Some(cut)))
+        {
+            return self.outbox.reply(
+                token,
+                Reply::AlterShares(Err(GroupError::IllegalGeneration)),
+            );
         }
         self.set_shares(now, group_id, offsets, &BTreeMap::new(), topics, token);
     }

@@ -60,6 +60,15 @@ impl ShareWrites {
         }
     }
 
+    /// Returns a group's states whose writes are in flight or have failed.
+    pub(crate) fn uncommitted(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = (&PartitionId, &ShareState)> {
+        let states = self.uncommitted.get(group_id).into_iter().flatten();
+        states.filter_map(|(id, (_, state))| Some((id, state.as_ref()?)))
+    }
+
     /// Forgets a group whose deletion has been committed.
     pub(crate) fn on_deleted(&mut self, group_id: &str) {
         self.uncommitted.remove(group_id);
