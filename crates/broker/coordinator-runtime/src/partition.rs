@@ -274,7 +274,11 @@ impl<S: StateMachine> Partition<S> {
     }
 
     pub(crate) fn on_confirmed(&mut self, ticket: Ticket, leads: bool) {
-        self.responses.finish_confirmation(ticket, leads);
+        let was_awaited = self.responses.finish_confirmation(ticket, leads);
+        if was_awaited && !leads && S::CONFIRMS_TIMERS {
+            // Calls would wait for timers that do not fire, or for a second confirmation (G-5).
+            self.responses.reject_all();
+        }
         self.dirty = true;
     }
 

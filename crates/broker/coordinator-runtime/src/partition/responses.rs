@@ -92,15 +92,17 @@ impl<R> Responses<R> {
         self.confirming = Some((ticket, now, std::mem::take(&mut self.unconfirmed)));
     }
 
-    pub(super) fn finish_confirmation(&mut self, ticket: Ticket, leads: bool) {
-        if let Some((_, at, responses)) =
-            self.confirming.take_if(|(awaited, ..)| *awaited == ticket)
-        {
-            self.confirmed = leads.then_some(at);
-            for response in responses {
-                (response.send)(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));
-            }
+    /// Returns false for a confirmation of an earlier leadership.
+    pub(super) fn finish_confirmation(&mut self, ticket: Ticket, leads: bool) -> bool {
+        let Some((_, at, responses)) = self.confirming.take_if(|(awaited, ..)| *awaited == ticket)
+        else {
+            return false;
+        };
+        self.confirmed = leads.then_some(at);
+        for response in responses {
+            (response.send)(leads.then_some(()).ok_or(CoordinatorError::NotCoordinator));
         }
+        true
     }
 
     /// Fails every outstanding call with `NotCoordinator`.
