@@ -342,6 +342,7 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
     topic.compact_until("the removal", lambda: all(
         record.offset >= end for found in topic.stored_batches() for record in found
     ))
+    topic.configure({"delete.retention.ms": "86400000"})
     mirror.run("promote", "--no-wait")
     mirror.reports("problems", "has missed a deletion or the end of a transaction")
     here.operator.run(f"topic delete {topic.topic} --yes")
