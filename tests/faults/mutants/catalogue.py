@@ -72,6 +72,8 @@ MUTANTS = (
     Mutant("MU-58", "a share group stays beyond the cut of a forced promotion"),
     Mutant("MU-59", "retention applies at once in a restored cluster"),
     Mutant("MU-60", "a restored standby has no cut"),
+    Mutant("MU-61", "a journal commit counts before an earlier one of its log has ended"),
+    Mutant("MU-62", "a replay does not create the segment of a roll that a power loss has undone"),
 )
 
 

@@ -95,8 +95,9 @@ impl Parts {
         let tasks = TaskGroup::new(&config.supervisor, CancellationToken::new());
         let mailbox = || Mailbox::new(config.admission_bytes_max, config.admission_entries_max);
         let router = Arc::new(Router::new(config.shard_count(), log_dirs.len(), &mailbox));
-        // Each shard of a disk can have a sync and a probe in flight.
-        let flush_threads = config.server.threads.flush_threads + 2 * config.shard_count();
+        // Each shard of a disk can have its syncs and a probe in flight.
+        let flush_threads = config.server.threads.flush_threads
+            + (crate::shard::SYNCS_MAX + 1) * config.shard_count();
         let disks = log_dirs.into_iter().zip(platform.disk_pools).enumerate();
         let disks = disks.map(|(number, ((log_dir, opened), pools))| {
             let router = Arc::clone(&router);
@@ -208,6 +209,7 @@ impl Parts {
                 disk_choice: Arc::clone(&shared.disk_choice),
                 peers: self.peers.clone(),
                 link: shared.link.clone(),
+                role_log: Default::default(),
             };
             let registry = Arc::clone(&shared.registry);
             let (disks, settings) = (Arc::clone(&self.disks), shared.settings.load_full());

@@ -102,6 +102,11 @@ impl Cleaner {
         });
     }
 
+    /// Returns whether a partition waits for its turn.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.state.lock().waiting.is_empty()
+    }
+
     pub(crate) fn set_gauges(&self, shard: usize, gauges: CleanerGauges) {
         self.state.lock().gauges_by_shard.insert(shard, gauges);
     }

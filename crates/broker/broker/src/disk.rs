@@ -1,5 +1,6 @@
 //! State shared by all partitions of one log directory.
 
+mod budget;
 mod flushes;
 mod log_starts;
 mod trash;
@@ -17,7 +18,7 @@ use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 use ottla_types::{MonotonicMs, StrayKind};
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
-pub(crate) use {flushes::Flushes, log_starts::LogStarts, trash::Trash};
+pub(crate) use {budget::Budget, flushes::Flushes, log_starts::LogStarts, trash::Trash};
 
 /// The time from one probe of a disk or of the shards to the next.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 400;
@@ -37,6 +38,11 @@ pub(crate) struct Disk {
     pub(crate) empty_reader: LogReader,
     /// Thread pool for fsync, and for creating and closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
+    /// Thread pool for syncs of the journal, so that they wait behind no other work.
+    pub(crate) journal_pool: Arc<WorkerPool>,
+    /// One thread for the flushes that no acknowledgement waits for.
+    pub(crate) deferred_pool: Arc<WorkerPool>,
+    pub(crate) budget: Arc<Budget>,
     /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
     pub(crate) io_pool: Arc<WorkerPool>,
     /// One thread, so that the probe measures the disk and not a tenant's backlog of flushes.
@@ -65,6 +71,8 @@ pub(crate) struct Disk {
 /// The threads that make one disk's blocking calls: see the fields of [`Disk`].
 pub(crate) struct DiskPools {
     pub(crate) flush: Arc<WorkerPool>,
+    pub(crate) journal: Arc<WorkerPool>,
+    pub(crate) deferred: Arc<WorkerPool>,
     pub(crate) io: Arc<WorkerPool>,
     pub(crate) probe: Arc<WorkerPool>,
 }
@@ -73,7 +81,13 @@ impl DiskPools {
     /// Returns pools for a driven broker, whose caller runs the probes along with the flushes.
     pub(crate) fn driven(flush: Arc<WorkerPool>, io: &Arc<WorkerPool>) -> DiskPools {
         let (probe, io) = (Arc::clone(&flush), Arc::clone(io));
-        DiskPools { flush, io, probe }
+        DiskPools {
+            journal: Arc::clone(&flush),
+            deferred: Arc::clone(&flush),
+            flush,
+            io,
+            probe,
+        }
     }
 }
 
@@ -94,6 +108,9 @@ impl Disk {
             log_dir,
             opened,
             flush_pool: pools.flush,
+            journal_pool: pools.journal,
+            deferred_pool: pools.deferred,
+            budget: Arc::default(),
             io_pool: pools.io,
             probe_pool: pools.probe,
             space: Space::default(),

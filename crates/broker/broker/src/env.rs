@@ -7,7 +7,7 @@ use ottla_link::Link;
 use crate::{
     cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk_choice::DiskChoice,
     mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
-    replica_stream::FollowerStreams, throttle::ReplicationThrottle,
+    replica_stream::FollowerStreams, role_log::RoleLog, throttle::ReplicationThrottle,
 };
 
 pub(crate) struct Env {
@@ -20,6 +20,7 @@ pub(crate) struct Env {
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,
     pub(crate) link: Link,
+    pub(crate) role_log: RoleLog,
 }
 
 /// The replica streams between this broker and other brokers.

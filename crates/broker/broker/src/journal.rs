@@ -1,11 +1,11 @@
-//! Runs flushes, singly or through the log directory's journal, and the journal's maintenance.
+//! Runs the syncs of a log directory's journal, and its maintenance.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 use tracing::warn;
 
-use ottla_storage::FlushJob;
+use ottla_storage::Commit;
 use ottla_types::PartitionId;
 
 use crate::{
@@ -17,32 +17,13 @@ use crate::{
 /// Maximum delay between two runs of the journal's maintenance.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Syncs one log's own files on the flush pool, and posts the result to its shard. In flush mode
-/// `page` nobody waits for that, and a whole segment may take long on a healthy disk.
-pub(crate) fn submit_flush(
-    disk: &Disk,
-    clock: &Clock,
-    shard: &Arc<Mailbox>,
-    id: PartitionId,
-    job: FlushJob,
-) {
-    let (flushes, clock, shard) = (Arc::clone(&disk.flushes), clock.clone(), Arc::clone(shard));
-    disk.flush_pool.submit(move || {
-        let begun = clock.micros();
-        let slot = job
-            .is_awaited()
-            .then(|| flushes.begin(clock.now()))
-            .flatten();
-        let done = Box::new(job.run_reporting(&|| flushes.renew(slot, clock.now())));
-        flushes.end(slot);
-        let micros = clock.micros().saturating_sub(begun);
-        shard.post(Input::Flushed { id, done, micros });
-    });
-}
-
-/// The flushes of one shard that share a sync of a disk's journal.
+/// The commits of one shard that share a sync of a disk's journal.
 pub(crate) struct JournalSync {
-    pub(crate) jobs: Vec<(PartitionId, FlushJob)>,
+    pub(crate) commits: Vec<(PartitionId, Commit)>,
+    /// Whether it began while another sync of this shard and disk was in flight.
+    pub(crate) overlaps: bool,
+    /// When it began, by [`Clock::micros`].
+    pub(crate) begun: u64,
     pub(crate) disk: Arc<Disk>,
     pub(crate) clock: Clock,
     pub(crate) shard: Arc<Mailbox>,
@@ -56,19 +37,18 @@ impl JournalSync {
     /// Writes and syncs the journal, and returns the message for the shard.
     pub(crate) fn run(self) -> Input {
         let (disk, clock) = (&self.disk, &self.clock);
-        let (now, begun) = (clock.now(), clock.micros());
+        let (now, begun) = (clock.now(), self.begun);
+        disk.budget.on_commit(begun);
         let synced = disk
             .flushes
-            .during(now, || disk.log_dir.sync_journal(self.jobs, now));
+            .during(now, || disk.log_dir.sync_journal(self.commits, now));
         if synced.needs_maintenance {
             disk.journal_work.notify_one();
-        }
-        for (id, job) in synced.remaining {
-            submit_flush(disk, clock, &self.shard, id, job);
         }
         Input::Journaled {
             disk: disk.number,
             done: synced.done,
+            overlapped: self.overlaps,
             micros: clock.micros().saturating_sub(begun),
         }
     }

@@ -50,9 +50,13 @@ impl Broker {
         let threads = &config.server.threads;
         let new_io_pool = || WorkerPool::start("io", threads.io_threads).map(Arc::new);
         let io_pool = new_io_pool()?;
+        let journal_threads =
+            (crate::shard::SYNCS_MAX * config.shard_count()).min(threads.flush_threads);
         let pools = |_| {
             Ok(DiskPools {
                 flush: Arc::new(WorkerPool::start("flush", threads.flush_threads)?),
+                journal: Arc::new(WorkerPool::start("journal", journal_threads)?),
+                deferred: Arc::new(WorkerPool::start("deferred", 1)?),
                 // A disk that hangs must not take the threads of the others (P-60).
                 io: match config.log_dirs.len() {
                     1 => Arc::clone(&io_pool),
@@ -153,9 +157,13 @@ impl Broker {
             for shard in shards {
                 let _ = shard.join();
             }
-            parts.disks.iter().for_each(|disk| disk.flush_pool.close());
-            parts.disks.iter().for_each(|disk| disk.io_pool.close());
-            parts.disks.iter().for_each(|disk| disk.probe_pool.close());
+            for disk in parts.disks.iter() {
+                disk.journal_pool.close();
+                disk.deferred_pool.close();
+                disk.flush_pool.close();
+                disk.io_pool.close();
+                disk.probe_pool.close();
+            }
             parts.shared.io_pool.close();
             parts.shared.cleaner.pool.close();
         });

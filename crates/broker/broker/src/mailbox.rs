@@ -16,7 +16,7 @@ mod shed;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     future::poll_fn,
-    sync::atomic::AtomicBool,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     task::Poll,
     time::{Duration, Instant},
 };
@@ -94,6 +94,8 @@ pub(crate) struct Mailbox {
     produce_entries_max: usize,
     /// See [`Router::mark_blocked`].
     is_blocked: AtomicBool,
+    /// How often the shard has attended to a partition. It shows progress within a long round.
+    visits: AtomicU64,
 }
 
 impl Mailbox {
@@ -104,6 +106,7 @@ impl Mailbox {
             relay: Notify::new(),
             produce_bytes_max,
             produce_entries_max,
+            visits: AtomicU64::new(0),
             is_blocked: AtomicBool::new(false),
         }
     }
@@ -262,6 +265,16 @@ impl Mailbox {
         if will_block {
             self.notify(state);
         }
+    }
+
+    /// Only the thread that has the turn calls this.
+    #[inline]
+    pub(crate) fn count_visit(&self) {
+        self.visits.store(self.visits() + 1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn visits(&self) -> u64 {
+        self.visits.load(Ordering::Relaxed)
     }
 
     fn has_input_for_all(&self) -> bool {

@@ -8,7 +8,7 @@ use std::{
 
 use tracing::{info, warn};
 
-use ottla_storage::{PartitionMarks, RemovedFile};
+use ottla_storage::PartitionMarks;
 use ottla_types::MonotonicMs;
 
 use crate::{
@@ -60,22 +60,25 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
 pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
     let clock = &shared.clock;
     while !disk.log_dir.failed() {
-        let (trash, now, begun) = (Arc::clone(&disk.trash), clock.now(), clock.instant());
+        let (trash, budget, timer) = (
+            Arc::clone(&disk.trash),
+            Arc::clone(&disk.budget),
+            clock.clone(),
+        );
         // On a nearly full disk, deleted segments do not wait for `file.delete.delay.ms`.
         let is_full = !disk
             .space
             .has_room_for_copy(shared.config.server.storage.produce_free_bytes_min);
         let step = move || {
-            if is_full {
+            let begun = timer.micros();
+            let has_more = if is_full {
                 trash.empty()
             } else {
-                trash.step(now)
-            }
+                trash.step(timer.now())
+            };
+            has_more.then(|| budget.charge(begun, timer.micros()))
         };
-        let pause = match disk.io_pool.run(step).await {
-            Some(true) => RemovedFile::pause_after(clock.instant() - begun).min(INTERVAL),
-            Some(false) | None => INTERVAL,
-        };
+        let pause = disk.io_pool.run(step).await.flatten().unwrap_or(INTERVAL);
         clock.sleep(pause).await;
     }
 }

@@ -341,7 +341,7 @@ impl Partition {
     }
 
     /// Returns whether a request, a retry or a report of damage is pending.
-    fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         let has_retries = self.follower.is_paused() || !self.flush.is_idle(&self.settings);
         let has_requests =
             !self.produces.is_idle() || !self.leading.is_idle() || !self.log_start.is_idle();

@@ -15,6 +15,7 @@ mod handover;
 mod journals;
 mod new_segments;
 mod opening;
+mod overlap;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -45,6 +46,7 @@ use crate::{
 pub(crate) use end::End;
 use end::reject_all;
 pub(crate) use handover::Siblings;
+pub(crate) use overlap::SYNCS_MAX;
 
 /// Interval between timer ticks for active partitions.
 const TICK_MS: u64 = 200;
@@ -146,7 +148,9 @@ impl Shard {
 
     /// Returns when the shard must run next even without input.
     pub(crate) fn next_tick(&self) -> MonotonicMs {
-        self.next_tick
+        self.journals
+            .due_times()
+            .fold(self.next_tick, MonotonicMs::min)
     }
 
     fn now(&self) -> Now {
@@ -225,15 +229,26 @@ impl Shard {
     /// processing.
     fn with(&mut self, id: PartitionId, handle: impl FnOnce(&mut Partition, &Env)) {
         if let Some(partition) = self.slots.hosted_mut(id) {
+            self.env.mailbox.count_visit();
             handle(partition, &self.env);
             self.touched.insert(id);
         }
     }
 
     fn with_all(&mut self, mut handle: impl FnMut(&mut Partition, &Env)) {
+        self.offer_to_all(|partition, env| {
+            handle(partition, env);
+            true
+        });
+    }
+
+    /// Calls `handle` on all partitions, and marks those for which it returns true as touched.
+    fn offer_to_all(&mut self, mut handle: impl FnMut(&mut Partition, &Env) -> bool) {
         for (id, partition) in self.slots.all_hosted_mut() {
-            handle(partition, &self.env);
-            self.touched.insert(id);
+            self.env.mailbox.count_visit();
+            if handle(partition, &self.env) {
+                self.touched.insert(id);
+            }
         }
     }
 
@@ -264,28 +279,39 @@ impl Shard {
             } => self.with(id, |p, _| p.on_unsubscribe(follower, subscription)),
             Input::StreamClosed { follower, lane } => {
                 self.parked.retain(|(input, _)| input.lane.number() != lane);
-                self.with_all(|p, env| {
-                    p.on_stream_closed(env, now, follower, lane);
-                });
+                self.offer_to_all(|p, env| p.on_stream_closed(env, now, follower, lane));
             }
             Input::Credit { id, follower } => self.with(id, |p, env| p.on_credit(env, follower)),
             Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
-            Input::LinkUp { leader } => self.with_all(|p, env| p.on_link_up(env, now, leader)),
-            Input::LinkDown { leader } => self.with_all(|p, _| p.on_link_down(leader)),
+            Input::LinkUp { leader } => self.offer_to_all(|p, env| {
+                p.on_link_up(env, now, leader);
+                p.follows(leader)
+            }),
+            Input::LinkDown { leader } => self.offer_to_all(|p, _| {
+                p.on_link_down(leader);
+                p.follows(leader)
+            }),
             Input::FramesLost => self.with_all(|p, env| p.on_frames_lost(env, now)),
             Input::Flushed { id, done, micros } => {
                 self.with(id, |p, env| p.on_flushed(env, now, *done, micros))
             }
-            Input::Journaled { disk, done, micros } => {
-                self.journals.on_synced(disk);
+            Input::Journaled {
+                disk,
+                done,
+                overlapped,
+                micros,
+            } => {
+                self.journals.on_synced(disk, overlapped, micros);
                 for (id, done) in done {
                     if self.member == Member::Home || self.slots.hosted(id).is_some() {
-                        self.with(id, |p, env| p.on_flushed(env, now, done, micros));
+                        self.with(id, |p, env| p.on_committed(env, now, &done, micros));
                     } else {
-                        let done = Box::new(done);
-                        self.handle(now, Input::Flushed { id, done, micros });
+                        self.handle(now, Input::Committed { id, done, micros });
                     }
                 }
+            }
+            Input::Committed { id, done, micros } => {
+                self.with(id, |p, env| p.on_committed(env, now, &done, micros))
             }
             Input::IsrResponse {
                 id,
@@ -338,6 +364,7 @@ impl Shard {
     }
 
     fn on_subscribe(&mut self, now: Now, input: SubscribeInput, until: Option<MonotonicMs>) {
+        self.env.mailbox.count_visit();
         let outcome = self.slots.hosted_mut(input.id).map(|partition| {
             self.touched.insert(input.id);
             partition.on_subscribe(&self.env, now, &input)
@@ -372,6 +399,7 @@ impl Shard {
 
     fn tick(&mut self, now: Now) {
         self.next_tick = now.at.plus_ms(TICK_MS);
+        self.env.role_log.on_tick();
         self.tick_partitions(now);
         if now.at >= self.next_maintenance {
             self.next_maintenance = now.at.plus_ms(
@@ -407,6 +435,7 @@ impl Shard {
             let Some(partition) = self.slots.hosted_mut(id) else {
                 continue;
             };
+            self.env.mailbox.count_visit();
             self.ticks.wake(id, partition);
             if let Some(deadline) = partition.finish_round(&self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);

@@ -12,12 +12,12 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI16, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{Offset, PartitionIndex};
+use ottla_types::{Level, Offset, PartitionIndex};
 
 use crate::error::DiskError;
 use crate::files::{Access, CachedFiles, Files, is_no_space, is_too_many_files, write_bytes_at};
@@ -78,6 +78,8 @@ pub(crate) struct DirState {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) path: PathBuf,
     failed: AtomicBool,
+    /// The level in the directory's level file.
+    level: AtomicI16,
     /// Incremented after a reader has recorded damage on a log.
     pub(crate) damage_reports: AtomicU64,
     pub(crate) preallocated_bytes: AtomicU64,
@@ -101,6 +103,7 @@ impl DirState {
             files: Arc::new(CachedFiles::new(files, count)),
             path,
             failed: AtomicBool::new(false),
+            level: AtomicI16::new(Level::V1.0),
             damage_reports: AtomicU64::new(0),
             preallocated_bytes: AtomicU64::new(0),
             temporary: AtomicU64::new(0),
@@ -114,6 +117,14 @@ impl DirState {
 
     pub(crate) fn failed(&self) -> bool {
         self.failed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        Level(self.level.load(Ordering::SeqCst))
+    }
+
+    pub(crate) fn set_level(&self, level: Level) {
+        self.level.store(level.0, Ordering::SeqCst);
     }
 
     /// Returns a log generation number that is unique in this directory, including deleted logs.
@@ -245,6 +256,46 @@ impl DirState {
         self.check_sync("sync", dir, self.files.sync_dir(dir))
     }
 
+    /// Syncs a partition directory, unless it was deleted, parked or moved meanwhile.
+    pub(crate) fn sync_dir_if_present(&self, dir: &Path) -> Result<(), DiskError> {
+        self.ensure_online()?;
+        match self.files.sync_dir(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => self.check_sync("sync", dir, synced),
+        }
+    }
+
+    /// Syncs a file that may be missing.
+    pub(crate) fn sync_if_present(&self, path: &Path) -> Result<(), DiskError> {
+        match self.files.open(path, Access::ReadWrite) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            opened => self.check_sync("sync", path, self.check_read("open", path, opened)?.sync()),
+        }
+    }
+
+    /// Syncs the indexes of a sealed segment in `dir`. Recovery does not rebuild them after this.
+    pub(crate) fn sync_indexes(&self, dir: &Path, base_offset: Offset) -> Result<(), DiskError> {
+        // An index file may have been deleted by retention, or could never be written.
+        let sync =
+            |suffix| self.sync_if_present(&dir.join(names::segment_file(base_offset, suffix)));
+        [names::OFFSET_INDEX, names::TIME_INDEX]
+            .into_iter()
+            .try_for_each(sync)
+    }
+
+    /// Runs two syncs whose order does not matter, at the same time if the file system allows it.
+    pub(crate) fn sync_both(
+        &self,
+        first: impl Fn() -> Result<(), DiskError> + Sync,
+        second: impl FnOnce() -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        if !self.files.allows_threads() {
+            return first().and_then(|()| second());
+        }
+        let (first, second) = crate::parallel::join(first, second);
+        first.and(second)
+    }
+
     /// Removes a file that may be missing.
     pub(crate) fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         self.ensure_online()?;
@@ -318,13 +369,8 @@ impl DirState {
         for (name, mark) in changed {
             let dir = self.path.join(name);
             mark.set_start_file_unsynced(false);
-            match self.files.sync_dir(&dir) {
-                // The partition was deleted meanwhile.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => self
-                    .check_sync("sync", &dir, result)
-                    .inspect_err(|_| mark.set_start_file_unsynced(true))?,
-            }
+            self.sync_dir_if_present(&dir)
+                .inspect_err(|_| mark.set_start_file_unsynced(true))?;
         }
         Ok(())
     }

@@ -104,6 +104,11 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed order.
+    fn allows_threads(&self) -> bool {
+        false
+    }
+
     /// Returns the free and total space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Takes the exclusive lock of a file, created if missing; does not wait for it.

@@ -1,17 +1,18 @@
 //! The write-ahead journal of a log directory: one fsync makes the appends of many logs durable.
 //!
-//! An append is written to its segment as usual. A flush then copies it to a pre-written journal
+//! An append is written to its segment as usual. A commit then copies it to a pre-written journal
 //! file and syncs only that file. Segments are synced in the background, which frees the journal
-//! files for reuse (ADR 23).
+//! files for reuse (ADR 23, ADR 61).
 //!
 //! # Invariants
-//! * An entry is replayed only while its [`Link`] exists, and journaled bytes do not change while
-//!   it does. So entries can be replayed in any order, any number of times (S-22).
+//! * An entry is replayed only while its [`Link`] covers its segment, and journaled bytes do not change
+//!   while it does. So entries can be replayed in any order, any number of times (S-22).
 //! * A journal file is overwritten only after all segments with entries in it are synced (S-23).
 //! * Without space in the journal, a flush syncs its segment instead of waiting.
 
 mod block;
 mod buffer;
+mod descriptors;
 mod link;
 mod maintenance;
 mod replay;
@@ -28,10 +29,12 @@ use ottla_types::MonotonicMs;
 use crate::config::JournalConfig;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::files::{File, write_bytes_at};
+use crate::files::write_bytes_at;
 
 pub(crate) use block::JournalEntry;
+use descriptors::{Descriptors, Lent};
 pub(crate) use link::Link;
+use link::{LinkedSegment, SegmentKey};
 
 /// Entries are written in blocks of at most this size, which bounds the write buffer.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
@@ -75,8 +78,8 @@ struct State {
     next_sequence: u64,
     /// Files with a lower sequence number are erased regardless of their age.
     expired_below: u64,
-    /// The segments with journaled data that is not synced, by link number.
-    dirty: BTreeMap<u64, DirtySegment>,
+    /// The segments with journaled data that is not synced.
+    dirty: BTreeMap<SegmentKey, DirtySegment>,
     needs_maintenance: bool,
     stats: JournalStats,
 }
@@ -84,7 +87,7 @@ struct State {
 #[derive(Debug)]
 struct JournalFile {
     /// Each sync in progress holds another reference.
-    file: Arc<dyn File>,
+    file: Arc<Descriptors>,
     /// Increases each time that a file is taken into use.
     sequence: u64,
     first_write: MonotonicMs,
@@ -96,7 +99,7 @@ struct JournalFile {
 
 #[derive(Debug)]
 struct DirtySegment {
-    file: Arc<dyn File>,
+    segment: Arc<LinkedSegment>,
     /// The oldest journal file that has unsynced data of this segment.
     sequence: u64,
     /// Bytes journaled since the segment's writeback was last started.
@@ -141,21 +144,22 @@ impl Journal {
     ) -> Result<usize, DiskError> {
         let dir = &self.dir;
         dir.ensure_online()?;
-        let (mut rest, mut files) = (entries, Vec::new());
+        let (mut rest, mut files) = (entries, Vec::<Lent>::new());
         while !rest.is_empty()
             && let Some((file, position, count)) = self.reserve(rest, now)
         {
+            let same = files.pop_if(|lent| Arc::ptr_eq(&lent.owner, &file));
+            let lent = same.unwrap_or_else(|| file.lend(&*dir.files));
             let written = self.buffers.with(|buffer| {
-                let block = block::encode(self.id, &rest[..count], buffer);
-                write_bytes_at(&*file, block, position as u64)
+                let block = block::encode(self.id, dir.level(), &rest[..count], buffer);
+                write_bytes_at(&*lent.file, block, position as u64)
             });
             dir.check_write("write journal", &dir.path, written)?;
-            files.push(file);
+            files.push(lent);
             rest = &rest[count..];
         }
-        files.dedup_by(|a, b| Arc::ptr_eq(a, b));
-        for file in files.iter().filter(|_| !active(Mutant::JournalNotSynced)) {
-            dir.check_sync("sync journal", &dir.path, file.sync())?;
+        for lent in files.iter().filter(|_| !active(Mutant::JournalNotSynced)) {
+            dir.check_sync("sync journal", &dir.path, lent.file.sync())?;
         }
         Ok(entries.len() - rest.len())
     }
@@ -165,7 +169,7 @@ impl Journal {
         &self,
         entries: &[&JournalEntry],
         now: MonotonicMs,
-    ) -> Option<(Arc<dyn File>, usize, usize)> {
+    ) -> Option<(Arc<Descriptors>, usize, usize)> {
         let state = &mut *self.state.lock();
         let fit =
             |end: usize| block::fit(entries, BLOCK_BYTES_MAX.min(self.config.file_bytes - end));
@@ -176,9 +180,9 @@ impl Journal {
         };
         let current = state.used.back_mut()?;
         for entry in &entries[..count] {
-            let dirty = state.dirty.entry(entry.link.number);
+            let dirty = state.dirty.entry(entry.segment.key);
             let dirty = dirty.or_insert_with(|| DirtySegment {
-                file: Arc::clone(&entry.link.segment),
+                segment: Arc::clone(&entry.segment),
                 sequence: current.sequence,
                 bytes: 0,
             });

@@ -68,7 +68,10 @@ pub use error::{
 };
 pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;
-pub use log::{Appended, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery, Retention};
+pub use log::{
+    Appended, Commit, CommitDone, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery,
+    Retention,
+};
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,
     RetainedLog, SetAsideError, Stray, Synced, check_formats,

@@ -1,7 +1,7 @@
 //! A partition log and its single writer.
 //!
 //! Each part of the state is a type of its own, which knows nothing of [`Log`]. This file has the
-//! queries and the access to producer state. `append`, `flush`, `truncate` and `cleanup` order the
+//! queries and the access to producer state. `append`, `commit`, `flush`, `truncate` and `cleanup` order the
 //! steps of the changes that involve several parts, and `open` assembles the parts.
 //!
 //! # Invariants
@@ -43,6 +43,7 @@ use crate::reader::{Damage, LogReader, Shared};
 mod active_file;
 mod append;
 mod cleanup;
+mod commit;
 mod compact;
 mod damage;
 mod dir_sync;
@@ -68,6 +69,7 @@ mod unsaved;
 mod view;
 
 pub use append::Appended;
+pub use commit::{Commit, CommitDone};
 pub(crate) use damage::write_damage_marker;
 pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;

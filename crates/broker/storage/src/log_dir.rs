@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -86,8 +86,6 @@ pub struct LogDir {
     journal: Arc<Journal>,
     /// Whether the journal of the previous process has been replayed and removed.
     journal_is_replayed: AtomicBool,
-    /// The level in the directory's level file.
-    level: AtomicI16,
     clean: bool,
     same_boot: bool,
     boot_recorded: AtomicBool,
@@ -158,13 +156,13 @@ impl LogDir {
             new_directory,
             boot_id_changed,
         };
+        state.set_level(level::read(&*state.files, path));
         let dir = LogDir {
             journal: Arc::new(Journal::new(
                 Arc::clone(&state),
                 JournalConfig::with_size(0),
             )),
             journal_is_replayed: AtomicBool::new(false),
-            level: AtomicI16::new(level::read(&*state.files, path).0),
             state,
             clean: marker.is_some(),
             same_boot: marker.is_some() || !boot_id_changed,

@@ -1,4 +1,4 @@
-//! Spreads small reads of many partition directories over threads, because each waits for the disk.
+//! Spreads calls that mostly wait for the disk over threads.
 
 use std::panic::resume_unwind;
 
@@ -19,6 +19,21 @@ pub(crate) fn map<T: Sync, R: Send>(items: &[T], read: impl Fn(&T) -> R + Sync) 
             results.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
         }
         results
+    })
+}
+
+/// Runs `first` on another thread, if one can be started, and `second` on this one.
+pub(crate) fn join<R: Send>(first: impl Fn() -> R + Sync, second: impl FnOnce() -> R) -> (R, R) {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, &first);
+        let second = second();
+        match thread {
+            Ok(thread) => (
+                thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                second,
+            ),
+            Err(_) => (first(), second),
+        }
     })
 }
 

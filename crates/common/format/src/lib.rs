@@ -32,6 +32,7 @@ pub const BUCKET_POINT: Format = Format::new(b"BPNT", Level::V2);
 pub const CLEANER_MARKS: Format = Format::new(b"CLNM", Level::V1);
 pub const GROUP_CHECKPOINT: Format = Format::new(b"GRPC", Level::V1);
 pub const JOURNAL_BLOCK: Format = Format::new(b"JRNL", Level::V1);
+pub const JOURNAL_BLOCK_V2: Format = Format::new(b"JRN2", Level::V2);
 pub const LAYOUT: Format = Format::new(b"LAYT", Level::V2);
 pub const MEMBERS: Format = Format::new(b"MBRS", Level::V1);
 pub const PAGE_LOGS: Format = Format::new(b"PAGE", Level::V1);

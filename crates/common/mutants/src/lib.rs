@@ -128,6 +128,10 @@ pub enum Mutant {
     RetentionNotHeld,
     /// MU-60: a restored standby has no cut.
     RestoreDropsCut,
+    /// MU-61: a journal commit counts before an earlier one of its log has ended.
+    CommitsCountOutOfOrder,
+    /// MU-62: a replay does not create the segment of a roll that a power loss has undone.
+    RolledSegmentNotReplayed,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

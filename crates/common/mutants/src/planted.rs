@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 54] = [
+    pub const ALL: [Mutant; 56] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -75,6 +75,8 @@ impl Mutant {
         Mutant::ShareGroupNotMovedBack,
         Mutant::RetentionNotHeld,
         Mutant::RestoreDropsCut,
+        Mutant::CommitsCountOutOfOrder,
+        Mutant::RolledSegmentNotReplayed,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -134,6 +136,8 @@ impl Mutant {
             Mutant::ShareGroupNotMovedBack => 58,
             Mutant::RetentionNotHeld => 59,
             Mutant::RestoreDropsCut => 60,
+            Mutant::CommitsCountOutOfOrder => 61,
+            Mutant::RolledSegmentNotReplayed => 62,
         }
     }
 }

@@ -50,16 +50,17 @@ impl Trash {
         }
     }
 
-    /// Frees some of the files that are due by `now`, and returns whether more are left. Blocks on
-    /// disk I/O.
+    /// Frees a segment that is due by `now`, or a part of one, and returns whether more may be left.
+    /// Blocks on disk I/O.
     pub(crate) fn step(&self, now: MonotonicMs) -> bool {
         let mut shrinking = self.shrinking.lock();
         self.remove_due(MonotonicMs(now.0.saturating_sub(OVERDUE_MS)));
         shrinking.take_if(|file| !file.shrink());
-        while shrinking.is_none()
+        if shrinking.is_none()
             && let Some(segment) = self.take_due(now)
         {
             *shrinking = segment.unlink().inspect_err(warn).ok().flatten();
+            return true;
         }
         shrinking.is_some()
     }
@@ -135,7 +136,7 @@ mod tests {
             trash.put(deleted.unwrap(), MonotonicMs(due));
         }
         let kept_at = |now| {
-            trash.step(MonotonicMs(now));
+            while trash.step(MonotonicMs(now)) {}
             let path = |offset| root.join(format!("t-0/{offset:020}.log.deleted"));
             Vec::from_iter((0..4).filter(|offset| files.content(&path(*offset)).is_some()))
         };

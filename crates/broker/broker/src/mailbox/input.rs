@@ -10,8 +10,8 @@ use ottla_metadata::Changed;
 use ottla_records::BatchHeader;
 use ottla_replication::{FollowerReport, FrameHeader, IsrProposal, IsrResponse};
 use ottla_storage::{
-    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, FlushDone, Log, LogCopy,
-    LogDirError, PartitionMarks, ReadError, Recovery,
+    ActiveProducer, CleanError, CleanPass, CleanStep, CleanerMarks, CommitDone, FlushDone, Log,
+    LogCopy, LogDirError, PartitionMarks, ReadError, Recovery,
 };
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset, PartitionId};
 
@@ -222,10 +222,17 @@ pub(crate) enum Input {
         done: Box<FlushDone>,
         micros: u64,
     },
-    /// The shard's sync of a disk's journal ended, and completed these flushes.
+    /// The shard's sync of a disk's journal ended, with these results.
     Journaled {
         disk: usize,
-        done: Vec<(PartitionId, FlushDone)>,
+        done: Vec<(PartitionId, CommitDone)>,
+        overlapped: bool,
+        micros: u64,
+    },
+    /// One of those results, for a partition that has gone to another shard.
+    Committed {
+        id: PartitionId,
+        done: CommitDone,
         micros: u64,
     },
     /// An ISR proposal got a response from the controller or timed out.
@@ -302,6 +309,7 @@ impl Input {
             | Input::Credit { id, .. }
             | Input::ChunkRead(ChunkRead { id, .. })
             | Input::Flushed { id, .. }
+            | Input::Committed { id, .. }
             | Input::IsrResponse { id, .. }
             | Input::Confirm { id, .. }
             | Input::Download(id, ..)

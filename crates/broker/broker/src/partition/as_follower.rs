@@ -29,6 +29,10 @@ impl Partition {
         self.perform(env, now);
     }
 
+    pub(crate) fn follows(&self, leader: BrokerId) -> bool {
+        self.follower.leader() == Some(leader)
+    }
+
     pub(crate) fn on_link_down(&mut self, leader: BrokerId) {
         self.replica.on_link_down(leader);
     }

@@ -308,12 +308,21 @@ impl Partition {
         }
     }
 
-    pub(crate) fn on_stream_closed(&mut self, env: &Env, now: Now, follower: BrokerId, lane: u64) {
-        if self.leading.on_stream_closed(follower, lane) {
+    /// Returns whether the follower had a session on that stream.
+    pub(crate) fn on_stream_closed(
+        &mut self,
+        env: &Env,
+        now: Now,
+        follower: BrokerId,
+        lane: u64,
+    ) -> bool {
+        let had_session = self.leading.on_stream_closed(follower, lane);
+        if had_session {
             self.replica
                 .on_follower_disconnected(now.at, follower, &mut self.effects);
             self.perform(env, now);
         }
+        had_session
     }
 
     pub(crate) fn on_credit(&mut self, env: &Env, follower: BrokerId) {

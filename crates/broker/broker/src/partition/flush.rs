@@ -1,28 +1,40 @@
 //! Log flushing with group commit: one flush per log is in flight, and the next starts when it
-//! completes.
+//! completes. Journal commits do not wait for it.
 
-use ottla_storage::{FlushDone, FlushJob, Log, LogError};
+use ottla_storage::{Commit, FlushDone, Log, LogError};
 use ottla_types::{FlushMode, MonotonicMs};
 
 use super::log::LocalLog;
-use crate::{env::Env, journal::submit_flush, settings::TopicSettings};
+use crate::{
+    env::Env,
+    flush_task::{DeferredFlush, FlushTask},
+    settings::TopicSettings,
+};
+
+/// For how long a flush that no append waits for may yield to commits. Retention waits for it.
+const DEFERRED_MS_MAX: u64 = 1_000;
 
 /// The flushes of one log.
 #[derive(Default)]
 pub(super) struct FlushState {
     progress: Progress,
-    /// Whether the next flush was left to the shard's journal sync.
+    /// Whether the latest appends were left to the shard's journal sync.
     awaits_journal: bool,
     /// When the oldest unflushed byte was written. Tracked only in flush mode `page`.
     unflushed_since: Option<MonotonicMs>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Default)]
 enum Progress {
     #[default]
     Idle,
     InFlight {
         generation: u64,
+    },
+    Deferred {
+        generation: u64,
+        until: MonotonicMs,
+        flush: DeferredFlush,
     },
     /// The last flush failed. The retry waits for the next tick, so that a transient error does not
     /// cause a busy loop.
@@ -38,34 +50,44 @@ pub(super) enum FlushOutcome {
 }
 
 impl FlushState {
-    /// Starts a flush of the log's own files, unless the shard's next journal sync will do.
+    /// Starts a flush of the log's own files, for what the shard's next journal sync will not cover.
     pub(super) fn start(&mut self, env: &Env, log: &mut LocalLog) {
         self.awaits_journal = log.get().is_some_and(Log::can_journal);
-        if !self.awaits_journal
-            && let Some(job) = self.begin(log)
-        {
-            submit_flush(log.disk(), &env.clock, &env.mailbox, log.id(), job);
+        match self.progress {
+            Progress::Idle => self.progress = begin(env, log).unwrap_or_default(),
+            Progress::Deferred { until, .. } => {
+                if log.get().is_some_and(Log::is_flush_urgent) || env.clock.now() >= until {
+                    self.hurry(log);
+                }
+            }
+            Progress::InFlight { .. } | Progress::Failed => {}
         }
+    }
+
+    fn hurry(&mut self, log: &LocalLog) {
+        self.progress = match std::mem::take(&mut self.progress) {
+            Progress::Deferred {
+                generation, flush, ..
+            } => {
+                flush.hurry(log.disk());
+                Progress::InFlight { generation }
+            }
+            other => other,
+        };
     }
 
     pub(super) fn awaits_journal(&self) -> bool {
         self.awaits_journal
     }
 
-    /// Returns the job for a journal sync, or starts a flush if the log no longer qualifies.
-    pub(super) fn begin_journaled(&mut self, env: &Env, log: &mut LocalLog) -> Option<FlushJob> {
-        self.start(env, log);
-        std::mem::take(&mut self.awaits_journal).then(|| self.begin(log))?
-    }
-
-    fn begin(&mut self, log: &mut LocalLog) -> Option<FlushJob> {
-        if self.progress != Progress::Idle {
-            return None;
+    /// Returns the commit for a journal sync, or starts a flush if the log no longer qualifies.
+    pub(super) fn begin_commit(&mut self, env: &Env, log: &mut LocalLog) -> Option<Commit> {
+        self.awaits_journal = false;
+        let commit = log.get_mut()?.begin_commit();
+        if commit.is_none() {
+            self.start(env, log);
         }
-        let job = log.get_mut()?.begin_flush()?;
-        let generation = job.generation();
-        self.progress = Progress::InFlight { generation };
-        Some(job)
+        commit
     }
 
     pub(super) fn on_flushed(
@@ -75,8 +97,8 @@ impl FlushState {
         done: FlushDone,
         micros: u64,
     ) -> FlushOutcome {
-        let generation = done.generation();
-        if self.progress != (Progress::InFlight { generation }) {
+        if !matches!(self.progress, Progress::InFlight { generation } | Progress::Deferred { generation, .. } if generation == done.generation())
+        {
             return FlushOutcome::Ignored;
         }
         self.progress = Progress::Idle;
@@ -89,10 +111,17 @@ impl FlushState {
             self.progress = Progress::Failed;
             return FlushOutcome::Failed(error);
         }
-        if log.flushed_offset() >= log.log_end_offset() {
+        FlushOutcome::Flushed
+    }
+
+    /// Stops the `flush.ms` timer if a flush or a commit has left nothing unflushed.
+    pub(super) fn on_durable(&mut self, log: &LocalLog) {
+        if log
+            .get()
+            .is_some_and(|log| log.flushed_offset() >= log.log_end_offset())
+        {
             self.unflushed_since = None;
         }
-        FlushOutcome::Flushed
     }
 
     /// Tracks unflushed data in flush mode `page`, and starts a flush when `flush.messages` is
@@ -123,22 +152,40 @@ impl FlushState {
 
     /// Allows the retry of a failed flush.
     pub(super) fn on_tick(&mut self) {
-        if self.progress == Progress::Failed {
+        if matches!(self.progress, Progress::Failed) {
             self.progress = Progress::Idle;
         }
     }
 
-    /// Returns whether data has been unflushed for `flush.ms`.
+    /// Returns whether data has been unflushed for `flush.ms`, or a flush was deferred for long enough.
     pub(super) fn is_overdue(&self, now: MonotonicMs, settings: &TopicSettings) -> bool {
         self.unflushed_since
             .is_some_and(|since| now.ms_since(since) >= settings.log.flush_ms)
+            || matches!(self.progress, Progress::Deferred { until, .. } if now >= until)
     }
 
-    /// Returns whether neither a retry nor the `flush.ms` timer is pending.
+    /// Returns whether neither a retry nor a timer is pending.
     pub(super) fn is_idle(&self, settings: &TopicSettings) -> bool {
         // Kafka's default for `flush.ms` is `i64::MAX`, which means never.
         let has_timer =
             self.unflushed_since.is_some() && settings.log.flush_ms < i64::MAX.unsigned_abs();
-        self.progress != Progress::Failed && !has_timer
+        matches!(self.progress, Progress::Idle | Progress::InFlight { .. }) && !has_timer
     }
+}
+
+/// Starts a flush if the log needs one.
+fn begin(env: &Env, local: &mut LocalLog) -> Option<Progress> {
+    let log = local.get_mut()?;
+    let job = log.begin_flush()?;
+    let (generation, is_urgent) = (job.generation(), log.is_flush_urgent());
+    let task = FlushTask::new(env, local.disk(), local.id(), job);
+    if is_urgent {
+        task.submit(local.disk());
+        return Some(Progress::InFlight { generation });
+    }
+    Some(Progress::Deferred {
+        generation,
+        until: env.clock.now().plus_ms(DEFERRED_MS_MAX),
+        flush: task.defer(local.disk()),
+    })
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use ottla_link::Report;
 use ottla_metadata::{Image, PartitionRecord};
@@ -19,6 +19,7 @@ use super::{
 use crate::{
     api::{DeleteRecordsError, NotServed, ProduceError},
     env::Env,
+    role_log::log_role,
     settings::TopicSettings,
 };
 
@@ -148,7 +149,7 @@ impl Partition {
                 self.begin_epoch(leader_epoch, start);
                 env.metrics.became_leader.inc();
                 let (topic, partition) = self.log.name();
-                info!(%topic, %partition, %leader_epoch, %start, "became leader");
+                log_role!(env.role_log, %topic, %partition, %leader_epoch, %start, "became leader");
                 // Records appended as a follower cannot be committed until they are flushed.
                 self.start_flush_in_mode_ack(env);
             }
@@ -158,7 +159,7 @@ impl Partition {
             } => {
                 self.begin_epoch(leader_epoch, start);
                 let (topic, partition) = self.log.name();
-                info!(%topic, %partition, %leader_epoch, %start, "continuing as leader in a new epoch");
+                log_role!(env.role_log, %topic, %partition, %leader_epoch, %start, "continuing as leader in a new epoch");
             }
             Effect::LeadershipEnded => {
                 let is_demoted = self.metadata.is_demoted || self.disk().space.is_demoted();
@@ -181,7 +182,7 @@ impl Partition {
                 env.metrics.isr_expands.add_len(joined.len());
                 env.metrics.isr_shrinks.add_len(left.len());
                 let (topic, partition) = self.log.name();
-                info!(%topic, %partition, ?joined, ?left, "isr changed");
+                log_role!(env.role_log, %topic, %partition, ?joined, ?left, "isr changed");
                 self.changes.view = true;
             }
             Effect::Subscribe {
@@ -225,7 +226,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) {
         let (topic, partition) = self.log.name();
-        info!(%topic, %partition, %leader_epoch, ?leader, "became follower");
+        log_role!(env.role_log, %topic, %partition, %leader_epoch, ?leader, "became follower");
         match self.log.drop_empty_epochs() {
             Ok(()) => self.changes.view |= self.log.refresh_epochs(),
             Err(error) => self.on_log_error(env, &error),

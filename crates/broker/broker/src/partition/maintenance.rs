@@ -1,11 +1,11 @@
 //! Coordinates the upkeep of a replica's log in any role: flushes, retention, compaction and the move
 //! to another disk.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_storage::{
-    CleanError, CleanPass, CleanPlan, CleanStep, DeletedSegment, FlushDone, FlushJob, Log, LogCopy,
-    LogDirError, LogError,
+    CleanError, CleanPass, CleanPlan, CleanStep, Commit, CommitDone, DeletedSegment, FlushDone,
+    Log, LogCopy, LogDirError, LogError,
 };
 use ottla_types::{ClusterTime, FlushMode, MonotonicMs, Offset, TimeBounds};
 
@@ -34,21 +34,35 @@ impl Partition {
         self.flush.awaits_journal()
     }
 
-    /// Returns the job for a journal sync, or starts a flush if the log no longer qualifies.
-    pub(crate) fn begin_journaled_flush(&mut self, env: &Env) -> Option<FlushJob> {
-        self.flush.begin_journaled(env, &mut self.log)
+    /// Returns the commit for a journal sync, or starts a flush if the log no longer qualifies.
+    pub(crate) fn begin_commit(&mut self, env: &Env) -> Option<Commit> {
+        self.flush.begin_commit(env, &mut self.log)
+    }
+
+    pub(crate) fn on_committed(&mut self, env: &Env, now: Now, done: &CommitDone, micros: u64) {
+        env.metrics.log_flushes.inc();
+        env.metrics.log_flush_micros.add(micros);
+        match self.log.get_mut().map(|log| log.on_committed(done)) {
+            None => {}
+            Some(Ok(())) => self.on_durable(env, now),
+            Some(Err(error)) => self.on_log_error(env, &error),
+        }
+    }
+
+    fn on_durable(&mut self, env: &Env, now: Now) {
+        self.flush.on_durable(&self.log);
+        let is_follower = self.replica.follower().is_some();
+        self.log.free_old_pages(now, is_follower);
+        self.follower.request_ack();
+        self.on_log_changed(env, now);
     }
 
     pub(crate) fn on_flushed(&mut self, env: &Env, now: Now, done: FlushDone, micros: u64) {
         match self.flush.on_flushed(env, &mut self.log, done, micros) {
             FlushOutcome::Ignored => return,
             FlushOutcome::Failed(error) => return self.on_log_error(env, &error),
-            FlushOutcome::Flushed => {}
+            FlushOutcome::Flushed => self.on_durable(env, now),
         }
-        let is_follower = self.replica.follower().is_some();
-        self.log.free_old_pages(now, is_follower);
-        self.follower.request_ack();
-        self.on_log_changed(env, now);
         // Delete the segments that waited for this flush.
         if let Some(log) = self.log.get_mut().filter(|log| log.has_obsolete_segment()) {
             let outcome = log.set_log_start_offset(log.log_start_offset());
@@ -181,6 +195,12 @@ impl Partition {
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.settings.log.compaction.is_some()
             && (self.cleaning.has_failed() || self.damage.is_known())
+    }
+
+    /// Returns whether compaction has a deadline, or must free space.
+    pub(crate) fn is_cleaning_urgent(&self) -> bool {
+        (self.settings.log.compaction).is_some_and(|config| config.max_lag_ms.is_some())
+            || self.disk().space.is_low.load(Ordering::Relaxed)
     }
 
     /// Plans a compaction pass. Returns `None` if the log is not compacted or cannot be cleaned

@@ -1,9 +1,6 @@
 //! Applies metadata updates to the set of partitions that a shard hosts.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_metadata::{Changed, Image};
 use ottla_replication::slot::{Expectations, Placement};
@@ -31,7 +28,7 @@ impl Shard {
             (false, true) => settings.changed_topics(&before),
             (false, false) => Some(Vec::new()),
         };
-        let mut ids: BTreeSet<PartitionId> = BTreeSet::new();
+        let mut ids: Vec<PartitionId> = Vec::new();
         if let Some(topics) = reconfigured {
             let changed_ids = changed.partitions.iter().copied();
             ids.extend(changed_ids.filter(|id| self.owns(*id)));
@@ -40,13 +37,17 @@ impl Shard {
                 ids.extend(self.hosted_of(*topic_id));
             }
             if changed.brokers {
-                ids.extend(self.slots.hosted_ids(..));
+                let hosted = self.slots.hosted_ids(..);
+                ids.extend(hosted.filter(|id| !self.follows_as_before(&before.image, *id)));
             }
         } else {
             let assigned = image.partitions_of(self.env.config.broker_id);
             ids.extend(assigned.map(|(id, _)| id).filter(|id| self.owns(*id)));
             ids.extend(self.slots.hosted_ids(..));
         }
+        // The runs are sorted already, which this sort makes use of.
+        ids.sort();
+        ids.dedup();
         // Process deleted partitions first, because a re-created topic reuses their directory names
         //
         let (existing, deleted): (Vec<_>, Vec<_>) = ids
@@ -57,6 +58,15 @@ impl Shard {
         }
         self.publish_registry();
         self.retry_parked(now);
+    }
+
+    /// Returns whether the replica is a follower, and neither its broker nor its leader has changed.
+    /// Only a leader needs to know about the other brokers.
+    fn follows_as_before(&self, before: &Image, id: PartitionId) -> bool {
+        let local = self.env.config.broker_id;
+        let is_same = |broker| before.brokers.get(&broker) == self.image.brokers.get(&broker);
+        let leader = self.image.partition(id).and_then(|record| record.leader());
+        leader.is_some_and(|leader| leader != local && is_same(leader) && is_same(local))
     }
 
     /// Creates, updates or deletes the given partitions to match the metadata image.
@@ -87,6 +97,7 @@ impl Shard {
     }
 
     pub(super) fn adopt(&mut self, disk: usize, mut recovered: RecoveredLog) {
+        self.env.mailbox.count_visit();
         let id = recovered.id;
         let settings = Arc::clone(self.settings.of(&recovered.topic));
         let metrics;

@@ -19,6 +19,8 @@ use crate::{
 /// Compaction steps that an unthrottled pass runs on the cleaner pool before returning to the
 /// shard.
 const STEPS_PER_JOB: usize = 8;
+/// For how long a pass yields to commits, if no other waits for it.
+const YIELD_MS_MAX: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Cleaning {
@@ -41,6 +43,10 @@ impl Shard {
         let (mut due, mut gauges) = (Vec::new(), CleanerGauges::default());
         for (id, partition) in self.slots.all_hosted_mut() {
             let plan = partition.plan_cleaning(&self.env, now);
+            // Planning may have rolled the log, and a deferred flush needs ticks.
+            if plan.is_some() && partition.has_work() {
+                self.touched.insert(id);
+            }
             gauges = gauges.merge(CleanerGauges {
                 uncleanable_partitions: usize::from(partition.is_uncleanable()),
                 max_dirty_percent: plan.as_ref().map_or(0, |plan| plan.dirty_percent),
@@ -112,10 +118,24 @@ impl Shard {
         // A pass resumes only at a tick, so it may use the I/O budget of the last two.
         let charged_at = now.saturating_sub(Duration::from_millis(2 * super::TICK_MS));
         let (mailbox, metrics) = (Arc::clone(&self.env.mailbox), Arc::clone(&self.env.metrics));
+        let clock = self.env.clock.clone();
+        let budget = (self.slots.hosted(running.id))
+            .filter(|partition| {
+                !partition.is_cleaning_urgent()
+                    && !self.env.cleaner.has_backlog()
+                    && clock.now().ms_since(running.started) < YIELD_MS_MAX
+            })
+            .map(|partition| Arc::clone(&partition.disk().budget));
         self.env.cleaner.pool.submit(move || {
             let before = running.pass.stats();
             let step = (0..rate.map_or(STEPS_PER_JOB, |_| 1))
-                .map(|_| running.pass.step())
+                .map(|_| {
+                    let (begun, step) = (clock.micros(), running.pass.step());
+                    if let Some(budget) = &budget {
+                        budget.pause_after(&clock, begun);
+                    }
+                    step
+                })
                 .find(|step| !matches!(step, Ok(CleanStep::Continue)))
                 .unwrap_or(Ok(CleanStep::Continue));
             let after = running.pass.stats();

@@ -166,8 +166,13 @@ impl Shard {
     #[inline]
     pub(super) fn forward(&self, input: Input) -> Option<Input> {
         let group = &self.siblings.group;
-        let (Member::Disk(_), Input::Flushed { .. } | Input::ChunkRead(_) | Input::CleanStep(..)) =
-            (self.member, &input)
+        let (
+            Member::Disk(_),
+            Input::Flushed { .. }
+            | Input::Committed { .. }
+            | Input::ChunkRead(_)
+            | Input::CleanStep(..),
+        ) = (self.member, &input)
         else {
             return Some(input);
         };

@@ -1,25 +1,33 @@
 //! A shard's syncs of the journals.
 //!
 //! # Invariant
-//! At most one sync per disk is in flight, and none waits for another disk.
+//! No sync waits for another disk.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_types::PartitionId;
+use ottla_types::{MonotonicMs, PartitionId};
 
-use super::Shard;
+use super::{Shard, overlap::Overlap};
 use crate::{journal::JournalSync, partition::Partition};
 
 #[derive(Clone, Default)]
 struct Queue {
     /// Partitions whose appends wait for the next sync.
     unsynced: BTreeSet<PartitionId>,
-    is_syncing: bool,
+    syncs: Overlap,
+}
+
+impl Queue {
+    fn due_time(&self) -> Option<MonotonicMs> {
+        self.syncs
+            .next_begin()
+            .filter(|_| !self.unsynced.is_empty())
+    }
 }
 
 pub(super) struct Journals {
     by_disk: Vec<Queue>,
-    /// The disk whose sync occupies one of the shard's own threads.
+    /// The disk whose sync occupies one of the shard's own threads. That sync began alone.
     pub(super) inline: Option<usize>,
 }
 
@@ -38,18 +46,24 @@ impl Journals {
         }
     }
 
-    pub(super) fn on_synced(&mut self, disk: usize) {
-        self.by_disk[disk].is_syncing = false;
-        self.inline.take_if(|inline| *inline == disk);
+    /// Returns when the syncs that wait only for their time may begin.
+    pub(super) fn due_times(&self) -> impl Iterator<Item = MonotonicMs> {
+        self.by_disk.iter().filter_map(Queue::due_time)
+    }
+
+    pub(super) fn on_synced(&mut self, disk: usize, overlapped: bool, micros: u64) {
+        self.by_disk[disk].syncs.end(overlapped, micros);
+        self.inline.take_if(|inline| *inline == disk && !overlapped);
     }
 }
 
 impl Shard {
-    /// Starts the waiting flushes of a disk without a sync in flight. After each round, call it until
+    /// Starts the waiting commits of a disk whose next sync is due. After each round, call it until
     /// it returns `None`, run the syncs without blocking the shard, and post their results.
     pub(crate) fn begin_sync(&mut self) -> Option<JournalSync> {
+        let clock = &self.env.clock;
         for (queue, disk) in self.journals.by_disk.iter_mut().zip(self.disks.iter()) {
-            if queue.is_syncing || queue.unsynced.is_empty() {
+            if queue.due_time().is_none_or(|due| due > clock.now()) {
                 continue;
             }
             let begin = |id| {
@@ -57,16 +71,17 @@ impl Shard {
                 let partition = self.slots.hosted_mut(id);
                 let partition =
                     partition.filter(|partition| partition.disk().number == disk.number)?;
-                Some((id, partition.begin_journaled_flush(&self.env)?))
+                Some((id, partition.begin_commit(&self.env)?))
             };
             let waiting = std::mem::take(&mut queue.unsynced).into_iter();
-            let jobs: Vec<_> = waiting.filter_map(begin).collect();
-            if !jobs.is_empty() {
-                queue.is_syncing = true;
+            let commits: Vec<_> = waiting.filter_map(begin).collect();
+            if !commits.is_empty() {
                 return Some(JournalSync {
-                    jobs,
+                    commits,
+                    overlaps: queue.syncs.begin(clock.now()),
+                    begun: clock.micros(),
                     disk: Arc::clone(disk),
-                    clock: self.env.clock.clone(),
+                    clock: clock.clone(),
                     shard: Arc::clone(&self.env.mailbox),
                 });
             }

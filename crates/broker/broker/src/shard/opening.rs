@@ -43,9 +43,21 @@ pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Ope
     let created = disk.log_dir.create_logs_together(&new);
     let unwritten = logs.extract_if(.., |log| created.contains(&log.id));
     let mut all = Vec::from_iter(unwritten.map(|log| log.ended(Ok(Some(None)))));
-    let log_dir = Arc::clone(&disk.log_dir);
+    let (log_dir, pool) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.flush_pool));
     all.extend(disk.flush_pool.map(logs, move |log| {
         let result = log.run(&log_dir, now);
+        if matches!(result, Ok(Some(None))) {
+            let (log_dir, topic, partition) = (
+                Arc::clone(&log_dir),
+                Arc::clone(&log.topic),
+                log.id.partition,
+            );
+            pool.submit(move || {
+                if let Err(error) = log_dir.sync_created(&topic, partition) {
+                    warn!(%topic, %partition, %error, "could not sync a new log");
+                }
+            });
+        }
         log.ended(result)
     }));
     all

@@ -3,7 +3,7 @@
 //! A thread that ends a round with a journal sync due gives up its turn and runs the sync itself,
 //! while the other thread handles new input. A lone request thus needs no handover to a flush thread
 //! and back, and a stalled disk still cannot block the shard (P-24). Only one thread
-//! does so at a time: meanwhile, the syncs of other disks run on their flush pools.
+//! does so at a time: meanwhile, further syncs run on the journal pool of their disk.
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
@@ -34,11 +34,11 @@ impl Shard {
     fn dispatch_syncs(&mut self) -> Option<JournalSync> {
         let mut own = None;
         while let Some(sync) = self.begin_sync() {
-            if self.journals.inline.is_none() {
+            if self.journals.inline.is_none() && !sync.overlaps {
                 self.journals.inline = Some(sync.disk.number);
                 own = Some(sync);
             } else {
-                Arc::clone(&sync.disk.flush_pool).submit(|| sync.run_and_post());
+                Arc::clone(&sync.disk.journal_pool).submit(|| sync.run_and_post());
             }
         }
         own
@@ -54,7 +54,7 @@ fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
             return slot.take().map_or((), |shard| shard.end(end));
         }
         let sync = shard.dispatch_syncs();
-        timeout = shard.env.clock.until(shard.next_tick);
+        timeout = shard.env.clock.until(shard.next_tick());
         drop(slot);
         mailbox.end_turn(sync.is_some());
         completion = sync.map(JournalSync::run);

@@ -55,6 +55,7 @@ impl Shard {
             let Some(partition) = self.slots.hosted_mut(*id) else {
                 return false;
             };
+            self.env.mailbox.count_visit();
             if let Some((time, limits)) = &full {
                 let before = partition.handle().counts();
                 partition.apply_limit(&self.env, now, *time, limits.of(*id));

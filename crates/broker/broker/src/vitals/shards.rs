@@ -15,24 +15,75 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A shard is blocked once a probe has been unanswered at this many checks. They are counted, so
 /// that a pause of the whole process blocks no shard.
 const CHECKS_MAX: u32 = 10;
+/// The wait of a probe starts again whenever the shard has attended to this many partitions, as in a
+/// large failover. Demoting the broker would give all brokers as much work again.
+const BUSY_VISITS_MIN: u64 = 2_048;
+/// For how many checks of one probe that excuse holds.
+const BUSY_CHECKS_MAX: u32 = 100;
+
+/// The wait of one probe.
+struct Wait {
+    checks: u32,
+    /// The last check that found the shard busy, and its visits by then.
+    excused_at: u32,
+    visits: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Waiting,
+    Busy,
+    Blocked,
+}
+
+impl Wait {
+    fn new(visits: u64) -> Wait {
+        Wait {
+            checks: 0,
+            excused_at: 0,
+            visits,
+        }
+    }
+
+    /// Counts a check at which the probe was unanswered.
+    fn check(&mut self, visits: u64) -> Verdict {
+        self.checks += 1;
+        if visits - self.visits >= BUSY_VISITS_MIN && self.checks <= BUSY_CHECKS_MAX {
+            (self.excused_at, self.visits) = (self.checks, visits);
+            Verdict::Busy
+        } else if self.checks - self.excused_at < CHECKS_MAX {
+            Verdict::Waiting
+        } else {
+            Verdict::Blocked
+        }
+    }
+}
 
 /// Measures how long a shard takes to handle a message. The wait for a disk's shard counts against
 /// that disk alone (P-60).
 pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Member) {
     let clock = &shared.clock;
     loop {
-        let probe = probe(&shared, group, member);
         match member {
             Member::Home => {
                 let gauge = &shared.gauges.shards[group];
                 gauge.lock().begin(clock.now());
-                probe.await;
+                probe(&shared, group, member, |verdict| match verdict {
+                    Verdict::Busy => gauge.lock().cancel(),
+                    Verdict::Waiting | Verdict::Blocked => gauge.lock().begin(clock.now()),
+                })
+                .await;
                 gauge.lock().end(clock.now());
             }
             Member::Disk(disk) => {
                 let flushes = Arc::clone(&shared.disks()[disk].flushes);
                 let slot = flushes.begin(clock.now());
-                probe.await;
+                probe(&shared, group, member, |verdict| {
+                    if *verdict == Verdict::Busy {
+                        flushes.renew(slot, clock.now());
+                    }
+                })
+                .await;
                 flushes.end(slot);
             }
         }
@@ -40,7 +91,7 @@ pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Membe
     }
 }
 
-async fn probe(shared: &Shared, group: usize, member: Member) {
+async fn probe(shared: &Shared, group: usize, member: Member, on_check: impl Fn(&Verdict)) {
     let (clock, mailbox) = (&shared.clock, shared.router.groups()[group].mailbox(member));
     let (reply, mut done) = oneshot::channel();
     mailbox.post(Input::Barrier(reply));
@@ -48,10 +99,13 @@ async fn probe(shared: &Shared, group: usize, member: Member) {
         let deadline = clock.instant() + CHECK_INTERVAL;
         clock.timeout_at(deadline, &mut done).await.is_ok()
     };
-    for _ in 0..CHECKS_MAX {
+    let (mut wait, mut verdict) = (Wait::new(mailbox.visits()), Verdict::Waiting);
+    while verdict != Verdict::Blocked {
         if responds().await {
             return;
         }
+        verdict = wait.check(mailbox.visits());
+        on_check(&verdict);
     }
     warn!(group, ?member, "shard is blocked");
     let _blocked = shared.router.mark_blocked(mailbox);
@@ -78,4 +132,21 @@ fn wake_fetches(shared: &Shared) {
     let mut outdated = Vec::from_iter(outdated);
     outdated.sort_unstable_by_key(|handle| handle.id);
     outdated.into_iter().for_each(|handle| handle.wake());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p66_a_busy_shard_counts_as_blocked_only_after_ten_seconds() {
+        let blocked_at = |visits_per_check: u64| {
+            let mut wait = Wait::new(0);
+            (1..1_000).find(|check| wait.check(check * visits_per_check) == Verdict::Blocked)
+        };
+        assert_eq!(
+            [0, 100, 5_000].map(blocked_at),
+            [Some(10), Some(10), Some(110)]
+        );
+    }
 }

@@ -159,6 +159,10 @@ impl Files for CachedFiles {
         self.0.files.file_system_sync(path)
     }
 
+    fn allows_threads(&self) -> bool {
+        self.0.files.allows_threads()
+    }
+
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.0.files.space(path)
     }

@@ -129,6 +129,10 @@ impl Files for OsFiles {
         Some(Box::new(move || Ok(rustix::fs::syncfs(&dir)?)))
     }
 
+    fn allows_threads(&self) -> bool {
+        true
+    }
+
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(DiskSpace {

@@ -42,7 +42,7 @@ impl RemovedFile {
     }
 
     /// Returns how long to leave the disk to others after a step that took `elapsed`.
-    pub fn pause_after(elapsed: Duration) -> Duration {
+    fn pause_after(elapsed: Duration) -> Duration {
         3 * elapsed
     }
 }

@@ -2,38 +2,42 @@
 //!
 //! ```text
 //! block: envelope header, journal id u64, length of the entries u32, entries, zero padding
-//! entry: link number u64, position in the segment u64, length u32, record batches
+//! entry: link number u64, base offset i64, position in the segment u64, length u32, record batches
 //! ```
 //!
+//! At level 1 an entry has no base offset, and belongs to the segment in the name of its link.
 //! Blocks share no page, so a torn write cannot damage an earlier block.
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use ottla_format::JOURNAL_BLOCK;
+use ottla_format::{JOURNAL_BLOCK, JOURNAL_BLOCK_V2};
+use ottla_types::{Level, Offset};
 
-use super::link::Link;
+use super::link::LinkedSegment;
 use crate::files::PAGE_BYTES;
 
 const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
 const HEADER_BYTES: usize = ENVELOPE_BYTES + 12;
-const ENTRY_HEADER_BYTES: usize = 20;
+const ENTRY_HEADER_BYTES_MAX: usize = 28;
 
 /// Consecutive batches of one segment.
 #[derive(Debug)]
 pub(crate) struct JournalEntry {
-    pub(crate) link: Arc<Link>,
+    pub(crate) segment: Arc<LinkedSegment>,
     /// The position of the first batch in the segment file.
     pub(crate) position: u64,
     pub(crate) batches: Vec<Bytes>,
     pub(crate) bytes: usize,
 }
 
-/// An entry that was read from a journal file. Sorts by link, then by position.
+/// An entry that was read from a journal file. Sorts by link, segment and position.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoredEntry {
     pub(super) link: u64,
+    /// `None` at level 1.
+    pub(super) base_offset: Option<Offset>,
     pub(super) position: u64,
     pub(super) batches: Bytes,
 }
@@ -41,7 +45,7 @@ pub(super) struct StoredEntry {
 /// Returns how many leading entries fit in `bytes_max`, and the size of their block.
 pub(super) fn fit(entries: &[&JournalEntry], bytes_max: usize) -> Option<(usize, usize)> {
     let sizes = entries.iter().scan(HEADER_BYTES, |size, entry| {
-        *size += ENTRY_HEADER_BYTES + entry.bytes;
+        *size += ENTRY_HEADER_BYTES_MAX + entry.bytes;
         Some(size.next_multiple_of(PAGE_BYTES))
     });
     (1..)
@@ -50,11 +54,20 @@ pub(super) fn fit(entries: &[&JournalEntry], bytes_max: usize) -> Option<(usize,
 }
 
 /// Encodes a block at the start of `buffer`, which must be large enough for it.
-pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8]) -> &'a [u8] {
+pub(super) fn encode<'a>(
+    id: u64,
+    level: Level,
+    entries: &[&JournalEntry],
+    buffer: &'a mut [u8],
+) -> &'a [u8] {
+    let has_base_offsets = level >= JOURNAL_BLOCK_V2.level;
     let block = &mut buffer[..fit(entries, usize::MAX).map_or(0, |(_, size)| size)];
     let mut rest = &mut block[HEADER_BYTES..];
     for entry in entries {
-        rest.put_u64(entry.link.number);
+        rest.put_u64(entry.segment.key.link);
+        if has_base_offsets {
+            rest.put_i64(entry.segment.key.base_offset.get());
+        }
         rest.put_u64(entry.position);
         rest.put_uint(entry.bytes as u64, 4);
         for batch in &entry.batches {
@@ -67,7 +80,12 @@ pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8
     let mut header = &mut block[ENVELOPE_BYTES..];
     header.put_u64(id);
     header.put_uint((end - HEADER_BYTES) as u64, 4);
-    JOURNAL_BLOCK.seal_in_place(&mut block[..end]);
+    let format = if has_base_offsets {
+        JOURNAL_BLOCK_V2
+    } else {
+        JOURNAL_BLOCK
+    };
+    format.seal_in_place(&mut block[..end]);
     block
 }
 
@@ -75,24 +93,34 @@ pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8
 pub(super) fn decode(id: u64, file: &Bytes, entries: &mut Vec<StoredEntry>) {
     let mut position = 0;
     while position < file.len() {
-        let mut body = checked_body(id, file.slice(position..)).unwrap_or_default();
+        let (mut body, level) =
+            checked_body(id, file.slice(position..)).unwrap_or((Bytes::new(), Level::V1));
         position += (HEADER_BYTES + body.len()).next_multiple_of(PAGE_BYTES);
-        entries.extend(std::iter::from_fn(|| take_entry(&mut body)));
+        entries.extend(std::iter::from_fn(|| take_entry(&mut body, level)));
     }
 }
 
-fn checked_body(id: u64, block: Bytes) -> Option<Bytes> {
+/// Returns the entries of an intact block, and the level of their format.
+fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
     let mut header = block.get(ENVELOPE_BYTES..HEADER_BYTES)?;
     let (found, end) = (header.get_u64(), HEADER_BYTES + header.get_u32() as usize);
-    (found == id && JOURNAL_BLOCK.open(block.get(..end)?).is_ok())
-        .then(|| block.slice(HEADER_BYTES..end))
+    let sealed = block.get(..end).filter(|_| found == id)?;
+    let mut formats = [JOURNAL_BLOCK_V2, JOURNAL_BLOCK].into_iter();
+    let format = formats.find(|format| format.open(sealed).is_ok())?;
+    Some((block.slice(HEADER_BYTES..end), format.level))
 }
 
-fn take_entry(body: &mut Bytes) -> Option<StoredEntry> {
-    let (link, position) = (body.try_get_u64().ok()?, body.try_get_u64().ok()?);
+fn take_entry(body: &mut Bytes, level: Level) -> Option<StoredEntry> {
+    let link = body.try_get_u64().ok()?;
+    let base_offset = match level >= JOURNAL_BLOCK_V2.level {
+        true => Some(Offset::new(body.try_get_i64().ok()?)?),
+        false => None,
+    };
+    let position = body.try_get_u64().ok()?;
     let length = body.try_get_u32().ok()? as usize;
     (length <= body.len()).then(|| StoredEntry {
         link,
+        base_offset,
         position,
         batches: body.split_to(length),
     })
@@ -109,18 +137,20 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
         let segment = crate::OsFiles.open(&path, Access::Create).unwrap();
+        let key = crate::journal::link::SegmentKey {
+            link: 2,
+            base_offset: Offset::saturating(7),
+        };
         let entry = JournalEntry {
-            link: Arc::new(Link {
-                number: 2,
-                path,
-                segment,
-            }),
+            segment: LinkedSegment::new(key, segment, dir.path().into()),
             position: 3,
             batches: vec![Bytes::from_static(b"batch")],
             bytes: 5,
         };
-        let block = encode(1, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();
-        assert_eq!(block[64..], [0; PAGE_BYTES - 64]);
-        ottla_golden::check_bytes(ottla_types::Level::V1, "journal-block", &block[..64]);
+        for level in [Level::V1, Level::V2] {
+            let block = encode(1, level, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();
+            assert_eq!(block[64..], [0; PAGE_BYTES - 64]);
+            ottla_golden::check_bytes(level, "journal-block", &block[..64]);
+        }
     }
 }

@@ -1,11 +1,16 @@
-//! Links: empty files in a partition directory that tie a segment to its journal entries.
+//! Links: empty files in a partition directory that tie its segments to their journal entries.
 //!
 //! Entries name a link, not a partition. Deleting or replacing a partition directory therefore
-//! invalidates its entries, and so does removing the link, which needs no free disk space.
+//! invalidates its entries, and so does removing the link, which needs no free disk space. A link's name
+//! has the base offset of the oldest segment that it covers, so a rename invalidates those of older ones.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_format::JOURNAL_BLOCK_V2;
+use ottla_types::Offset;
 
 use super::Journal;
 use crate::dir_state::DirState;
@@ -14,40 +19,147 @@ use crate::files::{Access, File};
 use crate::names;
 use crate::segment::Segment;
 
-/// A link file and its segment.
+/// A link file and the segments that it covers.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// Unique within one journal.
-    pub(super) number: u64,
     pub(crate) path: PathBuf,
-    pub(super) segment: Arc<dyn File>,
+    /// The sealed segments, oldest first.
+    pub(super) sealed: Vec<Arc<LinkedSegment>>,
+    pub(super) newest: Arc<LinkedSegment>,
+    /// False for a link from before level 2, whose entries do not name their segment.
+    pub(crate) outlasts_rolls: bool,
+}
+
+/// How journal entries name a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SegmentKey {
+    /// The number of the link, which is unique within one journal.
+    pub(super) link: u64,
+    pub(super) base_offset: Offset,
+}
+
+/// A segment that can have journal entries.
+#[derive(Debug)]
+pub(crate) struct LinkedSegment {
+    pub(super) key: SegmentKey,
+    pub(super) file: Arc<dyn File>,
+    dir: Arc<Path>,
+    /// Whether the file's directory entry is known to be durable.
+    has_durable_name: AtomicBool,
 }
 
 impl Link {
-    /// Syncs the segment and removes the link. The caller syncs the directory.
+    /// Returns the segment to which new entries belong.
+    pub(crate) fn newest(&self) -> &Arc<LinkedSegment> {
+        &self.newest
+    }
+
+    /// Returns the base offsets of the sealed segments. A power loss can tear their indexes, even below
+    /// the recovery point.
+    pub(crate) fn sealed(&self) -> impl Iterator<Item = Offset> {
+        self.sealed.iter().map(|segment| segment.key.base_offset)
+    }
+
+    /// Covers the segment that a roll has started. No file changes.
+    pub(crate) fn extend_to(&mut self, segment: &Segment) {
+        let key = SegmentKey {
+            base_offset: segment.base_offset,
+            ..self.newest.key
+        };
+        let next = LinkedSegment::new(key, Arc::clone(&segment.file), Arc::clone(&self.newest.dir));
+        self.sealed.push(std::mem::replace(&mut self.newest, next));
+    }
+
+    /// Records that the partition directory has no unsynced change.
+    pub(crate) fn on_dir_synced(&self) {
+        self.segments()
+            .for_each(|segment| segment.has_durable_name.store(true, Ordering::Relaxed));
+    }
+
+    /// Syncs the segments and removes the link. The caller syncs the directory.
     pub(crate) fn remove(&self, state: &DirState) -> Result<(), DiskError> {
         state.ensure_online()?;
-        state.check_sync("sync", &self.path, self.segment.sync())?;
+        for segment in self.segments() {
+            state.check_sync("sync", &self.path, segment.file.sync())?;
+        }
+        for segment in &self.sealed {
+            state.sync_indexes(&segment.dir, segment.key.base_offset)?;
+        }
         state.remove_file(&self.path)
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &Arc<LinkedSegment>> {
+        self.sealed.iter().chain([&self.newest])
+    }
+}
+
+impl LinkedSegment {
+    pub(super) fn new(key: SegmentKey, file: Arc<dyn File>, dir: Arc<Path>) -> Arc<LinkedSegment> {
+        Arc::new(LinkedSegment {
+            key,
+            file,
+            dir,
+            has_durable_name: AtomicBool::new(false),
+        })
+    }
+
+    /// Makes the segment independent of the entries that it has so far.
+    pub(super) fn sync(&self, state: &DirState) -> Result<(), DiskError> {
+        state.check_sync("sync", &self.dir, self.file.sync())?;
+        if !self.has_durable_name.load(Ordering::Relaxed) {
+            state.sync_dir_if_present(&self.dir)?;
+            self.has_durable_name.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 }
 
 impl Journal {
-    /// Releases the segment of a link that was removed.
-    pub(crate) fn forget(&self, link: &Link) {
-        self.state.lock().dirty.remove(&link.number);
-    }
-
     /// Creates a link for a segment in `dir`. The caller syncs both before it journals anything.
     pub(crate) fn link(&self, dir: &Path, segment: &Segment) -> Result<Link, DiskError> {
-        let number = self.next_link.fetch_add(1, Ordering::Relaxed);
-        let path = dir.join(names::journal_link(segment.base_offset, self.id, number));
+        let key = SegmentKey {
+            link: self.next_link.fetch_add(1, Ordering::Relaxed),
+            base_offset: segment.base_offset,
+        };
+        let path = self.link_path(dir, key);
         let created = self.dir.files.open(&path, Access::Create);
         self.dir.check_read("create", &path, created)?;
         Ok(Link {
-            number,
             path,
-            segment: Arc::clone(&segment.file),
+            sealed: Vec::new(),
+            newest: LinkedSegment::new(key, Arc::clone(&segment.file), dir.into()),
+            outlasts_rolls: self.dir.level() >= JOURNAL_BLOCK_V2.level,
         })
+    }
+
+    /// Takes the segments below `offset` out of a link. They and the directory must have been synced
+    /// since they were sealed or deleted. Any later change to the directory makes this one durable.
+    pub(crate) fn advance(&self, link: &mut Link, offset: Offset) -> io::Result<()> {
+        let count = (link.sealed).partition_point(|segment| segment.key.base_offset < offset);
+        if count > 0 {
+            let first = link.sealed.get(count).unwrap_or(&link.newest);
+            let path = self.link_path(&first.dir, first.key);
+            self.dir.files.rename(&link.path, &path)?;
+            link.path = path;
+            self.release(&link.sealed[..count]);
+            link.sealed.drain(..count);
+        }
+        Ok(())
+    }
+
+    /// Releases the segments of a link that was removed.
+    pub(crate) fn forget(&self, link: &Link) {
+        self.release(link.segments());
+    }
+
+    fn release<'a>(&self, segments: impl IntoIterator<Item = &'a Arc<LinkedSegment>>) {
+        let mut state = self.state.lock();
+        for segment in segments {
+            state.dirty.remove(&segment.key);
+        }
+    }
+
+    fn link_path(&self, dir: &Path, key: SegmentKey) -> PathBuf {
+        dir.join(names::journal_link(key.base_offset, self.id, key.link))
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
 
-use super::{DirtySegment, Journal, JournalFile, State};
+use super::{Descriptors, DirtySegment, Journal, JournalFile, State};
 use crate::error::DiskError;
 use crate::files::{Access, File, write_bytes_at};
 use crate::names;
@@ -51,7 +51,7 @@ impl Journal {
         let mut files = Vec::new();
         for dirty in large.into_iter().take(STEP_SEGMENTS) {
             dirty.bytes = 0;
-            files.push(Arc::clone(&dirty.file));
+            files.push(Arc::clone(&dirty.segment.file));
         }
         drop(state);
         files.iter().for_each(|file| file.start_writeback());
@@ -73,20 +73,18 @@ impl Journal {
             .filter(|(_, dirty)| Some(dirty.sequence) == due_file);
         let due: Vec<_> = due
             .take(STEP_SEGMENTS)
-            .map(|(link, dirty)| (*link, Arc::clone(&dirty.file)))
+            .map(|(key, dirty)| (*key, Arc::clone(&dirty.segment.file)))
             .collect();
         drop(state);
         // The disk writes all of them concurrently, and the first sync commits the metadata of all.
         due.iter().for_each(|(_, file)| file.start_writeback());
-        for (link, _) in &due {
+        for (key, _) in &due {
             // Remove the entry first: a journal write during the sync must mark the segment dirty again.
-            let dirty = self.state.lock().dirty.remove(link);
+            let dirty = self.state.lock().dirty.remove(key);
             if let Some(dirty) = dirty.filter(|_| !active(Mutant::JournalReusedEarly))
-                && let Err(error) = self
-                    .dir
-                    .check_sync("sync", &self.dir.path, dirty.file.sync())
+                && let Err(error) = dirty.segment.sync(&self.dir)
             {
-                self.state.lock().dirty.insert(*link, dirty);
+                self.state.lock().dirty.insert(*key, dirty);
                 return Err(error);
             }
         }
@@ -126,7 +124,8 @@ impl Journal {
     /// Erases a file's data from position `from` on, and adds the file to the free list.
     fn erase_and_free(&self, from: usize, mut file: JournalFile) -> Result<(), DiskError> {
         let end = file.end.max(std::mem::take(&mut file.stale_end));
-        let erased = self.write_zeros(&*file.file, from..end);
+        file.file.close_others();
+        let erased = self.write_zeros(&*file.file.first, from..end);
         file.end = if erased.is_ok() { from } else { end };
         self.state.lock().free.push(file);
         erased
@@ -159,7 +158,7 @@ impl Journal {
         state.file_count += 1;
         state.stats.size_bytes += size as u64;
         state.free.push(JournalFile {
-            file,
+            file: Descriptors::new(path, file),
             sequence: 0,
             first_write: MonotonicMs(0),
             end: 0,

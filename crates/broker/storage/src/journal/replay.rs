@@ -1,20 +1,21 @@
 //! Copies the entries of the previous process's journal to their segments after a crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::block::{self, StoredEntry};
-use super::{Journal, Link};
+use super::{Journal, Link, LinkedSegment, SegmentKey};
 use crate::dir_state::check_partition_read;
 use crate::error::DiskError;
 use crate::files::{
-    Access, File, is_unreadable, read_full_at, read_zeroing_bad_pages, write_all_at,
+    Access, Entry, File, is_unreadable, read_full_at, read_zeroing_bad_pages, write_all_at,
 };
 use crate::names;
 
@@ -45,36 +46,69 @@ impl Journal {
     /// Writes the journaled batches of a partition directory to its segments, without syncing them.
     pub(crate) fn replay(&self, dir: &Path) -> Result<Replayed, DiskError> {
         let mut replayed = Replayed::default();
-        for entry in check_partition_read("list", dir, self.dir.files.list(dir))? {
-            let Some((base_offset, id, number)) = names::parse_journal_link(&entry.name) else {
+        let entries = check_partition_read("list", dir, self.dir.files.list(dir))?;
+        let mut found = FoundSegments::among(&entries);
+        for entry in &entries {
+            let Some((base_offset, id, link)) = names::parse_journal_link(&entry.name) else {
                 continue;
             };
-            let path = dir.join(names::segment_file(base_offset, names::LOG));
-            let segment = match self.dir.files.open(&path, Access::ReadWrite) {
-                // Retention or a truncation has deleted the segment.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.dir.remove_file(&dir.join(entry.name))?;
-                    continue;
-                }
-                opened => check_partition_read("open", &path, opened)?,
-            };
+            let first = SegmentKey { link, base_offset };
             // The writes of this process are still in the page cache.
-            if id != self.id {
-                let previous = self.read_previous()?;
-                let journal = previous.get(&id);
-                let written = journal.map_or(Ok(()), |journal| journal.write(number, &*segment));
-                self.dir.check_write("replay", &path, written)?;
-                if journal.is_none_or(|journal| journal.is_incomplete) {
-                    replayed.incomplete = Some(base_offset);
-                }
+            let previous = (id != self.id).then(|| self.read_previous()).transpose()?;
+            let journal = previous.as_ref().and_then(|previous| previous.get(&id));
+            let stored = journal.map_or(&[][..], |journal| journal.entries_of(link));
+            found.add_lost_rolls(stored, base_offset);
+            let mut sealed = self.write_segments(dir, first, &found, stored)?;
+            let Some(newest) = sealed.pop() else {
+                // A truncation has deleted the segments.
+                self.dir.remove_file(&dir.join(&entry.name))?;
+                continue;
+            };
+            if previous.is_some() && journal.is_none_or(|journal| journal.is_incomplete) {
+                replayed.incomplete = Some(sealed.first().unwrap_or(&newest).key.base_offset);
             }
             replayed.links.push(Link {
-                number,
-                path: dir.join(entry.name),
-                segment,
+                path: dir.join(&entry.name),
+                sealed,
+                newest,
+                outlasts_rolls: false,
             });
         }
         Ok(replayed)
+    }
+
+    /// Opens or creates the segments from `first` on, and writes their entries.
+    fn write_segments(
+        &self,
+        dir: &Path,
+        first: SegmentKey,
+        found: &FoundSegments,
+        stored: &[StoredEntry],
+    ) -> Result<Vec<Arc<LinkedSegment>>, DiskError> {
+        let write = |&base_offset: &Offset| {
+            let path = dir.join(names::segment_file(base_offset, names::LOG));
+            let file =
+                check_partition_read("open", &path, self.dir.files.open(&path, Access::Create))?;
+            for entries in stored.chunk_by(|a, b| a.base_offset == b.base_offset) {
+                if entries[0].base_offset.unwrap_or(first.base_offset) == base_offset {
+                    self.dir
+                        .check_write("replay", &path, write_entries(entries, &*file))?;
+                }
+            }
+            Ok(LinkedSegment::new(
+                SegmentKey {
+                    base_offset,
+                    ..first
+                },
+                file,
+                dir.into(),
+            ))
+        };
+        found
+            .base_offsets
+            .range(first.base_offset..)
+            .map(write)
+            .collect()
     }
 
     /// Returns the journal id and the path of each journal file in the log directory.
@@ -143,17 +177,56 @@ impl StoredJournal {
         Ok(())
     }
 
-    /// Writes the entries of one link, with one call for adjacent entries.
-    fn write(&self, link: u64, segment: &dyn File) -> io::Result<()> {
+    fn entries_of(&self, link: u64) -> &[StoredEntry] {
         let entries = &self.entries[self.entries.partition_point(|entry| entry.link < link)..];
-        let entries = &entries[..entries.partition_point(|entry| entry.link == link)];
-        for run in entries.chunk_by(|a, b| b.position - a.position == a.batches.len() as u64) {
-            let mut slices: Vec<_> = run
-                .iter()
-                .map(|entry| IoSlice::new(&entry.batches))
-                .collect();
-            write_all_at(segment, &mut slices, run[0].position)?;
-        }
-        Ok(())
+        &entries[..entries.partition_point(|entry| entry.link == link)]
     }
+}
+
+/// The segments of a partition directory.
+struct FoundSegments {
+    base_offsets: BTreeSet<Offset>,
+    /// The last segment on disk, unless the directory shows that a later one is missing (S-24).
+    last: Option<Offset>,
+}
+
+impl FoundSegments {
+    fn among(entries: &[Entry]) -> FoundSegments {
+        let files = entries.iter().map(|entry| entry.name.as_str());
+        let logs = files.clone().filter_map(names::parse_segment_file);
+        let logs = logs.filter(|(_, suffix)| *suffix == names::LOG);
+        let base_offsets = BTreeSet::from_iter(logs.map(|(base_offset, _)| base_offset));
+        let recorded = files
+            .filter_map(|name| names::parse_log_active_file(name)?.1)
+            .max();
+        FoundSegments {
+            last: base_offsets
+                .last()
+                .copied()
+                .filter(|last| Some(*last) >= recorded),
+            base_offsets,
+        }
+    }
+
+    /// Adds the segments from `first` on whose creation a power loss has undone. Changes to a directory
+    /// become durable in order, so one that is missing below the last was deleted.
+    fn add_lost_rolls(&mut self, stored: &[StoredEntry], first: Offset) {
+        if let Some(last) = self
+            .last
+            .filter(|_| !active(Mutant::RolledSegmentNotReplayed))
+        {
+            let named = stored.iter().filter_map(|entry| entry.base_offset);
+            self.base_offsets
+                .extend(named.filter(|base| *base > last && *base > first));
+        }
+    }
+}
+
+/// Writes sorted entries of one segment, with one call for adjacent entries.
+fn write_entries(entries: &[StoredEntry], segment: &dyn File) -> io::Result<()> {
+    for run in entries.chunk_by(|a, b| b.position - a.position == a.batches.len() as u64) {
+        let mut slices = Vec::from_iter(run.iter().map(|entry| IoSlice::new(&entry.batches)));
+        write_all_at(segment, &mut slices, run[0].position)?;
+    }
+    Ok(())
 }

@@ -202,7 +202,13 @@ impl Log {
             "{}: a batch at {first} would repeat offsets below the log end {end}",
             self.dir.path().display()
         );
-        self.segments.write(&self.config, bytes)?;
+        let written = self.segments.write(&self.config, bytes);
+        if matches!(written, Err(DiskError::NoSpace)) {
+            // Only a sync of the segment removes the partial write for good. A replay would keep it,
+            // and recovery would then cut off the segments after it.
+            self.journaling.retire_link();
+        }
+        written?;
         self.journaling
             .keep(&self.config, self.segments.active().end(), bytes);
         for PreparedBatch { header, marker, .. } in prepared {
@@ -247,7 +253,7 @@ impl Log {
             return Ok(());
         };
         self.flushed.on_rolled(sealed);
-        self.journaling.retire_link();
+        self.journaling.on_rolled(&self.segments.active().segment);
         self.publish_segments();
         self.write_producer_snapshot();
         Ok(())

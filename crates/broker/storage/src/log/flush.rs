@@ -2,8 +2,8 @@
 //!
 //! The log's owner creates a [`FlushJob`], the flush pool runs it, and the owner applies the
 //! [`FlushDone`]. A job covers everything appended before it was created, so all appends that
-//! arrive during one fsync share the next one (group commit). A job that has nothing to sync but a
-//! small append can instead share a sync of the journal with other logs.
+//! arrive during one fsync share the next one (group commit). It leaves out the appends that the
+//! journal takes (`commit.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ use super::Log;
 use crate::derived::{DerivedFiles, PendingEpochs, PendingSnapshot};
 use crate::dir_state::DirState;
 use crate::error::{DiskError, LogError};
-use crate::files::{Access, File};
-use crate::journal::{JournalEntry, Link};
+use crate::files::File;
+use crate::journal::Link;
 use crate::names;
 use crate::reader::Shared;
 use crate::segment::Segment;
@@ -34,10 +34,10 @@ pub struct FlushJob {
     active: Option<Arc<dyn File>>,
     dir_changes: u64,
     sync_dir: bool,
-    /// The active segment's link, which is synced along with the directory.
-    link: Option<Arc<Link>>,
-    /// Set if journaling this entry can replace the fsyncs.
-    entry: Option<JournalEntry>,
+    /// The base offset of the active segment.
+    sealed_end: Offset,
+    /// The active segment's link, if it may be new. It is synced along with the directory.
+    link: Option<PathBuf>,
     derived: Arc<DerivedFiles>,
     /// The state to write along with `snapshots`, if there are any.
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
@@ -53,6 +53,7 @@ pub struct FlushDone {
     sealed: Vec<Arc<Segment>>,
     retired_links: Vec<Arc<Link>>,
     dir_changes: u64,
+    sealed_end: Offset,
     /// The offset of the job's newest snapshot, and whether that was written.
     snapshot: Option<(Offset, bool)>,
     result: Result<(), DiskError>,
@@ -86,7 +87,7 @@ impl FlushJob {
         self.generation
     }
 
-    /// Fsyncs the sealed segments, then the directory, then the active segment (S-8).
+    /// Fsyncs the sealed segments, then the directory and the active segment (S-8).
     #[must_use]
     pub fn run(self) -> FlushDone {
         self.run_reporting(&|| {})
@@ -108,23 +109,13 @@ impl FlushJob {
                 .snapshots
                 .last()
                 .map(|snapshot| (snapshot.offset, is_written)),
-            ..self.complete(result.map(drop))
-        }
-    }
-
-    pub(crate) fn journal_entry(&self) -> Option<&JournalEntry> {
-        self.entry.as_ref()
-    }
-
-    pub(crate) fn complete(self, result: Result<(), DiskError>) -> FlushDone {
-        FlushDone {
             generation: self.generation,
             up_to: self.up_to,
             sealed: self.sealed,
             retired_links: self.retired_links,
             dir_changes: self.dir_changes,
-            snapshot: None,
-            result,
+            sealed_end: self.sealed_end,
+            result: result.map(drop),
         }
     }
 
@@ -139,17 +130,23 @@ impl FlushJob {
         for link in &self.retired_links {
             link.remove(&self.state)?;
         }
-        if self.sync_dir || !self.retired_links.is_empty() {
-            if let Some(link) = &self.link {
-                sync_if_present(&self.state, &link.path)?;
-            }
-            self.sync_entries()?;
-            on_progress();
+        let sync_dir = || match &self.link {
+            Some(link) => self
+                .state
+                .sync_both(|| self.state.sync_if_present(link), || self.sync_entries()),
+            None => self.sync_entries(),
+        };
+        let sync_file = |file: &dyn File| self.state.check_sync("sync", &self.dir, file.sync());
+        match (
+            self.sync_dir || !self.retired_links.is_empty(),
+            &self.active,
+        ) {
+            (true, Some(file)) => self.state.sync_both(sync_dir, || sync_file(&**file))?,
+            (true, None) => sync_dir()?,
+            (false, Some(file)) => sync_file(&**file)?,
+            (false, None) => {}
         }
-        if let Some(file) = &self.active {
-            self.state.check_sync("sync", &self.dir, file.sync())?;
-            on_progress();
-        }
+        on_progress();
         Ok(())
     }
 
@@ -178,25 +175,29 @@ impl FlushJob {
     }
 }
 
-/// Fsyncs a sealed segment and its indexes. Recovery does not rebuild them after this.
+/// Fsyncs a sealed segment and its indexes.
 fn sync_sealed(state: &DirState, dir: &Path, segment: &Segment) -> Result<(), DiskError> {
-    let path = |suffix| dir.join(names::segment_file(segment.base_offset, suffix));
-    state.check_sync("sync", &path(names::LOG), segment.file.sync())?;
-    // An index file may have been deleted by retention, or could never be written.
-    sync_if_present(state, &path(names::OFFSET_INDEX))?;
-    sync_if_present(state, &path(names::TIME_INDEX))
-}
-
-fn sync_if_present(state: &DirState, path: &Path) -> Result<(), DiskError> {
-    match state.files.open(path, Access::ReadWrite) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        opened => state.check_sync("sync", path, state.check_read("open", path, opened)?.sync()),
-    }
+    let path = dir.join(names::segment_file(segment.base_offset, names::LOG));
+    state.check_sync("sync", &path, segment.file.sync())?;
+    state.sync_indexes(dir, segment.base_offset)
 }
 
 impl Log {
+    /// Returns whether the log has anything to sync that journal commits will not make durable.
     pub fn needs_flush(&self) -> bool {
-        self.flushed.offset() < self.log_end_offset() || self.has_file_work()
+        self.has_unjournaled_batches()
+            || self.has_file_work()
+            || (self.can_journal() && self.snapshot_is_due())
+    }
+
+    /// Returns whether appends wait for a flush, or soon would because segments roll faster than they
+    /// are synced.
+    pub fn is_flush_urgent(&self) -> bool {
+        self.has_unjournaled_batches() || self.flushed.unsynced().len() > 1
+    }
+
+    fn has_unjournaled_batches(&self) -> bool {
+        self.flushed.expected_offset() < self.log_end_offset() && !self.can_journal()
     }
 
     /// Returns whether a flush has more to do than making the active segment's data durable.
@@ -212,13 +213,6 @@ impl Log {
             .is_snapshot_due(self.config.producer_snapshot_bytes)
     }
 
-    /// Returns whether the next flush needs only a journal entry: [`crate::LogDir::sync_journal`].
-    pub fn can_journal(&self) -> bool {
-        self.journaling.has_entry_from(self.flushed.offset())
-            && !self.has_file_work()
-            && !self.snapshot_is_due()
-    }
-
     /// Returns whether a `recovery-floor` file exists, which a flush removes once it is obsolete.
     pub fn has_recovery_floor(&self) -> bool {
         self.flushed.has_floor()
@@ -229,23 +223,39 @@ impl Log {
         !self.flushed.unsynced().is_empty()
     }
 
-    /// Creates a job that flushes everything appended so far. Returns `None` if there is nothing to
-    /// flush or the log is not writable.
+    /// Creates a job that flushes everything but the batches of journal commits. Returns `None` if there
+    /// is nothing to flush or the log is not writable.
     #[must_use]
     pub fn begin_flush(&mut self) -> Option<FlushJob> {
         if !self.needs_flush() || self.segments.is_detached() || self.dir.state().failed() {
             return None;
         }
-        let entry = self.take_journal_entry();
+        let has_batches = self.has_unjournaled_batches();
+        if has_batches
+            && self
+                .journaling
+                .bypass(&self.dir, &self.segments.active().segment)
+        {
+            self.flushed.on_dir_changed();
+        }
         if self.snapshot_is_due() {
             self.write_producer_snapshot();
         }
         let snapshots = self.producers.take_pending_snapshots();
         let snapshot_state =
             (!snapshots.is_empty()).then(|| (self.epochs.pending(), Arc::clone(&self.shared)));
-        let (up_to, end) = (self.log_end_offset(), self.segments.active().end());
-        let active = (self.flushed.offset() < up_to && end.position > 0)
+        let up_to = match has_batches {
+            true => self.log_end_offset(),
+            // A snapshot must not be durable before its batches.
+            false => snapshots
+                .last()
+                .map_or(self.flushed.offset(), |snapshot| snapshot.offset),
+        };
+        let sealed_end = self.segments.active().base_offset();
+        let active = (self.flushed.offset().max(sealed_end) < up_to)
             .then(|| Arc::clone(&self.segments.active().segment.file));
+        let sync_dir = self.flushed.dir_sync().is_due();
+        let link = self.journaling.link().filter(|_| has_batches && sync_dir);
         Some(FlushJob {
             state: Arc::clone(self.dir.state()),
             dir: self.dir.path().to_owned(),
@@ -253,30 +263,16 @@ impl Log {
             up_to,
             sealed: self.flushed.unsynced().to_vec(),
             retired_links: self.journaling.retired_links().to_vec(),
-            link: self.journaling.link().cloned(),
-            entry,
+            link: link.map(|link| link.path.clone()),
+            sealed_end,
             active,
             dir_changes: self.flushed.dir_sync().changes(),
-            sync_dir: self.flushed.dir_sync().is_due(),
+            sync_dir,
             derived: Arc::clone(&self.derived),
             snapshot_state,
             snapshots,
             is_awaited: self.config.counts_flushed_only(),
         })
-    }
-
-    /// Returns the journal entry for the flush that is beginning, if it can use the journal.
-    /// Otherwise links the active segment if needed, so that later flushes can.
-    fn take_journal_entry(&mut self) -> Option<JournalEntry> {
-        if self.can_journal() {
-            return self.journaling.take_entry(self.log_end_offset());
-        }
-        let segment = &self.segments.active().segment;
-        let is_newly_linked = self.journaling.bypass(&self.dir, segment);
-        if is_newly_linked {
-            self.flushed.on_dir_changed();
-        }
-        None
     }
 
     /// Applies a flush result. A flush that started before a truncation is ignored.
@@ -306,8 +302,14 @@ impl Log {
             self.log_end_offset()
         );
         self.journaling.forget_links(&done.retired_links);
+        self.journaling.release_below(&self.dir, done.sealed_end)?;
         self.flushed
             .on_flushed(done.up_to, &done.sealed, done.dir_changes);
+        if let Some(link) = self.journaling.link()
+            && !self.flushed.dir_sync().is_due()
+        {
+            link.on_dir_synced();
+        }
         self.flushed.remove_obsolete_floor(&self.dir)?;
         // Prune only after writing a snapshot, because the cost grows with the number of segments.
         if done.snapshot.is_some() {

@@ -3,8 +3,10 @@
 //! # Invariant (S-4)
 //! A truncation lowers the offset that checkpoints read before it writes the recovery floor.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::dir_sync::DirSync;
@@ -19,6 +21,8 @@ use crate::segment::Segment;
 #[derive(Debug)]
 pub(super) struct FlushState {
     offset: Offset,
+    /// The journal commits above `offset`, oldest first. Each continues the one before it.
+    commits: VecDeque<PendingCommit>,
     /// What the checkpoint writer reads.
     live: Arc<LiveOffsets>,
     /// Sealed segments that are not known to be durable.
@@ -27,11 +31,18 @@ pub(super) struct FlushState {
     floor: RecoveryFloor,
 }
 
+#[derive(Debug)]
+struct PendingCommit {
+    up_to: Offset,
+    is_durable: bool,
+}
+
 impl FlushState {
     /// Returns the state of a log that is durable up to its end, `offset`.
     pub(super) fn new(offset: Offset, live: Arc<LiveOffsets>, floor: RecoveryFloor) -> FlushState {
         FlushState {
             offset,
+            commits: VecDeque::new(),
             live,
             unsynced: Vec::new(),
             dir_sync: DirSync::default(),
@@ -43,6 +54,53 @@ impl FlushState {
     #[inline]
     pub(super) fn offset(&self) -> Offset {
         self.offset
+    }
+
+    /// Returns what the flushed offset will be after the journal commits in flight.
+    #[inline]
+    pub(super) fn expected_offset(&self) -> Offset {
+        self.commits
+            .back()
+            .map_or(self.offset, |commit| commit.up_to)
+    }
+
+    pub(super) fn on_commit_begun(&mut self, up_to: Offset) {
+        self.commits.push_back(PendingCommit {
+            up_to,
+            is_durable: false,
+        });
+    }
+
+    /// Counts a commit once all earlier ones count. After one has failed, only a flush goes beyond it.
+    pub(super) fn on_commit_ended(&mut self, up_to: Offset, is_durable: bool) {
+        let Some(at) = self.commits.iter().position(|commit| commit.up_to == up_to) else {
+            return;
+        };
+        if !is_durable {
+            return self.commits.truncate(at);
+        }
+        self.commits[at].is_durable = true;
+        self.advance_to(if active(Mutant::CommitsCountOutOfOrder) {
+            up_to
+        } else {
+            self.offset
+        });
+    }
+
+    /// Stops waiting for the commits in flight, because their log generation has ended.
+    pub(super) fn forget_commits(&mut self) {
+        self.commits.clear();
+    }
+
+    fn advance_to(&mut self, offset: Offset) {
+        self.offset = self.offset.max(offset);
+        while let Some(next) = self.commits.front()
+            && (next.is_durable || next.up_to <= self.offset)
+        {
+            self.offset = self.offset.max(next.up_to);
+            self.commits.pop_front();
+        }
+        self.publish();
     }
 
     /// Returns the sealed segments that are not known to be durable, oldest first.
@@ -104,8 +162,7 @@ impl FlushState {
         self.unsynced
             .retain(|segment| !sealed.iter().any(|synced| Arc::ptr_eq(synced, segment)));
         self.dir_sync.on_synced(dir_changes);
-        self.offset = self.offset.max(up_to);
-        self.publish();
+        self.advance_to(up_to);
     }
 
     /// Forgets the segments that lie entirely below `offset`, because they are being deleted.

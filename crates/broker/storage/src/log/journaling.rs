@@ -1,5 +1,6 @@
-//! A log's use of the journal: the batches that wait for a flush, and the links of its segments.
+//! A log's use of the journal: the batches that wait for a commit, and the links of its segments.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use ottla_types::Offset;
 use super::partition_dir::PartitionDir;
 use crate::config::LogConfig;
 use crate::error::DiskError;
+use crate::files::is_no_space;
 use crate::journal::{Journal, JournalEntry, Link};
 use crate::segment::{Segment, SegmentEnd};
 
@@ -17,7 +19,7 @@ use crate::segment::{Segment, SegmentEnd};
 pub(super) struct Journaling {
     journal: Arc<Journal>,
     /// The link of the active segment.
-    link: Option<Arc<Link>>,
+    link: Option<Link>,
     /// Links that the next flush removes.
     retired: Vec<Arc<Link>>,
     /// No batch at or above this offset has a journal entry that could be replayed.
@@ -25,14 +27,19 @@ pub(super) struct Journaling {
     tail: Tail,
 }
 
-/// The appends to the active segment since the last flush began.
+/// The appends that no commit or flush has taken yet.
 #[derive(Debug, Default)]
-struct Tail {
-    offset: Offset,
-    position: u64,
-    bytes: usize,
-    /// Empty if the appends bypass the journal.
-    batches: Vec<Bytes>,
+enum Tail {
+    #[default]
+    Empty,
+    Small {
+        offset: Offset,
+        bytes: usize,
+        /// One per segment, or none without a link.
+        entries: Vec<JournalEntry>,
+    },
+    /// The journal does not accept them.
+    Bypassed,
 }
 
 impl Journaling {
@@ -47,7 +54,7 @@ impl Journaling {
     }
 
     /// Returns the link of the active segment.
-    pub(super) fn link(&self) -> Option<&Arc<Link>> {
+    pub(super) fn link(&self) -> Option<&Link> {
         self.link.as_ref()
     }
 
@@ -67,58 +74,96 @@ impl Journaling {
 
     /// Stops journaling to the current link, because the active segment is sealed or replaced.
     pub(super) fn retire_link(&mut self) {
-        self.retired.extend(self.link.take());
+        self.retired.extend(self.link.take().map(Arc::new));
         self.tail = Tail::default();
     }
 
-    /// Returns whether one journal entry can hold all batches from `flushed_offset` on.
-    #[inline]
-    pub(super) fn has_entry_from(&self, flushed_offset: Offset) -> bool {
-        self.link.is_some() && !self.tail.batches.is_empty() && self.tail.offset == flushed_offset
+    /// Goes on with `segment`, which a roll has started.
+    pub(super) fn on_rolled(&mut self, segment: &Segment) {
+        match &mut self.link {
+            Some(link) if link.outlasts_rolls => link.extend_to(segment),
+            Some(_) | None => self.retire_link(),
+        }
     }
 
-    /// Keeps batches that were just written at `end` of the active segment for the next flush.
+    /// Ensures that no replay writes to the segments below `offset`, which a flush has synced, so that
+    /// compaction may replace them.
+    pub(super) fn release_below(
+        &mut self,
+        dir: &PartitionDir,
+        offset: Offset,
+    ) -> Result<(), DiskError> {
+        match self
+            .link
+            .as_mut()
+            .map(|link| self.journal.advance(link, offset))
+        {
+            None | Some(Ok(())) => Ok(()),
+            // Unlike a rename, this works on a full disk, and if someone has removed the link.
+            Some(Err(error)) if is_no_space(&error) || error.kind() == ErrorKind::NotFound => {
+                self.invalidate_all(dir)
+            }
+            Some(failed) => dir.state().check_write("rename", dir.path(), failed),
+        }
+    }
+
+    /// Returns whether the kept entries hold all batches from `from` on.
+    #[inline]
+    pub(super) fn has_entries_from(&self, from: Offset) -> bool {
+        matches!(&self.tail, Tail::Small { offset, entries, .. } if *offset <= from && !entries.is_empty())
+    }
+
+    /// Keeps batches that were just written at `end` of the active segment for the next commit.
     #[inline]
     pub(super) fn keep(&mut self, config: &LogConfig, end: SegmentEnd, batches: &[Bytes]) {
-        let Journaling { journal, tail, .. } = self;
-        if tail.bytes == 0 {
-            (tail.offset, tail.position) = (end.offset, end.position);
+        if matches!(self.tail, Tail::Empty) {
+            self.tail = Tail::Small {
+                offset: end.offset,
+                bytes: 0,
+                entries: Vec::new(),
+            };
         }
-        tail.bytes = tail
-            .bytes
-            .saturating_add(batches.iter().map(Bytes::len).sum());
-        if journal.config.accepts(config, tail.bytes) {
-            tail.batches.extend_from_slice(batches);
-        } else {
-            tail.batches.clear();
-            tail.bytes = usize::MAX;
+        let Tail::Small { bytes, entries, .. } = &mut self.tail else {
+            return;
+        };
+        let added: usize = batches.iter().map(Bytes::len).sum();
+        *bytes += added;
+        if !self.journal.config.accepts(config, *bytes) {
+            self.tail = Tail::Bypassed;
+        } else if let Some(entry) = entries.last_mut().filter(|_| end.position > 0) {
+            entry.batches.extend_from_slice(batches);
+            entry.bytes += added;
+        } else if let Some(link) = &self.link {
+            entries.push(JournalEntry {
+                segment: Arc::clone(link.newest()),
+                position: end.position,
+                batches: batches.to_vec(),
+                bytes: added,
+            });
         }
     }
 
-    /// Returns the journal entry for a flush up to `end_offset`. See [`Journaling::has_entry_from`].
-    pub(super) fn take_entry(&mut self, end_offset: Offset) -> Option<JournalEntry> {
-        let tail = std::mem::take(&mut self.tail);
+    /// Returns the entries for a commit up to `end_offset`. See [`Journaling::has_entries_from`].
+    pub(super) fn take_entries(&mut self, end_offset: Offset) -> Option<Vec<JournalEntry>> {
         self.end_offset = end_offset;
-        self.link.clone().map(|link| JournalEntry {
-            link,
-            position: tail.position,
-            batches: tail.batches,
-            bytes: tail.bytes,
-        })
+        match std::mem::take(&mut self.tail) {
+            Tail::Small { entries, .. } => Some(entries),
+            Tail::Empty | Tail::Bypassed => None,
+        }
     }
 
-    /// Drops the kept batches for a flush that cannot use the journal, and links the active `segment`
-    /// if needed, so that later flushes can. Returns whether it created a link in `dir`.
+    /// Drops the kept batches for a flush that syncs them, and links the active `segment` if needed, so
+    /// that later appends can use the journal. Returns whether it created a link in `dir`.
     #[must_use]
     pub(super) fn bypass(&mut self, dir: &PartitionDir, segment: &Segment) -> bool {
         let tail = std::mem::take(&mut self.tail);
         // A flush succeeds without a link, and the next one tries again.
         if self.link.is_none()
-            && !tail.batches.is_empty()
+            && matches!(tail, Tail::Small { .. })
             && self.journal.request()
             && let Ok(link) = self.journal.link(dir.path(), segment)
         {
-            self.link = Some(Arc::new(link));
+            self.link = Some(link);
             return true;
         }
         false
@@ -131,12 +176,17 @@ impl Journaling {
         offset: Offset,
     ) -> Result<(), DiskError> {
         if offset < self.end_offset && !active(Mutant::TruncatedBatchesReplayed) {
-            self.remove_links(dir)?;
-            dir.sync()?;
-            let removed = self.retired.clone();
-            self.forget_links(&removed);
-            self.end_offset = Offset::ZERO;
+            self.invalidate_all(dir)?;
         }
+        Ok(())
+    }
+
+    fn invalidate_all(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
+        self.remove_links(dir)?;
+        dir.sync()?;
+        let removed = self.retired.clone();
+        self.forget_links(&removed);
+        self.end_offset = Offset::ZERO;
         Ok(())
     }
 

@@ -90,6 +90,9 @@ impl OpenLog {
         self.remove_leftovers(&entries)?;
         let links = self.replay_journal()?;
         let mut listing = self.list()?;
+        for base_offset in links.iter().flat_map(Link::sealed) {
+            listing.indexed.remove(&base_offset);
+        }
         if !self.clean {
             self.check_last_segment(&mut active_file, &mut listing)?;
         }

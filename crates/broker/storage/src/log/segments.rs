@@ -27,7 +27,7 @@ use crate::segment::Segment;
 
 /// While this many segments wait for their sync, only its size ends a segment. A producer chooses the
 /// timestamps, and could otherwise make each small batch cost a segment and three syncs.
-const UNSYNCED_SEGMENTS_MAX: usize = 8;
+pub(super) const UNSYNCED_SEGMENTS_MAX: usize = 8;
 
 /// A log's segments. An index counts from the oldest; the active segment follows the sealed ones.
 #[derive(Debug)]

@@ -126,6 +126,8 @@ impl Log {
     /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
     /// append can roll back on a full disk.
     fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
+        // Batches below the log start offset go too, and a replay would create their segments again.
+        self.journaling.invalidate_from(&self.dir, Offset::ZERO)?;
         self.prepare_truncation(offset.min(self.start.offset()))?;
         self.segments.detach(&self.dir)?;
         self.enter_new_generation();
@@ -164,6 +166,7 @@ impl Log {
         damage.segment = containing.map_or(damage.segment, |segment| segment.base_offset);
         let end = damage.segment.max(self.start.offset());
         write_damage_marker(self.dir.state(), self.dir.path(), damage.segment)?;
+        self.journaling.invalidate_from(&self.dir, damage.segment)?;
         self.prepare_truncation(end)?;
         self.segments
             .quarantine_from(&self.dir, damage.segment, end)?;
@@ -205,6 +208,7 @@ impl Log {
         self.derived.enter_generation(self.generation);
         self.shared.aborted.bump_version();
         self.journaling.retire_link();
+        self.flushed.forget_commits();
         self.producers.drop_pending_snapshots();
     }
 

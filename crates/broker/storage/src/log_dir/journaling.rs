@@ -10,16 +10,14 @@ use crate::config::JournalConfig;
 use crate::error::DiskError;
 use crate::files::Entry;
 use crate::journal::{Journal, JournalStats};
-use crate::log::{FlushDone, FlushJob};
+use crate::log::{Commit, CommitDone};
 use crate::names;
 
 /// The result of [`LogDir::sync_journal`].
 #[derive(Debug)]
 pub struct Synced<T> {
-    /// The flushes that the journal has completed.
-    pub done: Vec<(T, FlushDone)>,
-    /// The flushes that the caller must complete with [`FlushJob::run`].
-    pub remaining: Vec<(T, FlushJob)>,
+    /// The result of each commit.
+    pub done: Vec<(T, CommitDone)>,
     /// Whether [`LogDir::maintain_journal`] has new work.
     pub needs_maintenance: bool,
 }
@@ -34,22 +32,20 @@ impl LogDir {
         self.journal.stats()
     }
 
-    /// Completes the flushes of many logs with one sync of the journal. Each job should have been
-    /// created while [`crate::Log::can_journal`] was true. `T` identifies it for the caller.
+    /// Runs the commits of many logs with one sync of the journal. `T` identifies each for the caller.
+    /// Calls may overlap.
     #[must_use]
-    pub fn sync_journal<T>(&self, mut jobs: Vec<(T, FlushJob)>, now: MonotonicMs) -> Synced<T> {
-        let entries: Vec<_> = jobs
-            .iter()
-            .map_while(|(_, job)| job.journal_entry())
-            .collect();
-        // After a fatal error the directory is offline, which the remaining jobs then report.
-        let count = self.journal.write_and_sync(&entries, now).unwrap_or(0);
-        let done = jobs
-            .drain(..count)
-            .map(|(id, job)| (id, job.complete(Ok(()))));
+    pub fn sync_journal<T>(&self, commits: Vec<(T, Commit)>, now: MonotonicMs) -> Synced<T> {
+        let entries = Vec::from_iter(commits.iter().flat_map(|(_, commit)| &commit.entries));
+        // After a fatal error the directory is offline, which the logs then report.
+        let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
+        let mut needed = 0;
+        let end = |(id, commit): (T, Commit)| {
+            needed += commit.entries.len();
+            (id, commit.end(needed <= durable))
+        };
         Synced {
-            done: done.collect(),
-            remaining: jobs,
+            done: commits.into_iter().map(end).collect(),
             needs_maintenance: self.journal.take_maintenance_request(),
         }
     }

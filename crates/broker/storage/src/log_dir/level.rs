@@ -6,7 +6,6 @@
 //! * A file of some level is written only once [`LogDir::level`] has reached it.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 use ottla_format::{FORMAT_LEVEL_MAX, HEADER_BYTES, LEVEL_FILE, level_file, level_of};
 use ottla_types::{Level, Levels};
@@ -22,7 +21,7 @@ const UNRELEASED: &str = "ottla-";
 impl LogDir {
     /// Returns the highest level whose files may be written here.
     pub fn level(&self) -> Level {
-        Level(self.level.load(Ordering::SeqCst))
+        self.state.level()
     }
 
     /// Durably records a finalized level, unless it or a higher one is recorded already.
@@ -35,7 +34,7 @@ impl LogDir {
             self.state
                 .replace_file(&self.path().join(LEVEL_FILE), &level_file(level))?;
             self.state.sync_dir(self.path())?;
-            self.level.store(level.0, Ordering::SeqCst);
+            self.state.set_level(level);
         }
         Ok(())
     }

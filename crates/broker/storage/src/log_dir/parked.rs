@@ -27,6 +27,7 @@ use super::reservations::Reservation;
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Entry;
+use crate::journal::Link;
 use crate::{meta, names};
 
 mod marks;
@@ -300,6 +301,11 @@ impl LogDir {
             crate::log::write_damage_marker(&self.state, dir, segment)?;
         }
         let links = replayed.links;
+        for base_offset in links.iter().flat_map(Link::sealed) {
+            // Without this file, opening the log rebuilds both indexes.
+            let index = names::segment_file(base_offset, names::TIME_INDEX);
+            self.state.remove_file(&dir.join(index))?;
+        }
         links.iter().try_for_each(|link| link.remove(&self.state))?;
         if !links.is_empty() {
             self.state.sync_dir(dir)?;

@@ -258,8 +258,10 @@ impl LogDir {
             });
         }
         // The caller syncs the new directory itself.
-        state.replace_file(&path, &meta::encode_partition_metadata(expected))?;
-        state.sync_dir(self.path())?;
+        state.sync_both(
+            || state.replace_file(&path, &meta::encode_partition_metadata(expected)),
+            || state.sync_dir(self.path()),
+        )?;
         // Drop the checkpoint entries of an earlier partition with the same name.
         self.forget(key);
         Ok(true)
@@ -355,7 +357,10 @@ impl LogDir {
         self.state.deregister(topic, partition);
         let key = (topic.to_owned(), partition);
         self.forget(&key);
-        self.checkpoints.lock().stale_on_disk.insert(key.clone());
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints.opened.remove(&key);
+        checkpoints.stale_on_disk.insert(key.clone());
+        drop(checkpoints);
         self.reservations.free(&key);
     }
 

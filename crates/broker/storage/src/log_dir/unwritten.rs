@@ -4,7 +4,7 @@
 //! # Invariants
 //! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0. A
 //!   log that lost files is thus detected exactly as if every log were opened (S-24).
-//! * The directory and its topic id are durable before the replica exists.
+//! * The directory and its topic id are durable before the log's first record is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -32,7 +32,7 @@ const CREATED_TOGETHER_MIN: usize = 128;
 
 impl LogDir {
     /// Creates a partition's directory, or verifies its topic id. Returns whether the log is
-    /// unwritten, and so need not be opened yet.
+    /// unwritten, and so need not be opened yet. If so, call [`LogDir::sync_created`] soon.
     ///
     /// # Errors
     /// As for [`LogDir::open_log`].
@@ -41,7 +41,7 @@ impl LogDir {
         let dir = self.partition_path(topic, id.partition);
         let is_unwritten = self.claim(&dir, &key, id).and_then(|created| {
             let is_unwritten = self.is_unwritten(topic, id.partition);
-            if created || is_unwritten {
+            if created && !is_unwritten {
                 self.state.sync_dir(&dir)?;
             }
             if !created && is_unwritten {
@@ -54,6 +54,16 @@ impl LogDir {
             self.reservations.free(&key);
         }
         is_unwritten
+    }
+
+    /// Makes an unwritten log durable, as its first flush would. Until then, a power loss can leave its
+    /// directory half created.
+    ///
+    /// # Errors
+    /// The directory cannot be synced.
+    pub fn sync_created(&self, topic: &str, partition: PartitionIndex) -> Result<(), DiskError> {
+        self.state
+            .sync_dir_if_present(&self.partition_path(topic, partition))
     }
 
     /// Creates many unwritten logs with two syncs of the file system in all, and returns their ids.

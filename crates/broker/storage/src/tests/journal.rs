@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
+use ottla_types::{BrokerId, Level, MonotonicMs, PartitionId, PartitionIndex};
 
-use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, epoch, id, offset, root};
+use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
 use crate::{CleanLimits, CleanStep, CompactionConfig, Disposal, LogConfig, LogDir};
 
@@ -13,7 +13,12 @@ const SECRET: &str = "secret";
 
 /// Returns a log of five batches, of which the last three are durable only in the journal.
 fn journaled(config: LogConfig) -> TestLog {
+    journaled_at(Level::V2, config)
+}
+
+fn journaled_at(level: Level, config: LogConfig) -> TestLog {
     let mut rig = TestLog::new(config);
+    rig.dir.raise_level(level).unwrap();
     append_flushed(&mut rig, SECRET, 5);
     assert_eq!(rig.dir.journal_stats().writes, 3);
     rig
@@ -74,13 +79,124 @@ fn one_sync_covers_many_logs() {
         log.on_flushed(done).unwrap();
         log.append_as_leader(batch("journals", 1), epoch(0), NOW)
             .unwrap();
-        jobs.push(((), log.begin_flush().unwrap()));
+        jobs.push(((), log.begin_commit().unwrap()));
     }
     let syncs = rig.files.syncs();
     assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).done.len(), 20);
     assert_eq!(rig.files.syncs(), syncs + 1);
     let rig = rig.power_cut(1);
     assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));
+}
+
+/// Returns a log of three segments, of which no roll has been flushed.
+fn rolled_twice() -> TestLog {
+    let mut rig = journaled(config());
+    while rig.log.segment_count() < 3 {
+        let syncs = rig.files.syncs();
+        rig.append("rolls", 8);
+        rig.append("rolls", 8);
+        rig.commit().unwrap();
+        assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
+        assert_eq!(rig.files.syncs(), syncs + 1);
+    }
+    rig
+}
+
+#[test]
+fn s8_a_roll_costs_an_append_no_sync_and_survives_a_power_loss_at_each_later_step() {
+    for calls in 0..40 {
+        let mut rig = rolled_twice();
+        rig.checkpoint();
+        rig.files.set_faults(Faults {
+            calls_left: Some(calls),
+            ..Faults::default()
+        });
+        let job = rig.log.begin_flush().unwrap();
+        let _ = rig.log.on_flushed(job.run());
+        assert_durable(&rig);
+    }
+}
+
+#[test]
+fn s23_the_journal_keeps_the_entries_of_a_segment_until_its_name_is_durable() {
+    let rig = rolled_twice();
+    rig.maintain_journal(JOURNAL.retention_ms);
+    assert!(!journal_has_secret(&rig.files));
+    assert_durable(&rig);
+}
+
+#[test]
+fn s3_the_indexes_of_an_unflushed_roll_are_not_trusted() {
+    let rig = rolled_twice();
+    rig.checkpoint();
+    let last_entries = |files: &MemFiles| {
+        Vec::from_iter(
+            paths_with(files, "index")
+                .iter()
+                .take(4)
+                .map(|path| files.content(path)?.last_chunk::<8>().copied()),
+        )
+    };
+    for seed in 0..100 {
+        let recovered = TestLog::open(rig.files.after_power_cut(seed), config());
+        assert_eq!(
+            last_entries(&recovered.files),
+            last_entries(&rig.files),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn s24_a_replay_does_not_hide_a_removed_segment() {
+    let rig = rolled_twice();
+    rig.files
+        .lose(paths_with(&rig.files, ".log").last().unwrap());
+    assert!(rig.kill().recovery.damaged_below_durable);
+}
+
+#[test]
+fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
+    let mut rig = journaled(config());
+    rig.files.set_faults(Faults {
+        space_left: Some(10),
+        ..Faults::default()
+    });
+    assert!(
+        rig.log
+            .append_as_leader(batch("full", 1), epoch(0), NOW)
+            .is_err()
+    );
+    rig.files.set_faults(Faults::default());
+    rig.append("later", 1);
+    assert!(!rig.log.can_journal());
+}
+
+#[test]
+fn s27_a_link_of_level_1_ends_with_its_segment() {
+    let mut rig = journaled_at(Level::V1, config());
+    rig.dir.raise_level(Level::V2).unwrap();
+    while rig.log.segment_count() == 1 {
+        rig.commit().unwrap();
+        assert_durable(&rig);
+        rig.append("rolls", 8);
+    }
+    assert!(!rig.log.can_journal());
+}
+
+#[test]
+fn s1_a_commit_counts_only_after_the_earlier_ones() {
+    let mut rig = journaled(LogConfig::default());
+    let [first, second] = [(); 2].map(|()| {
+        rig.append("overlaps", 1);
+        rig.log.begin_commit().unwrap()
+    });
+    assert!(!rig.log.needs_flush());
+    rig.complete(second).unwrap();
+    assert_eq!(rig.log.flushed_offset(), offset(5));
+    rig.complete(first).unwrap();
+    assert_eq!(rig.log.flushed_offset(), offset(7));
+    assert_durable(&rig);
 }
 
 #[test]
@@ -152,8 +268,8 @@ fn s22_replay_does_not_restore_compacted_batches() {
 
 #[test]
 fn a_power_loss_during_replay_loses_nothing() {
-    let rig = journaled(LogConfig::default());
-    for calls in 0..30 {
+    let rig = rolled_twice();
+    for calls in 0..80 {
         let files = rig.files.after_power_cut(calls);
         files.set_faults(Faults {
             calls_left: Some(calls),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
-use ottla_types::Offset;
+use ottla_types::{Level, Offset};
 use proptest::prelude::*;
 
 use super::support::{NOW, TestLog, batch, config, epoch, idempotent, offset};
@@ -21,6 +21,16 @@ enum Step {
         batches: usize,
         age_ms: u64,
     },
+    /// Small appends, each with a commit that stays in flight.
+    BeginCommits {
+        batches: usize,
+    },
+    /// Ends some of the commits in flight, starting anywhere.
+    FinishCommits {
+        from: usize,
+        count: usize,
+    },
+    RaiseLevel,
     Flush,
     BeginFlush,
     FinishFlush,
@@ -56,6 +66,9 @@ fn step() -> impl Strategy<Value = Step> {
         12 => (1usize..6, 1usize..5, any::<bool>())
             .prop_map(|(batches, records, producer)| Step::Append { batches, records, producer }),
         5 => (0usize..6, 0u64..600).prop_map(|(batches, age_ms)| Step::Journal { batches, age_ms }),
+        8 => (1usize..8).prop_map(|batches| Step::BeginCommits { batches }),
+        8 => (0usize..2, 1usize..12).prop_map(|(from, count)| Step::FinishCommits { from, count }),
+        8 => Just(Step::RaiseLevel),
         4 => Just(Step::Flush),
         2 => Just(Step::BeginFlush),
         2 => Just(Step::FinishFlush),
@@ -179,7 +192,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
         sequence: 0,
         tag: 0,
     };
-    let mut flush = None;
+    let (mut flush, mut commits) = (None, Vec::new());
     for step in steps {
         if std::env::var_os("OTTLA_TEST_TRACE").is_some() {
             println!(
@@ -215,14 +228,34 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     rig.maintain_journal(0);
                 }
             }
+            Step::BeginCommits { batches } => {
+                for _ in 0..batches {
+                    let new = model.new_batch(4, true);
+                    let appended = rig.log.append_as_leader(new, epoch(model.epoch), NOW);
+                    model.batches.push(appended.unwrap().bytes);
+                    commits.extend(rig.log.begin_commit());
+                }
+            }
+            Step::FinishCommits { from, count } => {
+                let all = commits.len();
+                for commit in commits.drain(from.min(all)..count.min(all)) {
+                    rig.complete(commit).unwrap();
+                    rig.maintain_journal(0);
+                }
+            }
+            Step::RaiseLevel => rig.dir.raise_level(Level::V2).unwrap(),
             Step::Flush => {
+                commits
+                    .drain(..)
+                    .rev()
+                    .for_each(|commit| rig.complete(commit).unwrap());
                 rig.flush();
                 assert_eq!(rig.log.flushed_offset(), rig.log.log_end_offset());
             }
             Step::BeginFlush => flush = rig.log.begin_flush(),
             Step::FinishFlush => {
                 if let Some(job) = flush.take() {
-                    rig.complete_flush(job).unwrap();
+                    rig.log.on_flushed(job.run()).unwrap();
                 }
             }
             Step::Checkpoint => rig.checkpoint(),
@@ -285,18 +318,18 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                 rig.files.set_faults(Faults::default());
             }
             Step::Restart => {
-                flush = None;
+                (flush, commits) = (None, Vec::new());
                 rig = rig.restart();
                 assert_eq!(rig.recovery.scanned_bytes, 0, "S-5");
                 model.crashed(&mut rig, false);
             }
             Step::Kill => {
-                flush = None;
+                (flush, commits) = (None, Vec::new());
                 rig = rig.kill();
                 model.crashed(&mut rig, false);
             }
             Step::PowerCut { seed, calls } => {
-                flush = None;
+                (flush, commits) = (None, Vec::new());
                 if let Some(calls) = calls {
                     // Lose power at an arbitrary point during an append and its flush.
                     let faults = Faults {
@@ -308,8 +341,9 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     let stamped = predict(&model, &new);
                     let _ = rig.log.append_many_as_leader(new, epoch(model.epoch), NOW);
                     model.batches.extend(stamped);
+                    let _ = rig.commit();
                     if let Some(job) = rig.log.begin_flush() {
-                        let _ = rig.complete_flush(job);
+                        let _ = rig.log.on_flushed(job.run());
                     }
                 }
                 model.durable = rig.log.flushed_offset();
@@ -353,7 +387,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases.max(1000), ..ProptestConfig::default() })]
 
     #[test]
-    fn s1_log_matches_the_model(steps in proptest::collection::vec(step(), 1..40)) {
+    fn s1_log_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
         run(steps, LogConfig { retention_ms: Some(1000), ..config() });
     }
 }

@@ -138,17 +138,22 @@ impl TestLog {
     }
 
     pub(super) fn flush(&mut self) {
+        self.commit().unwrap();
         if let Some(job) = self.log.begin_flush() {
-            self.complete_flush(job).unwrap();
+            self.log.on_flushed(job.run()).unwrap();
         }
     }
 
-    /// Runs a flush through the journal if possible.
-    pub(super) fn complete_flush(&mut self, job: crate::FlushJob) -> Result<(), crate::LogError> {
-        let mut journaled = self.dir.sync_journal(vec![((), job)], MonotonicMs(0));
-        let synced = journaled.remaining.pop().map(|((), job)| job.run());
+    /// Makes the latest appends durable if the journal takes them, and syncs nothing else.
+    pub(super) fn commit(&mut self) -> Result<(), crate::LogError> {
         self.log
-            .on_flushed(synced.unwrap_or_else(|| journaled.done.remove(0).1))
+            .begin_commit()
+            .map_or(Ok(()), |commit| self.complete(commit))
+    }
+
+    pub(super) fn complete(&mut self, commit: crate::Commit) -> Result<(), crate::LogError> {
+        let synced = self.dir.sync_journal(vec![((), commit)], MonotonicMs(0));
+        self.log.on_committed(&synced.done[0].1)
     }
 
     /// Does all of the journal's background work that is due `ms` after the flushes.

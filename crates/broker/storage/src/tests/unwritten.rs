@@ -30,7 +30,9 @@ fn many() -> Vec<(&'static str, PartitionId)> {
 #[test]
 fn an_unwritten_log_survives_a_power_loss_and_allows_a_clean_shutdown() {
     let files = MemFiles::new();
-    assert!(open_dir(&files).create_log(TOPIC, id()).unwrap());
+    let dir = open_dir(&files);
+    assert!(dir.create_log(TOPIC, id()).unwrap());
+    dir.sync_created(TOPIC, id().partition).unwrap();
     for seed in 0..8 {
         let dir = open_dir(&files.after_power_cut(seed));
         assert_eq!(dir.list_partitions().unwrap(), [(TOPIC.to_owned(), id())]);

@@ -115,6 +115,11 @@ impl Gauge {
         self.slots.truncate(HISTORY_SLOTS);
     }
 
+    /// Ends the present probe without a measurement.
+    pub fn cancel(&mut self) {
+        self.began = None;
+    }
+
     /// Returns whether a probe has begun and not ended.
     pub fn is_waiting(&self) -> bool {
         self.began.is_some()

@@ -1,0 +1,41 @@
+//! Limits the lines that a shard logs about changes of roles and ISRs.
+//!
+//! A shard waits for each line, and a failover can change the role of a hundred thousand replicas.
+
+use std::cell::Cell;
+
+/// The most lines at level INFO from one tick of the shard to the next.
+const LINES_MAX: u64 = 256;
+
+/// Counts the changes since the last tick.
+#[derive(Default)]
+pub(crate) struct RoleLog(Cell<u64>);
+
+impl RoleLog {
+    /// Counts a change, and returns whether to log it at level INFO.
+    pub(crate) fn admit(&self) -> bool {
+        self.0.replace(self.0.get() + 1) < LINES_MAX
+    }
+
+    pub(crate) fn on_tick(&self) {
+        let changes = self.0.take().saturating_sub(LINES_MAX);
+        if changes > 0 {
+            tracing::info!(
+                changes,
+                "more changes of roles and ISRs are logged at level DEBUG"
+            );
+        }
+    }
+}
+
+/// Like `tracing::info!` within the limit of a [`RoleLog`], and like `tracing::debug!` beyond it.
+macro_rules! log_role {
+    ($log:expr, $($event:tt)*) => {
+        if $log.admit() {
+            tracing::info!($($event)*);
+        } else {
+            tracing::debug!($($event)*);
+        }
+    };
+}
+pub(crate) use log_role;

@@ -1,0 +1,102 @@
+//! Decides when a sync of the journal may begin while others are in flight (ADR 61).
+//!
+//! A network volume takes as long for several syncs as for one, so an append need not wait for the sync
+//! that it has just missed. A device that takes them in turn only gets slower, which pauses the overlap.
+
+use ottla_types::MonotonicMs;
+
+/// The most syncs of one shard and disk in flight. They begin at even intervals.
+pub(crate) const SYNCS_MAX: usize = 5;
+/// With faster syncs, waiting costs less than waking another thread.
+const SYNC_MICROS_MIN: u64 = 2_000;
+/// The longest pause, in syncs.
+const PAUSE_MAX: u32 = 1_024;
+
+/// The syncs of one shard and disk.
+#[derive(Clone, Default)]
+pub(super) struct Overlap {
+    in_flight: usize,
+    last_begun: MonotonicMs,
+    /// The durations of the last syncs that began with none in flight, the latest first.
+    alone_micros: [u64; 2],
+    /// How many more syncs must run alone.
+    pause: u32,
+    /// The length of the last pause. It shrinks while overlapping syncs are fast.
+    backoff: u32,
+}
+
+impl Overlap {
+    /// Returns the time from which the next sync may begin, or `None` if one must end first.
+    pub(super) fn next_begin(&self) -> Option<MonotonicMs> {
+        if self.in_flight == 0 {
+            return Some(self.last_begun);
+        }
+        let micros = self.usual_micros();
+        let interval_ms = (micros / SYNCS_MAX as u64).div_ceil(1_000);
+        (self.in_flight < SYNCS_MAX && self.pause == 0 && micros >= SYNC_MICROS_MIN)
+            .then(|| self.last_begun.plus_ms(interval_ms))
+    }
+
+    /// Records the begin of a sync, and returns whether another is in flight.
+    pub(super) fn begin(&mut self, now: MonotonicMs) -> bool {
+        self.last_begun = now;
+        self.in_flight += 1;
+        self.in_flight > 1
+    }
+
+    /// Records the end of a sync. `overlapped` is what [`Overlap::begin`] returned.
+    pub(super) fn end(&mut self, overlapped: bool, micros: u64) {
+        self.in_flight -= 1;
+        if !overlapped {
+            self.alone_micros = [micros, self.alone_micros[0]];
+            self.pause = self.pause.saturating_sub(1);
+        } else if micros <= self.usual_micros() * 3 / 2 {
+            self.backoff = self.backoff * 7 / 8;
+        } else if self.pause == 0 {
+            self.backoff = (self.backoff * 2).clamp(2, PAUSE_MAX);
+            self.pause = self.backoff;
+        }
+    }
+
+    /// One slow sync says nothing about the device.
+    fn usual_micros(&self) -> u64 {
+        self.alone_micros[0].min(self.alone_micros[1])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// Returns the mean milliseconds until an append is durable, with one append per millisecond.
+    /// `end_of` gets the begin of a sync and the end of the one before it.
+    fn mean_wait_ms(end_of: impl Fn(u64, u64) -> u64) -> u64 {
+        const APPENDS: u64 = 100_000;
+        let (mut overlap, mut syncs) = (Overlap::default(), VecDeque::new());
+        let (mut oldest, mut last_end, mut waited) = (0, 0, 0);
+        for now in 0..APPENDS {
+            while let Some(&(begun, end, overlapped)) = syncs.front()
+                && end <= now
+            {
+                overlap.end(overlapped, (end - begun) * 1_000);
+                syncs.pop_front();
+            }
+            if overlap.next_begin().is_some_and(|at| at.0 <= now) {
+                last_end = end_of(now, last_end);
+                syncs.push_back((now, last_end, overlap.begin(MonotonicMs(now))));
+                waited += (oldest..=now).map(|at| last_end - at).sum::<u64>();
+                oldest = now + 1;
+            }
+        }
+        waited / APPENDS
+    }
+
+    #[test]
+    fn syncs_overlap_only_where_that_shortens_the_wait() {
+        // One sync at a time would give 59 ms.
+        assert!(mean_wait_ms(|now, _| now + 40) <= 44);
+        assert!(mean_wait_ms(|now, busy_until| now.max(busy_until) + 40) <= 62);
+    }
+}

@@ -1,0 +1,56 @@
+//! The open descriptors of one journal file.
+//!
+//! Linux reports a write error once per descriptor, so syncs that overlap each need their own (S-6).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::files::{Access, File, Files};
+
+#[derive(Debug)]
+pub(super) struct Descriptors {
+    path: PathBuf,
+    pub(super) first: Arc<dyn File>,
+    idle: Mutex<Vec<Arc<dyn File>>>,
+}
+
+/// A descriptor that one sync uses. The journal file is not freed while this exists.
+pub(super) struct Lent {
+    pub(super) owner: Arc<Descriptors>,
+    pub(super) file: Arc<dyn File>,
+}
+
+impl Descriptors {
+    pub(super) fn new(path: PathBuf, first: Arc<dyn File>) -> Arc<Descriptors> {
+        let idle = Mutex::new(vec![Arc::clone(&first)]);
+        Arc::new(Descriptors { path, first, idle })
+    }
+
+    /// Lends an idle or a new descriptor. Failing that, syncs share the first one and take turns.
+    pub(super) fn lend(self: Arc<Self>, files: &dyn Files) -> Lent {
+        let idle = self.idle.lock().pop();
+        let file = idle.or_else(|| files.open(&self.path, Access::Direct).ok());
+        Lent {
+            file: file.unwrap_or_else(|| Arc::clone(&self.first)),
+            owner: self,
+        }
+    }
+
+    /// Closes the idle descriptors, except for the first.
+    pub(super) fn close_others(&self) {
+        self.idle
+            .lock()
+            .retain(|file| Arc::ptr_eq(file, &self.first));
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let mut idle = self.owner.idle.lock();
+        if !idle.iter().any(|file| Arc::ptr_eq(file, &self.file)) {
+            idle.push(Arc::clone(&self.file));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Makes small appends durable through the journal, whatever else the log has to sync (ADR 61).
+//!
+//! Several commits of a log can be in flight, beside a flush, and can end in any order.
+//!
+//! # Invariant (S-1)
+//! A commit starts at or below the end of the one before it, or the flushed offset. A link is created
+//! only by a flush with new batches, so no commit uses it before that flush has made it durable.
+
+use ottla_types::Offset;
+
+use super::Log;
+use super::segments::UNSYNCED_SEGMENTS_MAX;
+use crate::error::LogError;
+use crate::journal::JournalEntry;
+
+/// The appends of one log for [`crate::LogDir::sync_journal`].
+#[derive(Debug)]
+pub struct Commit {
+    generation: u64,
+    up_to: Offset,
+    pub(crate) entries: Vec<JournalEntry>,
+}
+
+/// The result of a [`Commit`], to be passed to [`Log::on_committed`].
+#[derive(Debug)]
+pub struct CommitDone {
+    generation: u64,
+    up_to: Offset,
+    is_durable: bool,
+}
+
+impl Commit {
+    pub(crate) fn end(self, is_durable: bool) -> CommitDone {
+        CommitDone {
+            generation: self.generation,
+            up_to: self.up_to,
+            is_durable,
+        }
+    }
+}
+
+impl Log {
+    /// Returns whether [`Log::begin_commit`] would return a commit.
+    pub fn can_journal(&self) -> bool {
+        self.journaling.has_entries_from(self.flushed.expected_offset())
+            && !self.segments.is_detached()
+            // A producer must not roll segments faster than they are synced.
+            && self.flushed.unsynced().len() < UNSYNCED_SEGMENTS_MAX
+    }
+
+    /// Takes the appends since the last commit or flush, unless they need [`Log::begin_flush`].
+    #[must_use]
+    pub fn begin_commit(&mut self) -> Option<Commit> {
+        if !self.can_journal() {
+            return None;
+        }
+        let up_to = self.log_end_offset();
+        let entries = self.journaling.take_entries(up_to)?;
+        self.flushed.on_commit_begun(up_to);
+        Some(Commit {
+            generation: self.generation,
+            up_to,
+            entries,
+        })
+    }
+
+    /// Applies the result of a commit, unless it began before a truncation. If the journal was
+    /// full, the log needs a flush.
+    ///
+    /// # Errors
+    /// The log directory has failed (S-6).
+    pub fn on_committed(&mut self, done: &CommitDone) -> Result<(), LogError> {
+        if done.generation == self.generation {
+            self.flushed.on_commit_ended(done.up_to, done.is_durable);
+        }
+        Ok(self.dir.state().ensure_online()?)
+    }
+}
