@@ -320,7 +320,11 @@ impl World {
             }
             let facts = facts_of(seen, at.id, id);
             let leads = record.leader() == Some(at.id);
-            if leads && !seen.leads && self.losses.rewound.contains_key(&id) {
+            let is_behind_bucket = record.possible_loss()
+                && image
+                    .remote_log(id)
+                    .is_some_and(|log| log.end.get() > seen.log_end);
+            if leads && !seen.leads && (self.losses.rewound.contains_key(&id) || is_behind_bucket) {
                 continue; // It skips to the end of the bucket when it takes the role.
             }
             if leads && seen.leads && seen.leader_epoch == record.leader_epoch().get() {

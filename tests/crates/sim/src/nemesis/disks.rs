@@ -81,16 +81,21 @@ impl World {
     }
 
     /// Returns whether this node's disk may be damaged: no disk is degraded yet, and every
-    /// partition has an ISR member on another node (P-14).
+    /// partition has an ISR member on another node, which has created its log (P-14, P-34).
     pub(crate) fn may_damage_disk(&self, node: usize) -> bool {
         if self.has_degraded_node() || self.topics.is_importing {
             return false;
         }
         let id = self.nodes[node].id;
         let image = self.controllers.image();
-        image
-            .partitions()
-            .all(|(_, record)| record.isr().iter().any(|member| *member != id))
+        image.partitions().all(|(partition, record)| {
+            let topic = image.topic_name(partition.topic_id).unwrap_or_default();
+            let mut others = self
+                .nodes
+                .iter()
+                .filter(|other| other.id != id && record.isr().contains(&other.id));
+            others.any(|other| other.find_log(topic, partition).is_some())
+        })
     }
 
     pub(crate) fn has_degraded_node(&self) -> bool {

@@ -284,6 +284,10 @@ impl<'a> Judge<'a> {
             let may_be_removed = matches!(write.content, Content::Tombstone(_))
                 || key.is_some_and(|key| doubtful.contains(&key));
             match key.and_then(|key| last.get(&key)) {
+                // A copy may have missed a later value along with its tombstone. The key is deleted either way.
+                Some(false) if is_visible && matches!(write.content, Content::Tombstone(_)) => {
+                    last.extend(key.map(|key| (key, true)));
+                }
                 Some(false) if is_visible => {
                     return Err(format!("{write:?} has outlived its tombstone"));
                 }
