@@ -19,7 +19,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from bench import page, systems
 from bench.prober import Prober
 from bench.workloads import MODES
-from harness import topics
+from harness import raw, topics
+from harness.batches import batch_of
 from harness.console import Console
 from harness.kafka import KafkaNodes
 from harness.local import LocalCluster, remove_behind
@@ -101,6 +102,11 @@ def _measure(cluster: LocalCluster, steps: list[int], rest_s: float) -> Iterator
             yield what, "s", time.monotonic() - began
             yield from _measure_idle(cluster, f"{partitions:,} partitions", rest_s)
         yield from _measure_failover(cluster, client, producer, names, steps[-1])
+        # librdkafka visits all of a broker's partitions for each request, which can take longer than the failover.
+        del producer
+        killed = cluster.kill(cluster.node_ids[0])
+        _produce_without_client(cluster, names, steps[-1])
+        yield "SIGKILL of another node, until they acknowledge plain requests", "s", time.monotonic() - killed
 
 
 def _measure_idle(cluster: LocalCluster, when: str, rest_s: float) -> Iterator[NamedResult]:
@@ -116,10 +122,30 @@ def _create(client: AdminClient, name: str, partitions: int) -> None:
     client.create_topics([request], operation_timeout=_LIMIT_S, request_timeout=_LIMIT_S)[name].result(_LIMIT_S)
 
 
+def _sample(partitions: int) -> range:
+    """Returns every hundredth partition of a topic, including the last."""
+    return range(min(_PARTITIONS_PER_TOPIC, partitions) - 1, 0, -100)
+
+
+def _produce_without_client(cluster: LocalCluster, names: list[str], partitions: int) -> None:
+    """Offers a record for each sampled partition to all nodes but the first, until one has acknowledged it."""
+    survivors = [(host, int(port)) for host, port in (it.split(":") for it in cluster.bootstrap.split(",")[1:])]
+
+    def acknowledged(name: str, pending: dict[int, bytes]) -> bool:
+        for address in survivors:
+            for partition, (error, _) in (raw.produce(address, name, pending) if pending else {}).items():
+                if not error:
+                    del pending[partition]
+        return not pending
+
+    for name in names:
+        batches = dict.fromkeys(_sample(partitions), batch_of([b"alive"]).encode())
+        until(f"{name} acknowledges", _LIMIT_S, partial(acknowledged, name, batches))
+
+
 def _produce_to_sample(producer: Producer, names: list[str], partitions: int) -> None:
-    """Produces to every hundredth partition of each topic, including the last, and waits for the acknowledgements."""
-    count = min(_PARTITIONS_PER_TOPIC, partitions)
-    pending = set(itertools.product(names, range(count - 1, 0, -100)))
+    """Produces to the sampled partitions of each topic, and waits for the acknowledgements."""
+    pending = set(itertools.product(names, _sample(partitions)))
     errors: list[KafkaError] = []
 
     def done(error: KafkaError | None, message: Message) -> None:

@@ -10,7 +10,6 @@ import struct
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
 from features.transactions.brokers import TRANSACTION, Brokers
 from features.transactions.partition import batch
@@ -105,9 +104,7 @@ def _memory(cluster: OttlaProcesses, ids: int) -> tuple[int, int]:
     """Returns the node's resident and anonymous bytes, once it holds that many ids."""
     address = cluster.nodes[_NODE].http
     until(f"{ids} ids", _LIMIT_S, lambda: (http.metric(address, "ottla_transactions_ids") or 0) == ids, poll_s=0.5)
-    lines = Path(f"/proc/{cluster.process(_NODE).pid}/status").read_text().splitlines()
-    anonymous = next(int(line.split()[1]) for line in lines if line.startswith("RssAnon:"))
-    return cluster.rss_bytes(_NODE), anonymous * 1024
+    return cluster.rss_bytes(_NODE), cluster.process(_NODE).anonymous_bytes()
 
 
 if __name__ == "__main__":

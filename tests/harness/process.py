@@ -58,8 +58,15 @@ class Process:
 
     def rss_bytes(self) -> int:
         """Returns the resident memory of the process."""
+        return self._status_bytes("VmRSS:")
+
+    def anonymous_bytes(self) -> int:
+        """Returns the resident memory without the pages of files."""
+        return self._status_bytes("RssAnon:")
+
+    def _status_bytes(self, label: str) -> int:
         for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
-            if line.startswith("VmRSS:"):
+            if line.startswith(label):
                 return int(line.split()[1]) * 1024
         return 0
 
