@@ -36,7 +36,7 @@ impl Tombstones {
     pub fn contains(&self, topic_id: &TopicId) -> bool {
         (self.chunks.iter()).any(|chunk| {
             chunk
-                .binary_search_by_key(topic_id, |it| it.topic_id)
+                .binary_search_by_key(topic_id, |tombstone| tombstone.topic_id)
                 .is_ok()
         })
     }
@@ -44,8 +44,8 @@ impl Tombstones {
     pub(crate) fn iter(&self) -> impl Iterator<Item = TopicId> {
         self.chunks.iter().flat_map(|chunk| {
             let mut in_order = chunk.to_vec();
-            in_order.sort_unstable_by_key(|it| it.position);
-            in_order.into_iter().map(|it| it.topic_id)
+            in_order.sort_unstable_by_key(|tombstone| tombstone.position);
+            in_order.into_iter().map(|tombstone| tombstone.topic_id)
         })
     }
 
@@ -55,8 +55,8 @@ impl Tombstones {
         }
         if self.chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > TOMBSTONES_MAX {
             let chunks = Arc::make_mut(&mut self.chunks);
-            let oldest = chunks[0].iter().map(|it| it.position).min();
-            Arc::make_mut(&mut chunks[0]).retain(|it| Some(it.position) != oldest);
+            let oldest = chunks[0].iter().map(|tombstone| tombstone.position).min();
+            Arc::make_mut(&mut chunks[0]).retain(|tombstone| Some(tombstone.position) != oldest);
             chunks.retain(|chunk| !chunk.is_empty());
         }
     }
@@ -67,7 +67,7 @@ impl Tombstones {
             && let Ok(position @ ..CHUNK_IDS_MAX) = u16::try_from(last.len())
         {
             let last = Arc::make_mut(last);
-            let at = last.partition_point(|it| it.topic_id < topic_id);
+            let at = last.partition_point(|tombstone| tombstone.topic_id < topic_id);
             last.reserve_exact(usize::from(CHUNK_IDS_MAX - position));
             last.insert(at, Tombstone { topic_id, position });
         } else {
