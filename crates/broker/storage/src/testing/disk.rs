@@ -175,9 +175,15 @@ impl Inner {
     /// or removal.
     pub(super) fn sync_entries(&mut self, dir: &Path) {
         let mut waiting: Vec<NameChange> = Vec::new();
-        for change in std::mem::take(&mut self.pending) {
+        for mut change in std::mem::take(&mut self.pending) {
             if change.within(dir) {
                 waiting.retain_mut(|earlier| earlier.follow(&change));
+                // On the disk, `dir` has its old name until its rename is synced.
+                for earlier in waiting.iter().rev() {
+                    if let NameChange::Rename(old, new) = earlier {
+                        change.follow(&NameChange::Rename(new.clone(), old.clone()));
+                    }
+                }
                 change.apply(&mut self.durable);
             } else {
                 waiting.push(change);
@@ -228,4 +234,24 @@ pub(super) fn survive(bytes: &Bytes, seeded: &mut Seeded) -> Vec<u8> {
         }
     }
     survived
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_synced_entry_stays_in_its_directory_if_the_rename_of_that_is_lost() {
+        let mut disk = Inner::default();
+        disk.change(NameChange::Create("/old".into(), Node::Directory));
+        disk.sync_entries(Path::new("/"));
+        disk.change(NameChange::Rename("/old".into(), "/new".into()));
+        disk.change(NameChange::Create("/new/entry".into(), Node::Directory));
+        disk.sync_entries(Path::new("/new"));
+        assert!(
+            disk.durable
+                .keys()
+                .eq(["/old", "/old/entry"].map(Path::new))
+        );
+    }
 }
