@@ -126,6 +126,13 @@ impl Disk {
         }
     }
 
+    /// Runs the journal's maintenance at once, if it has new work.
+    pub(crate) fn wake_journal(&self) {
+        if self.log_dir.take_journal_request() {
+            self.journal_work.notify_one();
+        }
+    }
+
     /// Returns the disk's latency. A flush counts only while it hangs: its duration depends on its size.
     pub(crate) fn reading(&self, now: MonotonicMs) -> Reading {
         let mut reading = self.gauge.lock().read(now);

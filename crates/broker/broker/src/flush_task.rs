@@ -48,6 +48,8 @@ impl FlushTask {
     pub(crate) fn submit(self, disk: &Disk) {
         if self.job.is_awaited() {
             disk.budget.on_commit(self.clock.micros());
+            // The first small append has the journal's files created.
+            disk.wake_journal();
         }
         disk.flush_pool.submit(|| self.run(|| None));
     }

@@ -39,15 +39,13 @@ impl JournalSync {
         let (disk, clock) = (&self.disk, &self.clock);
         let (now, begun) = (clock.now(), self.begun);
         disk.budget.on_commit(begun);
-        let synced = disk
+        let done = disk
             .flushes
             .during(now, || disk.log_dir.sync_journal(self.commits, now));
-        if synced.needs_maintenance {
-            disk.journal_work.notify_one();
-        }
+        disk.wake_journal();
         Input::Journaled {
             disk: disk.number,
-            done: synced.done,
+            done,
             overlapped: self.overlaps,
             micros: clock.micros().saturating_sub(begun),
         }

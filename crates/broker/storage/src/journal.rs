@@ -19,7 +19,7 @@ mod replay;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
@@ -59,8 +59,6 @@ pub(crate) struct Journal {
     /// be mistaken for a block.
     id: u64,
     next_link: AtomicU64,
-    /// Whether a log has tried to use the journal. No file is created before that.
-    is_wanted: AtomicBool,
     state: Mutex<State>,
     buffers: buffer::Buffers,
     /// The contents of the previous process's journal, read on first use.
@@ -69,6 +67,8 @@ pub(crate) struct Journal {
 
 #[derive(Debug, Default)]
 struct State {
+    /// Whether a log has tried to use the journal. No file is created before that.
+    is_wanted: bool,
     /// The files with entries that may still be needed, oldest first.
     used: VecDeque<JournalFile>,
     /// Whether the last file in `used` accepts more blocks.
@@ -114,7 +114,6 @@ impl Journal {
             config,
             id: high ^ low,
             next_link: AtomicU64::new(0),
-            is_wanted: AtomicBool::new(false),
             state: Mutex::default(),
             buffers: buffer::Buffers::default(),
             previous: Mutex::default(),
@@ -127,11 +126,12 @@ impl Journal {
 
     /// Returns whether the journal has a file, and otherwise has maintenance create one.
     pub(crate) fn request(&self) -> bool {
-        self.is_wanted.store(true, Ordering::Relaxed);
-        self.state.lock().file_count > 0
+        let mut state = self.state.lock();
+        state.needs_maintenance |= !std::mem::replace(&mut state.is_wanted, true);
+        state.file_count > 0
     }
 
-    /// Returns whether syncs since the last call have created work for [`Journal::maintain`].
+    /// Returns whether there is new work since the last call for [`Journal::maintain`].
     pub(crate) fn take_maintenance_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().needs_maintenance)
     }

@@ -74,7 +74,7 @@ pub use log::{
 };
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,
-    RetainedLog, SetAsideError, Stray, Synced, check_formats,
+    RetainedLog, SetAsideError, Stray, check_formats,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

@@ -41,7 +41,6 @@ mod unwritten;
 
 pub use checkpoints::PartitionMarks;
 pub use copy::LogCopy;
-pub use journaling::Synced;
 pub use level::check_formats;
 pub use owner::DirOwner;
 pub use parked::{Parked, RetainedLog, Stray};

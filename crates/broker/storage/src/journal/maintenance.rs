@@ -7,7 +7,6 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::MonotonicMs;
@@ -135,14 +134,14 @@ impl Journal {
     fn grow(&self) -> Result<bool, DiskError> {
         let (dir, size) = (&self.dir, self.config.file_bytes);
         let state = self.state.lock();
-        let (number, spare) = (state.file_count, state.free.len());
+        let (is_wanted, number, spare) = (state.is_wanted, state.file_count, state.free.len());
         drop(state);
         let usable_bytes = || {
             dir.files
                 .space(&dir.path)
                 .map_or(0, |space| space.usable_bytes)
         };
-        if !self.is_wanted.load(Ordering::Relaxed)
+        if !is_wanted
             || spare >= SPARE_FILES
             || number >= self.config.files_max
             || usable_bytes() < FREE_SPACE_FILES * size as u64

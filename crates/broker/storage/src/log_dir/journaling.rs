@@ -13,15 +13,6 @@ use crate::journal::{Journal, JournalStats};
 use crate::log::{Commit, CommitDone};
 use crate::names;
 
-/// The result of [`LogDir::sync_journal`].
-#[derive(Debug)]
-pub struct Synced<T> {
-    /// The result of each commit.
-    pub done: Vec<(T, CommitDone)>,
-    /// Whether [`LogDir::maintain_journal`] has new work.
-    pub needs_maintenance: bool,
-}
-
 impl LogDir {
     /// Enables the journal. Call it before opening a log. An existing journal is replayed either way.
     pub fn enable_journal(&mut self, config: JournalConfig) {
@@ -35,7 +26,11 @@ impl LogDir {
     /// Runs the commits of many logs with one sync of the journal. `T` identifies each for the caller.
     /// Calls may overlap.
     #[must_use]
-    pub fn sync_journal<T>(&self, commits: Vec<(T, Commit)>, now: MonotonicMs) -> Synced<T> {
+    pub fn sync_journal<T>(
+        &self,
+        commits: Vec<(T, Commit)>,
+        now: MonotonicMs,
+    ) -> Vec<(T, CommitDone)> {
         let entries = Vec::from_iter(commits.iter().flat_map(|(_, commit)| &commit.entries));
         // After a fatal error the directory is offline, which the logs then report.
         let durable = self.journal.write_and_sync(&entries, now).unwrap_or(0);
@@ -44,10 +39,13 @@ impl LogDir {
             needed += commit.entries.len();
             (id, commit.end(needed <= durable))
         };
-        Synced {
-            done: commits.into_iter().map(end).collect(),
-            needs_maintenance: self.journal.take_maintenance_request(),
-        }
+        commits.into_iter().map(end).collect()
+    }
+
+    /// Returns whether a sync of the journal, or the start of a flush, has created work for
+    /// [`LogDir::maintain_journal`] since the last call.
+    pub fn take_journal_request(&self) -> bool {
+        self.journal.take_maintenance_request()
     }
 
     /// Does one step of the journal's background work, and returns false if there was none. Call it

@@ -57,6 +57,17 @@ fn assert_durable(rig: &TestLog) {
 }
 
 #[test]
+fn only_the_first_small_append_asks_for_the_journal_files() {
+    let mut rig = TestLog::new(LogConfig::default());
+    assert!(!rig.dir.take_journal_request());
+    for is_first in [true, false] {
+        rig.append("small", 1);
+        rig.flush();
+        assert_eq!(rig.dir.take_journal_request(), is_first);
+    }
+}
+
+#[test]
 fn one_sync_covers_many_logs() {
     let rig = journaled(LogConfig::default());
     let open = |dir: &LogDir, index| {
@@ -82,7 +93,7 @@ fn one_sync_covers_many_logs() {
         jobs.push(((), log.begin_commit().unwrap()));
     }
     let syncs = rig.files.syncs();
-    assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).done.len(), 20);
+    assert_eq!(rig.dir.sync_journal(jobs, MonotonicMs(0)).len(), 20);
     assert_eq!(rig.files.syncs(), syncs + 1);
     let rig = rig.power_cut(1);
     assert!((0..20).all(|n| open(&rig.dir, n).log_end_offset() == offset(2)));

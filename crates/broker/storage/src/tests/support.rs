@@ -153,7 +153,7 @@ impl TestLog {
 
     pub(super) fn complete(&mut self, commit: crate::Commit) -> Result<(), crate::LogError> {
         let synced = self.dir.sync_journal(vec![((), commit)], MonotonicMs(0));
-        self.log.on_committed(&synced.done[0].1)
+        self.log.on_committed(&synced[0].1)
     }
 
     /// Does all of the journal's background work that is due `ms` after the flushes.
