@@ -144,6 +144,11 @@ impl ShareWrite<'_> {
                     current.clone()
                 }
             }
+            (SyncItem::Load(..), None) if !is_committed => {
+                // The deletion may have failed, which leaves the old state in the log.
+                self.put(id, None);
+                return SyncResult::Fenced;
+            }
             _ => return SyncResult::Fenced,
         };
         if !is_committed || current.as_ref() != Some(&next) {

@@ -276,3 +276,16 @@ proptest! {
         prop_assert_eq!(world.handled, expected, "Q-3");
     }
 }
+
+#[test]
+fn a_load_completes_a_deletion_that_has_failed() {
+    let (mut coordinator, topics) = (Coordinator::default(), TestTopics::default());
+    coordinator.write(2, |write| {
+        write.reset(id(0), Offset::ZERO, Default::default(), &topics)
+    });
+    coordinator.write(0, |write| write.delete(|_| true));
+    assert_eq!(coordinator.committed.len(), 1);
+    let load = SyncItem::Load(LeaderEpoch::default(), Offset::ZERO);
+    coordinator.write(2, |write| write.sync(id(0), load, false, &topics));
+    assert!(coordinator.committed.is_empty());
+}
