@@ -1,10 +1,13 @@
 //! Typed calls to a state machine, and their type-erased form that the runtime queues.
 
+use std::collections::BTreeMap;
+
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tracing::error;
 
 use ottla_budget::Tenant;
 use ottla_coordinator::{CoordinatorError, ReplyToken};
+use ottla_types::{Offset, PartitionId};
 
 use crate::{
     batch::WriteTransaction,
@@ -105,6 +108,8 @@ pub struct Request<S: StateMachine>(pub(crate) RequestKind<S>);
 pub(crate) enum RequestKind<S: StateMachine> {
     Call(Box<dyn AnyCall<S>>),
     Scan(Scan<S>),
+    /// Asks for the offset up to which each serving partition has applied its log.
+    Applied(oneshot::Sender<CallResult<S, BTreeMap<PartitionId, Offset>>>),
     /// A call that failed validation and already has its response.
     Invalid,
 }
@@ -115,6 +120,17 @@ impl<S: StateMachine> Request<S> {
     /// Creates a request that runs `call` on the partition of its key.
     pub fn call<C: Call<S>>(call: C) -> (Request<S>, PendingResponse<C::Response, S::Error>) {
         Request::call_as(None, call)
+    }
+
+    pub(crate) fn applied() -> (
+        Request<S>,
+        PendingResponse<BTreeMap<PartitionId, Offset>, S::Error>,
+    ) {
+        let (sender, receiver) = oneshot::channel();
+        (
+            Request(RequestKind::Applied(sender)),
+            PendingResponse(receiver),
+        )
     }
 
     /// Like [`Request::call`], but `caller` owns the state that the call creates.

@@ -1,6 +1,6 @@
 //! The handle through which request handlers call a running coordinator service.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use tokio::{
 
 use ottla_budget::{Tenant, Usage};
 use ottla_coordinator::{CoordinatorError, StateBudget};
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     call::{Call, PendingResponse, Request},
@@ -120,6 +120,16 @@ impl<S: StateMachine> Handle<S> {
         read: impl FnMut(&S) -> Vec<T> + Send + 'static,
     ) -> Result<Vec<T>, S::Error> {
         let (request, response) = Request::scan(read);
+        self.send(request, response).await
+    }
+
+    /// Returns the offset up to which each partition that this broker serves has applied its log. A write
+    /// that timed out can commit later, and is applied only some time after that.
+    ///
+    /// # Errors
+    /// `NotAvailable` if overloaded or stopped.
+    pub async fn applied(&self) -> Result<BTreeMap<PartitionId, Offset>, S::Error> {
+        let (request, response) = Request::applied();
         self.send(request, response).await
     }
 

@@ -288,6 +288,12 @@ impl<S: StateMachine> Runtime<S> {
                 scan(Err(CoordinatorError::LoadInProgress))
             }
             RequestKind::Scan(scan) => scan(Ok(self.machines().collect())),
+            RequestKind::Applied(sender) => {
+                let applied = self
+                    .active_partitions()
+                    .map(|active| (active.id, active.applied));
+                drop(sender.send(Ok(applied.collect())));
+            }
             RequestKind::Invalid => {}
         }
     }

@@ -61,7 +61,8 @@ impl TopicSpec {
             .find_map(|(resource, key)| image.configs_of(resource)?.get(*key)?.trim().parse().ok())
     }
 
-    pub(crate) fn replicas_on(&self, image: &Image, broker_id: BrokerId) -> Vec<PartitionId> {
+    /// Returns the partitions of which this broker has a replica.
+    pub fn replicas_on(&self, image: &Image, broker_id: BrokerId) -> Vec<PartitionId> {
         let Some(topic) = image.topic(&self.name) else {
             return Vec::new();
         };

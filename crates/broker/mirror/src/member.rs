@@ -14,7 +14,7 @@ use ottla_types::{BrokerId, Offset, PartitionId};
 
 use crate::{
     context::{CALL_TIMEOUT, Context, MirrorError, PATIENCE},
-    import,
+    import::{self, ImportError},
     messages::decode_reply,
     protocol::{Call, Fault, Progress, Reply},
     source::partitions,
@@ -22,6 +22,8 @@ use crate::{
 
 /// For how long a fetch may go to a former leader of the source, to which a good copy has diverged.
 const STALE_BROKER_TIME: Duration = Duration::from_secs(5);
+const COMMIT_WAIT: Duration = Duration::from_secs(3);
+const COMMIT_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<Reply, MirrorError> {
     let reply = async {
@@ -129,7 +131,7 @@ pub(crate) enum ServeError {
     #[error(transparent)]
     Read(#[from] FetchError),
     #[error(transparent)]
-    Import(#[from] import::ImportError),
+    Import(#[from] ImportError),
     #[error(transparent)]
     Metadata(#[from] ControllerError),
 }
@@ -157,7 +159,7 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
         Call::Rewind(mirror) => {
             // This broker must know the final cut, and which groups it coordinates.
             cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
-            require_earlier_commits(cx).await?;
+            await_earlier_commits(cx).await?;
             import::rewind(cx, &mirror).await?;
             Ok(Reply::Imported(Vec::new()))
         }
@@ -167,20 +169,33 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
     }
 }
 
-/// Fails if an offset that a group has written so far could be committed after the rewind.
-async fn require_earlier_commits(cx: &Context) -> Result<(), ServeError> {
-    let written = cx
-        .broker
-        .led_logs(|topic| *topic == *cx.groups.topic().name);
-    // This takes longer than a healthy write.
-    cx.broker.barrier(cx.now() + CALL_TIMEOUT).await?;
-    let is_committed = written.iter().all(|before| {
-        (cx.broker.led_log(before.id))
-            .is_some_and(|now| now.high_watermark >= before.log_end_offset)
+/// Waits until this broker's coordinators show every offset that they have accepted so far, so that none
+/// takes effect after the rewind.
+async fn await_earlier_commits(cx: &Context) -> Result<(), ImportError> {
+    let (image, own) = (cx.broker.image(), cx.broker.broker_id());
+    // A replica that is still taking over counts too.
+    let mut ids = cx.groups.topic().replicas_on(&image, own);
+    ids.retain(|id| {
+        image
+            .partition(*id)
+            .is_some_and(|record| record.leader() == Some(own))
     });
-    is_committed
-        .then_some(())
-        .ok_or(import::ImportError::Uncommitted.into())
+    let wait = async {
+        // The writes pass the coordinators, and then the shards.
+        cx.groups.applied().await.ok()?;
+        cx.broker.wait_for_views(&ids).await;
+        let end = |id: &PartitionId| Some((*id, cx.broker.led_log(*id)?.log_end_offset));
+        let ends: Vec<_> = ids.iter().map(end).collect::<Option<_>>()?;
+        loop {
+            let applied = cx.groups.applied().await.ok()?;
+            if ends.iter().all(|(id, end)| applied.get(id) >= Some(end)) {
+                return Some(());
+            }
+            cx.sleep(COMMIT_POLL).await;
+        }
+    };
+    let waited = cx.within(COMMIT_WAIT, wait).await;
+    waited.flatten().ok_or(ImportError::Uncommitted)
 }
 
 fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
