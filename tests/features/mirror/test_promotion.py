@@ -366,6 +366,14 @@ def test_a_missed_abort_is_noticed_although_its_key_was_written_again(source: Si
     ))
     mirror.run("resume")
     mirror.reports("problems", "may have removed the end of the transaction", limit_s=30)
+    # Now neither side shows for how long the marker was kept.
+    topic.configure({"delete.retention.ms": "86400000"})
+    mirror.run("promote", "--no-wait")
+    mirror.reports("problems", "before its end was copied")
+    mirror.reports("waiting_for", "the problems to be solved")
+    here.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.reports("state", "promoted")
+    assert "a=aborted" not in topic.at(here).read()
 
 
 def _hold_cut(mirror: Mirror, scratch: Topic) -> None:

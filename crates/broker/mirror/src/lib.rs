@@ -18,6 +18,7 @@ mod client;
 mod comparison;
 mod context;
 mod cut;
+mod gaps;
 mod groups;
 mod import;
 mod member;
@@ -41,6 +42,7 @@ mod users;
 
 pub use client::{DescribedConfigs, SourceClient};
 pub use context::{Host, MirrorError};
+pub use gaps::gap_problems;
 pub use protocol::{MirrorStatus, TopicLag};
 pub use service::Mirrors;
 pub use source::connect_to_source;

@@ -23,7 +23,7 @@ use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
 use crate::{
     context::{Context, MirrorError},
-    open_transactions::check_markers,
+    open_transactions::{check_markers, ended_before_gap},
     plain_producers::PlainProducers,
     protocol::Fault,
     source::{Source, is_data, partitions},
@@ -459,15 +459,9 @@ async fn append(
     if bytes == 0 {
         return Ok(true);
     }
-    if has_gap(from, &log.batches) {
-        check_markers(
-            cx,
-            source,
-            id,
-            cursor.leader_epoch,
-            &cursor.position.partition,
-        )
-        .await?;
+    if let Some(ended) = ended_before_gap(from, &log.batches) {
+        let partition = &cursor.position.partition;
+        check_markers(cx, source, id, cursor.leader_epoch, partition, &ended).await?;
     }
     pulled.batches = log.batches.slice(..bytes);
     let end = cx
@@ -481,14 +475,6 @@ async fn append(
         .or(cursor.position.last_epoch);
     cursor.appended.push_back(next);
     Ok(end == next)
-}
-
-/// Returns whether offsets from `from` on are in no batch, or in a marker's batch that is empty.
-fn has_gap(mut from: Offset, fetched: &[u8]) -> bool {
-    batches(fetched).map_while(Result::ok).any(|(header, _)| {
-        std::mem::replace(&mut from, header.next_offset()) < header.first_offset()
-            || (header.attributes.is_control() && header.record_count == 0)
-    })
 }
 
 fn empty(cursor: &Cursor, from: Offset) -> Pulled {

@@ -13,6 +13,7 @@ use crate::{
     comparison::Comparisons,
     context::{Context, MirrorError, PATIENCE},
     cut::{Limit, Readings, Round},
+    gaps::gap_problems,
     groups::Groups,
     member,
     partial_cut::PartialCuts,
@@ -110,6 +111,9 @@ impl Runner<'_> {
         source: Result<&Source, &MirrorError>,
         status: &mut MirrorStatus,
     ) -> Result<(), MirrorError> {
+        status
+            .problems
+            .extend(gap_problems(&self.cx.broker.image(), self.name));
         match (self.mirror.state, source) {
             (
                 MirrorState::Promoting(mode @ (PromotionMode::Forced | PromotionMode::Incomplete)),
@@ -145,12 +149,6 @@ impl Runner<'_> {
         status: &mut MirrorStatus,
     ) -> Result<(), MirrorError> {
         let (cx, name, mirror, image) = (self.cx, self.name, self.mirror, self.cx.broker.image());
-        let with_gap = image
-            .topics_of_mirror(name)
-            .filter(|(_, topic)| topic.has_gap);
-        status
-            .problems
-            .extend(with_gap.map(|(_, topic)| gap_problem(name, &topic.source_name)));
         let expected = Vec::from_iter(
             image
                 .topics_of_mirror(name)
@@ -419,12 +417,6 @@ fn obstacle(image: &Image, all: &Partitions, ends: &Offsets) -> Option<String> {
             (bounds.stable < bounds.end)
                 .then(|| format!("an open transaction in {partition} to end"))
         })
-}
-
-fn gap_problem(mirror: &str, topic: &str) -> String {
-    format!(
-        "the source has deleted records of {topic} before they were copied: `ottla mirror accept-gaps {mirror}` accepts that"
-    )
 }
 
 fn lags(image: &Image, mirror: &str, lag_of: impl Fn(PartitionId) -> Option<i64>) -> Vec<TopicLag> {

@@ -87,7 +87,7 @@ enum MirrorCommand {
     /// Continue copying, or cancel a promotion that has not finished
     #[command(after_help = PAUSE_EXAMPLES)]
     Resume(Named),
-    /// Accept that the source has deleted records before they were copied
+    /// Accept all gaps in the copy that `ottla mirror status` lists
     #[command(after_help = "Examples:\n  ottla mirror accept-gaps old")]
     AcceptGaps(Named),
     /// Stop copying for good, and make the topics writable
@@ -162,14 +162,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
             )
             .await
         }
-        MirrorCommand::AcceptGaps(options) => {
-            send(
-                &open().await?,
-                request(&options.name, MirrorAction::AcceptGaps),
-                "gaps accepted",
-            )
-            .await
-        }
+        MirrorCommand::AcceptGaps(options) => accept_gaps(&open().await?, &options.name).await,
         MirrorCommand::Resume(options) => {
             send(
                 &open().await?,
@@ -233,6 +226,22 @@ async fn configure(
         eprintln!("waiting: a broker inspects the source");
     }
     send(&session, request, done).await
+}
+
+async fn accept_gaps(session: &Session, name: &str) -> Outcome {
+    for problem in status::find(session, name).await?.problems {
+        if let Some((gap, remedy)) = problem.split_once(": ")
+            && remedy.contains(MirrorAction::AcceptGaps.name())
+        {
+            eprintln!("ottla: accepting that {}", one_line(gap));
+        }
+    }
+    send(
+        session,
+        request(name, MirrorAction::AcceptGaps),
+        "gaps accepted",
+    )
+    .await
 }
 
 async fn send(session: &Session, request: MirrorRequest, done: &str) -> Outcome {

@@ -70,7 +70,7 @@ pub use impairment::Impairment;
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use mirror::{
-    Bounds, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState, MirroredTopic,
+    Bounds, Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState, MirroredTopic,
     Promotion, Setting, SettingValue, Settings,
 };
 pub use ottla_types::{BrokerFlag, PromotionMode};

@@ -1,6 +1,6 @@
 //! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable (ADR 50).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -106,9 +106,20 @@ pub struct MirroredTopic {
     pub source_id: Option<TopicId>,
     /// By partition index.
     pub bounds: Vec<Bounds>,
-    /// Whether the source has deleted records before they were copied, and no operator has accepted that.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_gap: bool,
+    /// What the copy lacks or may lack, until an operator accepts that.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub gaps: BTreeSet<Gap>,
+}
+
+/// What a source has removed before it was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Gap {
+    /// Records below its log start offset.
+    Records,
+    /// Compacted offsets, one of which may have been the abort marker of records that the copy has.
+    PossibleMarker,
+    /// Either of these, if a quorum recovery has lost the record of it.
+    Unknown,
 }
 
 /// The source's offsets of one partition at the last cut.

@@ -58,7 +58,8 @@ pub(super) async fn run(session: &Session, arguments: &PromoteArguments) -> Outc
         lacks_cut = mode == PromotionMode::Forced
             && mirror.state.parse() != Ok(MirrorStage::Promoted)
             && cut_age(&mirror).is_none();
-        for problem in mirror.problems.iter().filter(|_| !mirror.unchecked) {
+        // The first problem of an unchecked mirror says only that. Its gaps follow.
+        for problem in mirror.problems.iter().skip(mirror.unchecked.into()) {
             eprintln!("ottla: warning: {}", one_line(problem));
         }
         let loss = loss(&mirror, arguments.accept_incomplete);

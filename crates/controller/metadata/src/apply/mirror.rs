@@ -16,7 +16,7 @@ use super::{Draft, imports::LAST_EPOCH_MAX};
 use crate::partition::{Event, InheritEvent};
 use crate::{
     Bounds, CommandError, ConfigResource, CreatePartitions, CreateTopic, DeleteDelay, Deletion,
-    MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut, MirrorOptions,
+    Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut, MirrorOptions,
     MirrorState, MirroredTopic, Outcome, Promotion, PromotionMode, Record, Setting, SettingValue,
     SourceTopic,
 };
@@ -116,6 +116,10 @@ impl Draft<'_> {
                 mirror.state = *state;
             }
             MirrorChange::Advance(partitions) => self.advance_mirrored(name, partitions)?,
+            MirrorChange::AddGap(topic_id, gap) => {
+                self.own_topic(name, *topic_id)?;
+                self.add_gap(*topic_id, *gap);
+            }
             MirrorChange::AcceptGaps => self.accept_gaps(name),
             MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror.copied, settings),
             MirrorChange::Cut {
@@ -155,7 +159,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Withdraws the cuts after a quorum recovery. Compaction and uploads may have followed later ones.
+    /// Withdraws the cuts after a quorum recovery. Compaction and uploads may have followed later ones,
+    /// and the copies may have passed a gap.
     pub(super) fn withdraw_cuts(&mut self) {
         let copying = self
             .image
@@ -164,6 +169,9 @@ impl Draft<'_> {
             .filter(|(_, mirror)| !is_promoted(mirror));
         for name in Vec::from_iter(copying.map(|(name, _)| name.clone())) {
             self.next_cut(&name, None);
+        }
+        for topic_id in Vec::from_iter(self.image.mirrored.keys().copied()) {
+            self.add_gap(topic_id, Gap::Unknown);
         }
     }
 
@@ -316,7 +324,7 @@ impl Draft<'_> {
                     source_name: source.source_name.clone(),
                     source_id: source.source_id,
                     bounds: Vec::new(),
-                    has_gap: false,
+                    gaps: BTreeSet::new(),
                 };
                 (self.create_copy(name, mirror, source, count, live)?, topic)
             }
@@ -425,8 +433,8 @@ impl Draft<'_> {
             {
                 (bounds.start, bounds.stable, bounds.end) =
                     (start, start.max(bounds.stable), start);
-                topic.has_gap = !self.holds_source_state(id.topic_id);
                 self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
+                self.add_gap(id.topic_id, Gap::Records);
                 time = None;
             }
             self.skip_epoch(id, epoch);
@@ -435,13 +443,24 @@ impl Draft<'_> {
         Ok(())
     }
 
+    fn add_gap(&mut self, topic_id: TopicId, gap: Gap) {
+        let topic = self.image.mirrored.get(&topic_id);
+        // Of the source's own state, only the last record of each key counts.
+        if let Some(mut topic) = topic.map(|topic| MirroredTopic::clone(topic))
+            && !self.holds_source_state(topic_id)
+            && topic.gaps.insert(gap)
+        {
+            self.emit(Record::MirroredTopic(topic_id, Some(topic)));
+        }
+    }
+
     fn accept_gaps(&mut self, name: &str) {
         let with_gap = self
             .image
             .topics_of_mirror(name)
-            .filter(|(_, topic)| topic.has_gap);
+            .filter(|(_, topic)| !topic.gaps.is_empty());
         for (id, mut topic) in Vec::from_iter(with_gap.map(|(id, topic)| (id, topic.clone()))) {
-            topic.has_gap = false;
+            topic.gaps.clear();
             self.emit(Record::MirroredTopic(id, Some(topic)));
         }
     }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, WallClockMs};
 
 use super::CreateTopic;
-use crate::{Bounds, DeleteDelay, MirrorOptions, MirrorState, Setting, SettingValue};
+use crate::{Bounds, DeleteDelay, Gap, MirrorOptions, MirrorState, Setting, SettingValue};
 
 /// Each changes the mirror with this name and id, and can be repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,7 +32,9 @@ pub enum MirrorChange {
     AddTopics(Vec<SourceTopic>),
     /// Moves partitions past records that the source has deleted, or leader epochs that it has reached.
     Advance(Vec<(PartitionId, Option<Offset>, LeaderEpoch)>),
-    /// Clears [`crate::MirroredTopic::has_gap`] of all topics.
+    /// Adds to [`crate::MirroredTopic::gaps`].
+    AddGap(TopicId, Gap),
+    /// Clears [`crate::MirroredTopic::gaps`] of all topics.
     AcceptGaps,
     /// Applies the source's values of these settings. `None` removes one.
     Sync(Vec<(Setting, Option<SettingValue>)>),

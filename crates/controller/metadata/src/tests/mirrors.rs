@@ -5,10 +5,11 @@ use uuid::Uuid;
 use ottla_types::{LeaderEpoch, Offset, ProducerId, WallClockMs};
 
 use super::balancer::finalize;
+use super::quorum::recover;
 use super::world::{World, new_topic, part, topic_id};
 use crate::{
-    Bounds, Command, ConfigResource, DeleteTopic, Image, MirrorChange, MirrorCommand, MirrorState,
-    Outcome, PromotionMode, Setting, SettingValue, SourceTopic, TopicRef,
+    Bounds, Command, ConfigResource, DeleteTopic, Gap, Image, MirrorChange, MirrorCommand,
+    MirrorState, Outcome, PromotionMode, Setting, SettingValue, SourceTopic, TopicRef,
 };
 
 const FORCED: MirrorState = MirrorState::Promoting(PromotionMode::Forced);
@@ -168,4 +169,21 @@ fn a_mirror_goes_with_its_settings_but_not_during_a_promotion() {
     ));
     assert!(accepts(&mut world, MirrorChange::Delete(None)));
     assert_eq!(world.folded.setting(&key), None);
+}
+
+#[test]
+fn p65_a_gap_stays_until_it_is_accepted_and_a_quorum_recovery_may_have_lost_one() {
+    let mut world = mirroring();
+    let gaps = |world: &World| Vec::from_iter(world.folded.mirrored[&topic_id(7)].gaps.clone());
+    assert!(accepts(
+        &mut world,
+        MirrorChange::AddGap(topic_id(7), Gap::PossibleMarker)
+    ));
+    let later = cut(&world, 10);
+    assert!(accepts(&mut world, later));
+    assert_eq!(gaps(&world), [Gap::PossibleMarker]);
+    assert!(accepts(&mut world, MirrorChange::AcceptGaps));
+    assert_eq!(gaps(&world), []);
+    recover(&mut world, 1);
+    assert_eq!(gaps(&world), [Gap::Unknown]);
 }

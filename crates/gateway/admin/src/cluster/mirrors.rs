@@ -8,7 +8,7 @@ use ottla_gateway::{
     translate::{Rejection, denial, reject},
 };
 use ottla_metadata::{Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState};
-use ottla_mirror::{MirrorStatus, Mirrors};
+use ottla_mirror::{MirrorStatus, Mirrors, gap_problems};
 use ottla_types::{Level, MirrorAction, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,
@@ -27,6 +27,7 @@ use crate::{
 const OPTIONS_BYTES_MAX: usize = 256 << 10;
 /// The problem of a mirror between a change of its state, or of the broker that runs it, and its next round.
 const NOT_CHECKED: &str = "not checked yet";
+const UNCHECKED_GAPS_MAX: usize = 100;
 
 pub(crate) async fn alter(
     cx: &RequestContext,
@@ -147,7 +148,13 @@ pub(crate) async fn describe(
     let (image, now) = (cx.image(), cx.broker().time().timestamp);
     let rows = image.mirrors.iter().map(|(name, mirror)| {
         let unknown = || MirrorStatus {
-            problems: vec![NOT_CHECKED.to_owned()],
+            problems: Vec::from_iter(
+                [NOT_CHECKED.to_owned()].into_iter().chain(
+                    gap_problems(&image, name)
+                        .into_iter()
+                        .take(UNCHECKED_GAPS_MAX),
+                ),
+            ),
             cut_time: image.mirror_cut(name).time,
             ..MirrorStatus::default()
         };

@@ -1,0 +1,34 @@
+//! Describes what the source has removed before it was copied, until an operator accepts that.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::{Gap, Image};
+
+use crate::topics::COPY_AGAIN;
+
+/// Returns the problems for the gaps of a mirror, each with its remedy. This needs no source.
+pub fn gap_problems(image: &Image, mirror: &str) -> BTreeSet<String> {
+    let accept = format!("`ottla mirror accept-gaps {mirror}`");
+    let problem = |topic: &str, gap: &Gap| match gap {
+        Gap::Records => format!(
+            "the source has deleted records of {topic} before they were copied: {accept} accepts that"
+        ),
+        Gap::PossibleMarker => format!(
+            "the source may have compacted a transaction in {topic} before its end was copied: if the copy was never \
+             further behind than the source's delete.retention.ms at the time, run {accept}, or else {COPY_AGAIN}"
+        ),
+        Gap::Unknown => format!(
+            "the recovered controllers may have forgotten a gap: if the brokers have logged none, run {accept}"
+        ),
+    };
+    let mut problems = BTreeSet::new();
+    for (_, topic) in image.topics_of_mirror(mirror) {
+        problems.extend(
+            topic
+                .gaps
+                .iter()
+                .map(|gap| problem(&topic.source_name, gap)),
+        );
+    }
+    problems
+}
