@@ -6,7 +6,7 @@
 
 use ottla_invariants::{BatchFacts, batch_facts};
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, PartitionRecord};
-use ottla_types::{Level, PartitionId};
+use ottla_types::{BrokerId, Level, PartitionId};
 
 use crate::{
     mistakes::remove,
@@ -216,6 +216,18 @@ impl World {
             return;
         }
         let is_offline = |record: &PartitionRecord| record.leader().is_none();
+        // A disk that failed before a log was created looks like one that has lost it (P-61).
+        let partitions = self.controllers.image().partitions();
+        let never_created = partitions.filter(|(id, record)| {
+            let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
+            let mut complete = record.isr().iter().chain(record.elr().iter());
+            self.committed.end(*id) == 0
+                && record.replicas().iter().any(lacks_disk)
+                && complete.all(lacks_disk)
+        });
+        self.losses
+            .may_need_operator
+            .extend(never_created.map(|(id, _)| id));
         for id in self.losses.may_need_operator.clone() {
             if self
                 .controllers

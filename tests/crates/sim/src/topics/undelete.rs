@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use ottla_broker::BrokerHandle;
 use ottla_metadata::{Command, Deletion, Image, IntactLogs, Outcome};
+use ottla_types::PartitionId;
 
 use super::TOPIC;
 use crate::{
@@ -76,10 +77,30 @@ impl World {
         }
     }
 
+    /// Returns whether a partition was deleted before any broker had created its log. An undelete cannot
+    /// tell that from a loss.
+    fn never_had_log(&self, deletion: Deletion, logs: &[IntactLogs]) -> bool {
+        let (topic, topic_id) = (
+            self.controllers.image().retained(deletion),
+            deletion.topic_id,
+        );
+        let mut partitions = topic.iter().flat_map(|topic| topic.partitions.keys());
+        partitions.any(|&partition| {
+            self.committed.end(PartitionId {
+                topic_id,
+                partition,
+            }) == 0
+                && logs
+                    .iter()
+                    .all(|logs| !logs.partitions.contains(&partition))
+        })
+    }
+
     fn try_undelete(&mut self, deletion: Deletion, logs: Vec<IntactLogs>) -> ControlFlow<()> {
         if self.controllers.active.is_none() {
             return ControlFlow::Continue(());
         }
+        let may_fail = self.params.mix.loses_records() || self.never_had_log(deletion, &logs);
         let (_, outcome) = self.commit(Command::UndeleteTopic(deletion, logs));
         if outcome == Outcome::Done {
             self.trace.reach("a topic was undeleted");
@@ -90,10 +111,7 @@ impl World {
             self.topics.next = Some(self.now);
         } else {
             self.trace.reach("an undelete was refused");
-            if self.faults_ended
-                && self.now > self.faults_ended_at + PATIENCE
-                && self.params.mix.loses_records()
-            {
+            if self.faults_ended && self.now > self.faults_ended_at + PATIENCE && may_fail {
                 self.commit(Command::PurgeTopics(vec![deletion]));
             }
             return ControlFlow::Continue(());
