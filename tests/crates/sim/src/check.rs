@@ -362,7 +362,9 @@ impl World {
             self.watch
                 .named(id, record.leader_epoch().get(), record.leader(), &mut found);
             self.track_data_loss(id, record);
-            let was_recovering = old.is_some_and(|old| old.recovering());
+            let was_recovering = old
+                .or(before.retained_partition(id))
+                .is_some_and(|old| old.recovering());
             if record.recovering()
                 && !was_recovering
                 && !record.possible_loss()
