@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use ottla_access::RateMeter;
 use ottla_broker::{Download, Pulled};
 use ottla_client::{ErrorCode, FetchLimits, FetchedLog, LogPosition, Metadata};
-use ottla_metadata::MirrorOptions;
+use ottla_metadata::{Image, MirrorOptions};
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchError, BatchHeader, batches};
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
@@ -54,6 +54,12 @@ struct Cursor {
 }
 
 impl Cursor {
+    fn is_current(&self, id: PartitionId, image: &Image) -> bool {
+        image
+            .partition(id)
+            .is_some_and(|record| record.leader_epoch() == self.leader_epoch)
+    }
+
     /// Returns whether the partition must get no cut, because a later marker may show that it was compacted.
     fn is_in_doubt(&self) -> bool {
         self.plain.as_ref().is_some_and(|plain| !plain.is_empty())
@@ -149,13 +155,8 @@ impl<'a> Puller<'a> {
         let image = broker.image();
         self.adopt_at = now + RETRY;
         self.retry_at.retain(|_, at| now < *at);
-        let is_current = |id: &PartitionId, epoch| {
-            image
-                .partition(*id)
-                .is_some_and(|record| record.leader_epoch() == epoch)
-        };
         self.idle
-            .retain(|id, cursor| is_current(id, cursor.leader_epoch));
+            .retain(|id, cursor| cursor.is_current(*id, &image));
         let busy = BTreeSet::from_iter(self.in_flight.values().flatten().copied());
         let all = partitions(&image, self.name, |topic| self.source.selects(topic));
         let leaders = all.keys().filter_map(|id| image.partition(*id)?.leader());
@@ -274,8 +275,14 @@ impl<'a> Puller<'a> {
     }
 
     fn on_fetched(&mut self, (leader, cursors, bytes): Fetched) {
-        let now = self.cx.now();
-        self.idle.extend(cursors);
+        let (now, image) = (self.cx.now(), self.cx.broker.image());
+        // A deleted copy must not share a fetch with its successor. Kafka 4.3 responds only once for a
+        // partition that a request names twice, so one of the two would get the other's records.
+        self.idle.extend(
+            cursors
+                .into_iter()
+                .filter(|(id, cursor)| cursor.is_current(*id, &image)),
+        );
         for id in self.in_flight.remove(&leader).unwrap_or_default() {
             if !self.idle.contains_key(&id) {
                 let is_broken = matches!(

@@ -181,6 +181,12 @@ impl SourceClient for Client {
         positions: &[LogPosition],
         limits: FetchLimits,
     ) -> Result<Vec<Result<FetchedLog, ErrorCode>>, AdminError> {
+        let distinct = BTreeSet::from_iter(positions.iter().map(|position| &position.partition));
+        assert_eq!(
+            distinct.len(),
+            positions.len(),
+            "a fetch names a partition twice"
+        );
         self.ask(|reply| SourceCall::Fetch(broker, positions.to_vec(), limits, reply))
             .await
     }
