@@ -25,7 +25,7 @@ from features.mirror.rig import (
 from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, batch
 from features.transactions.producer import Producer
 from features.transactions.protocol import V1, V2
-from harness import topics, waiting
+from harness import requests, topics, waiting
 from harness.codec import errors
 from harness.codes import Code
 
@@ -327,3 +327,20 @@ def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Si
     topic.configure(_FROZEN)
     mirror.run("resume")
     _stops_and_refills(mirror, topic, "has missed a deletion", ["a=1"])
+
+
+@of(KAFKA)
+def test_an_idle_topic_is_copied_again_each_time_it_is_deleted(source: Site, here: Site) -> None:
+    topic = Topic(source)
+    topic.append("first")
+    topic.append("second")
+    # So a deleted copy that still fetched would take the place of the new one.
+    twice = requests.fetch(topic.topic, offset=0)
+    (wanted,) = twice["Topics"]
+    wanted["Partitions"].append(wanted["Partitions"][0] | {"FetchOffset": 2})
+    (row,) = source.call(topic.leader, "Fetch", 12, **twice)["Responses"][0]["Partitions"]
+    assert (row["ErrorCode"], len(row["Records"])) == (0, 0)
+    mirror = Mirror(source, here, topic).wait()
+    for _ in range(5):
+        here.operator.run(f"topic delete {topic.topic} --yes")
+        assert topic.at(mirror.wait().here).read() == ["first", "second"]
