@@ -109,11 +109,12 @@ pub(crate) enum RequestKind<S: StateMachine> {
     Call(Box<dyn AnyCall<S>>),
     Scan(Scan<S>),
     /// Asks for the offset up to which each serving partition has applied its log.
-    Applied(oneshot::Sender<CallResult<S, BTreeMap<PartitionId, Offset>>>),
+    Applied(oneshot::Sender<CallResult<S, AppliedOffsets>>),
     /// A call that failed validation and already has its response.
     Invalid,
 }
 
+type AppliedOffsets = BTreeMap<PartitionId, Offset>;
 type Scan<S> = Box<dyn FnOnce(Result<Vec<&S>, CoordinatorError>) + Send>;
 
 impl<S: StateMachine> Request<S> {
@@ -122,10 +123,7 @@ impl<S: StateMachine> Request<S> {
         Request::call_as(None, call)
     }
 
-    pub(crate) fn applied() -> (
-        Request<S>,
-        PendingResponse<BTreeMap<PartitionId, Offset>, S::Error>,
-    ) {
+    pub(crate) fn applied() -> (Request<S>, PendingResponse<AppliedOffsets, S::Error>) {
         let (sender, receiver) = oneshot::channel();
         (
             Request(RequestKind::Applied(sender)),
