@@ -93,7 +93,7 @@ fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
             "whatever has been copied, which may include parts of transactions".to_owned()
         }
         Some(age) => format!("its last consistent cut, which is up to {age} old"),
-        None => "its last consistent cut, whose age is unknown".to_owned(),
+        None => "its last consistent cut, if it has one".to_owned(),
     };
     format!(
         "promote mirror {} with {point}, and give up the records beyond it",
