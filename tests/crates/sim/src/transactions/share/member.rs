@@ -55,15 +55,18 @@ pub(super) async fn run(sim: Sim, member: u64, mut rng: Rng) {
         sim.sleep(rng.between(1, 60) * MS).await;
         let mut fetch = fetches[index].clone();
         let choose_broker = move |world: &mut World| {
+            // Each lost acknowledgement holds the window of 100 records until its lock expires, so a long
+            // backlog would outlast the drain.
+            let is_draining = world.transactions.queue.draining_since.is_some();
             // Stale metadata keeps a member on a deposed leader, or sends it back to one.
-            if world.rng.chance(100) {
+            if world.rng.chance(100) && !is_draining {
                 fetch.node = world.rng.index(world.nodes.len());
             } else if world.faults_ended || world.rng.chance(300) {
                 fetch.node = world.leader_of(fetch.id).unwrap_or(fetch.node);
             }
-            fetch
+            (fetch, is_draining)
         };
-        let mut fetch = sim.with(choose_broker).await;
+        let (mut fetch, is_draining) = sim.with(choose_broker).await;
         let sent = fetch.clone();
         let offsets = sim
             .request(fetch.node, Delivery::MaybeLate(20), move |sim| {
@@ -78,8 +81,8 @@ pub(super) async fn run(sim: Sim, member: u64, mut rng: Rng) {
             .map(Offset::saturating)
         {
             let ack = match rng.below(40) {
-                0 => continue,
-                1 => AckType::Renew,
+                0 if !is_draining => continue,
+                1 if !is_draining => AckType::Renew,
                 2..4 => AckType::Reject,
                 4..14 => AckType::Release,
                 _ => AckType::Accept,
