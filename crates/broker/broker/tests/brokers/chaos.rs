@@ -11,6 +11,10 @@ use crate::support::cluster::{Cluster, entry, partition, read_all};
 use ottla_broker::{Acks, BrokerHandle, Reader, ReplicaRole};
 use ottla_types::PartitionId;
 
+/// Of each producer. On a busy machine the test runs longer for them.
+const RECORDS_MIN: usize = 42;
+const KILLS_MAX: usize = 60;
+
 /// The running brokers, among which producers look for the leader.
 type Live = Arc<Mutex<BTreeMap<i32, BrokerHandle>>>;
 
@@ -31,7 +35,7 @@ fn leader(live: &Live, id: PartitionId) -> Option<BrokerHandle> {
 async fn produce(live: Live, id: PartitionId, producer: i64, until: Instant) -> Vec<(String, i64)> {
     let mut acknowledged = Vec::new();
     let mut sequence = 0;
-    while Instant::now() < until {
+    while Instant::now() < until || acknowledged.len() < RECORDS_MIN {
         let value = format!("{producer}-{sequence}");
         let produced = loop {
             if let Some(leader) = leader(&live, id) {
@@ -75,7 +79,8 @@ async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
     }
     let mut victim = 0;
     let mut kills = 0;
-    while Instant::now() < until {
+    while producers.iter().any(|(_, task)| !task.is_finished()) {
+        assert!(kills < KILLS_MAX, "a producer makes no progress");
         tokio::time::sleep(Duration::from_millis(250)).await;
         victim = victim % 3 + 1;
         live.lock().remove(&victim);
