@@ -133,3 +133,19 @@ def test_a_filling_disk_purges_early(binary: Path, start_cluster: Start, workspa
     assert len(site.json("topic list --deleted")) == 1
     disk.fill(leave_mib=70)
     until("the purge", 20, lambda: not list(disk.path.glob("orders*")))
+
+
+def test_a_partition_that_returns_without_a_leader_is_no_success(binary: Path, start_cluster: Start) -> None:
+    cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
+    site = Operator(binary, cluster)
+    site.run("topic create orders --replicas 1,2 --config min.insync.replicas=1")
+    written = site.write("orders", "before")
+    cluster.stop(2)
+    cluster.stop(1)
+    shutil.rmtree(cluster.data_dir(1))
+    cluster.restart(1)
+    cluster.restart(2)
+    site.run("topic delete orders --yes")
+    assert "not every partition has a leader" in site.run("topic undelete orders", code=1)
+    site.run("topic elect-leaders orders:0 --unclean --yes")
+    assert site.read("orders") == written

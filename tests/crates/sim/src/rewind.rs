@@ -210,24 +210,30 @@ impl World {
         }
     }
 
+    /// Returns whether a partition is left to an operator although no log was tampered with.
+    fn waits_by_design(&self, id: PartitionId, record: &PartitionRecord) -> bool {
+        let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
+        let mut complete = record.isr().iter().chain(record.elr().iter());
+        // A disk that failed before a log was created looks like one that has lost it (P-61).
+        let was_never_created =
+            self.committed.end(id) == 0 && record.replicas().iter().any(lacks_disk);
+        // An undelete trusts no log that a power loss may have shortened meanwhile (P-39).
+        let may_be_shortened = self.params.mix.loses_unflushed()
+            && record.inherited().undeleted
+            && record.last_known_elr().is_empty();
+        complete.all(lacks_disk) && (was_never_created || may_be_shortened)
+    }
+
     /// Elects the longest log where no replica is eligible, as the documented procedure does.
     pub(crate) fn elect_as_operator(&mut self) {
         if self.now < self.faults_ended_at + OPERATOR_DELAY {
             return;
         }
         let is_offline = |record: &PartitionRecord| record.leader().is_none();
-        // A disk that failed before a log was created looks like one that has lost it (P-61).
         let partitions = self.controllers.image().partitions();
-        let never_created = partitions.filter(|(id, record)| {
-            let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
-            let mut complete = record.isr().iter().chain(record.elr().iter());
-            self.committed.end(*id) == 0
-                && record.replicas().iter().any(lacks_disk)
-                && complete.all(lacks_disk)
-        });
-        self.losses
-            .may_need_operator
-            .extend(never_created.map(|(id, _)| id));
+        let waiting = partitions.filter(|(id, record)| self.waits_by_design(*id, record));
+        let waiting = Vec::from_iter(waiting.map(|(id, _)| id));
+        self.losses.may_need_operator.extend(waiting);
         for id in self.losses.may_need_operator.clone() {
             if self
                 .controllers

@@ -98,6 +98,17 @@ pub(super) async fn undelete(session: &Session, arguments: &DeletedArguments) ->
         }
         result => result,
     };
+    if result.is_ok()
+        && let Err(error) = session.admin.wait_for_leaders(&topic.name).await
+    {
+        let problem = format!(
+            "{} is undeleted, but not every partition has a leader: {error}",
+            topic.name
+        );
+        return Err(
+            Failure::failed(problem).hint("`ottla cluster health` shows what they wait for")
+        );
+    }
     let mut report = Report::new(session.format);
     report.add(topic.name.to_string(), "undeleted", result);
     report.end()
