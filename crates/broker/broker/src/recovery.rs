@@ -156,7 +156,8 @@ pub(crate) fn hand_to_shards(
             // Keep the checkpoint: it is the only evidence of the loss until the controller knows.
             warn!(%topic, partition = %id.partition, "log has lost flushed records");
             recovered.damaged.push(id);
-        } else if recovery.checkpoint_ahead {
+        } else if recovery.checkpoint_ahead || log.has_recovery_floor() {
+            // Any checkpoint ends the floors of all logs, so it must have their lowered offsets.
             ahead.push(PartitionMarks {
                 topic: topic.to_string(),
                 id,
