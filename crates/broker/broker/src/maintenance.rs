@@ -217,6 +217,7 @@ fn published_marks(registry: &PartitionRegistry, disk: usize) -> Vec<PartitionMa
                 recovery_point: view.flushed_offset,
                 log_start_offset: view.log_start_offset,
                 high_watermark: view.high_watermark,
+                truncations: view.truncations,
             })
         })
         .collect();

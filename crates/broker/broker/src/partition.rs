@@ -202,6 +202,7 @@ impl Partition {
             recovery_point: log.flushed_offset(),
             log_start_offset: log.log_start_offset(),
             high_watermark: self.replica.high_watermark(),
+            truncations: log.truncations(),
         })
     }
 

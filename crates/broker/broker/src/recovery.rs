@@ -156,14 +156,14 @@ pub(crate) fn hand_to_shards(
             // Keep the checkpoint: it is the only evidence of the loss until the controller knows.
             warn!(%topic, partition = %id.partition, "log has lost flushed records");
             recovered.damaged.push(id);
-        } else if recovery.checkpoint_ahead || log.has_recovery_floor() {
-            // Any checkpoint ends the floors of all logs, so it must have their lowered offsets.
+        } else if recovery.checkpoint_ahead {
             ahead.push(PartitionMarks {
                 topic: topic.to_string(),
                 id,
                 recovery_point: log.flushed_offset(),
                 log_start_offset: log.log_start_offset(),
                 high_watermark,
+                truncations: log.truncations(),
             });
         }
         recovered.counters.add(&log);
@@ -276,6 +276,7 @@ mod tests {
             recovery_point: log.flushed_offset(),
             log_start_offset: log.log_start_offset(),
             high_watermark,
+            truncations: log.truncations(),
         };
         log_dir.write_checkpoints(&[marks]).unwrap();
     }

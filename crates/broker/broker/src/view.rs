@@ -43,6 +43,8 @@ pub(crate) struct View {
     pub(crate) high_watermark: Offset,
     pub(crate) log_end_offset: Offset,
     pub(crate) flushed_offset: Offset,
+    /// How often the log was truncated before these offsets were read.
+    pub(crate) truncations: u32,
     pub(crate) size_bytes: u64,
     pub(crate) epochs: Arc<[EpochStart]>,
     pub(crate) isr: Arc<[BrokerId]>,

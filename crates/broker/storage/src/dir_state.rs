@@ -5,6 +5,8 @@
 //! * A failed directory stays offline until the process restarts, and accepts no writes (S-6).
 //! * A checkpointed recovery point never exceeds the log's current flushed offset, which truncation
 //!   lowers first (S-4).
+//! * A checkpoint that begins after a truncation has no offset from before it, even if it was given
+//!   outdated offsets for that log, or none. So any checkpoint supersedes every recovery floor.
 //! * Checkpoints use the current log start offset, so a stale value cannot undo an acknowledged
 //!   DeleteRecords.
 
@@ -12,7 +14,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI16, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI16, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -39,9 +41,85 @@ pub(crate) struct LiveOffsets {
     counts_flushed_only: AtomicBool,
     /// Whether the log was closed cleanly.
     closed: AtomicBool,
+    /// Counts the truncations that have begun. It changes only while `submitted` is locked.
+    truncations: AtomicU32,
+    submitted: Mutex<Submitted>,
+}
+
+/// The last offsets that a log has submitted for a checkpoint, capped by its truncations since.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Submitted {
+    pub(crate) recovery_point: Offset,
+    pub(crate) high_watermark: Offset,
+}
+
+impl Submitted {
+    pub(crate) fn capped(self, floor: Offset) -> Submitted {
+        Submitted {
+            recovery_point: self.recovery_point.min(floor),
+            high_watermark: self.high_watermark.min(floor),
+        }
+    }
 }
 
 impl LiveOffsets {
+    #[inline]
+    pub(crate) fn truncations(&self) -> u32 {
+        self.truncations.load(Ordering::Relaxed)
+    }
+
+    /// Makes checkpoints ignore the offsets that were read until now. Returns the high watermark
+    /// that one may have already.
+    pub(crate) fn begin_truncation(&self) -> Offset {
+        let submitted = self.submitted.lock();
+        self.truncations.fetch_add(1, Ordering::Relaxed);
+        submitted.high_watermark
+    }
+
+    /// Caps the submitted offsets at `floor`, and then runs `record`. If that fails, the cap is
+    /// undone, so that the next attempt finds it necessary too.
+    pub(crate) fn cap_submitted(
+        &self,
+        floor: Offset,
+        record: impl FnOnce() -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        let before = *self.submitted.lock();
+        *self.submitted.lock() = before.capped(floor);
+        record().inspect_err(|_| *self.submitted.lock() = before)
+    }
+
+    /// Returns what a checkpoint may keep of the log's earlier entries.
+    pub(crate) fn submitted(&self) -> Submitted {
+        let mut submitted = *self.submitted.lock();
+        submitted.recovery_point = submitted.recovery_point.min(self.flushed());
+        submitted
+    }
+
+    /// Reconciles offsets that were read after that many `truncations` with the live log. Caps the
+    /// recovery point (and in flush mode `ack` the high watermark) at the flushed offset, and uses
+    /// the current log start offset. Returns `None` if the log was truncated since.
+    pub(crate) fn submit(&self, offsets: Submitted, truncations: u32) -> Option<ClampedOffsets> {
+        let mut submitted = self.submitted.lock();
+        if truncations != self.truncations() {
+            return None;
+        }
+        let counts_flushed_only = self.counts_flushed_only.load(Ordering::SeqCst);
+        *submitted = offsets.capped(self.flushed());
+        if !counts_flushed_only {
+            submitted.high_watermark = offsets.high_watermark;
+        }
+        Some(ClampedOffsets {
+            recovery_point: submitted.recovery_point,
+            log_start_offset: Offset::saturating(self.log_start.load(Ordering::SeqCst)),
+            high_watermark: submitted.high_watermark,
+            counts_flushed_only: Some(counts_flushed_only),
+        })
+    }
+
+    fn flushed(&self) -> Offset {
+        Offset::saturating(self.flushed.load(Ordering::SeqCst))
+    }
+
     pub(crate) fn set(&self, flushed: Offset) {
         self.flushed.store(flushed.get(), Ordering::SeqCst);
     }
@@ -313,6 +391,7 @@ impl DirState {
         flushed: Offset,
         log_start: Offset,
         counts_flushed_only: bool,
+        checkpointed: Submitted,
     ) -> Arc<LiveOffsets> {
         let mark = Arc::new(LiveOffsets {
             flushed: AtomicI64::new(flushed.get()),
@@ -320,6 +399,8 @@ impl DirState {
             start_file_unsynced: AtomicBool::new(false),
             counts_flushed_only: AtomicBool::new(counts_flushed_only),
             closed: AtomicBool::new(false),
+            truncations: AtomicU32::new(0),
+            submitted: Mutex::new(checkpointed),
         });
         self.marks
             .lock()
@@ -375,38 +456,9 @@ impl DirState {
         Ok(())
     }
 
-    /// Reconciles offsets collected earlier with the live log before they are checkpointed. Caps
-    /// the recovery point (and in flush mode `ack` the high watermark) at the flushed offset, and
-    /// uses the current log start offset.
-    pub(crate) fn clamp_offsets(
-        &self,
-        topic: &str,
-        partition: PartitionIndex,
-        recovery_point: Offset,
-        log_start_offset: Offset,
-        high_watermark: Offset,
-    ) -> ClampedOffsets {
-        let marks = self.marks.lock();
-        let Some(mark) = marks.get(&(topic.to_owned(), partition)) else {
-            return ClampedOffsets {
-                recovery_point,
-                log_start_offset,
-                high_watermark,
-                counts_flushed_only: None,
-            };
-        };
-        let flushed = Offset::saturating(mark.flushed.load(Ordering::SeqCst));
-        let counts_flushed_only = mark.counts_flushed_only.load(Ordering::SeqCst);
-        ClampedOffsets {
-            recovery_point: recovery_point.min(flushed),
-            log_start_offset: Offset::saturating(mark.log_start.load(Ordering::SeqCst)),
-            high_watermark: if counts_flushed_only {
-                high_watermark.min(flushed)
-            } else {
-                high_watermark
-            },
-            counts_flushed_only: Some(counts_flushed_only),
-        }
+    /// Returns the shared offsets of a log that this process has opened.
+    pub(crate) fn live(&self, key: &(String, PartitionIndex)) -> Option<Arc<LiveOffsets>> {
+        self.marks.lock().get(key).cloned()
     }
 
     /// Returns the serial number for a new checkpoint. Call it before reading the logs' offsets.

@@ -87,6 +87,8 @@ pub(crate) struct Shared {
     /// The durable contents of the `cleaner-marks` file.
     pub(crate) cleaner: ArcSwap<CleanerCheckpoint>,
     pub(crate) aborted: AbortedIndex,
+    /// The live log, if this is a [pinned](LogReader::pin) view of it.
+    pub(crate) origin: Option<LogReader>,
 }
 
 /// Reads a log from any thread while its owner writes it. Clones are cheap, and all see later appends.

@@ -148,6 +148,7 @@ fn directory() -> &'static BTreeMap<PathBuf, Vec<u8>> {
             recovery_point: end,
             log_start_offset: log.log_start_offset(),
             high_watermark: end,
+            truncations: log.truncations(),
         };
         log.close().expect("a log closes");
         dir.write_checkpoints(&[marks]).expect("checkpoints");

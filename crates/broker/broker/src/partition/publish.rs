@@ -55,6 +55,7 @@ pub(super) fn publish_view(
         high_watermark: cx.replica.high_watermark(),
         log_end_offset: marks.log_end_offset,
         flushed_offset: marks.flushed_offset,
+        truncations: cx.log.get().map_or(0, |log| log.truncations()),
         size_bytes: cx.log.get().map_or(0, Log::size_bytes),
         epochs: Arc::clone(cx.log.epochs()),
         isr,

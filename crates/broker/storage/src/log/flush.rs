@@ -213,6 +213,12 @@ impl Log {
             .is_snapshot_due(self.config.producer_snapshot_bytes)
     }
 
+    /// Returns how many truncations have begun since the log was opened. The number wraps.
+    #[inline]
+    pub fn truncations(&self) -> u32 {
+        self.flushed.truncations()
+    }
+
     /// Returns whether a `recovery-floor` file exists, which a flush removes once it is obsolete.
     pub fn has_recovery_floor(&self) -> bool {
         self.flushed.has_floor()

@@ -194,6 +194,16 @@ impl FlushState {
         Ok(())
     }
 
+    #[inline]
+    pub(super) fn truncations(&self) -> u32 {
+        self.live.truncations()
+    }
+
+    /// See [`LiveOffsets::begin_truncation`].
+    pub(super) fn begin_truncation(&self) -> Offset {
+        self.live.begin_truncation()
+    }
+
     /// Caps the checkpointed offsets at `offset`, both those on disk and future ones.
     pub(super) fn lower_floor(
         &mut self,
@@ -202,7 +212,8 @@ impl FlushState {
     ) -> Result<(), DiskError> {
         // Lower the flushed offset first, so that every later checkpoint sees it.
         self.live.set(self.offset.min(offset));
-        self.floor.lower_to(dir, offset)
+        self.live
+            .cap_submitted(offset, || self.floor.lower_to(dir, offset))
     }
 
     /// Removes the `recovery-floor` file once a newer checkpoint has superseded it.

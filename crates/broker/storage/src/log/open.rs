@@ -36,7 +36,7 @@ use crate::aborted::AbortedIndex;
 use crate::active::ActiveSegment;
 use crate::cleaner_marks::CleanerCheckpoint;
 use crate::derived::DerivedFiles;
-use crate::dir_state::check_partition_read;
+use crate::dir_state::{Submitted, check_partition_read};
 use crate::error::LogError;
 use crate::files::{Entry, read_small_file};
 use crate::journal::Link;
@@ -269,12 +269,17 @@ impl OpenLog {
         for base_offset in listing.txn_indexes {
             derived.txn_indexes().insert(base_offset);
         }
+        let checkpointed = Submitted {
+            recovery_point: self.marks.recovery_point.unwrap_or_default(),
+            high_watermark: self.marks.high_watermark.unwrap_or_default(),
+        };
         let live = self.state.register(
             &self.topic,
             self.id.partition,
             log_end_offset,
             log_start_offset,
             self.config.counts_flushed_only(),
+            checkpointed.capped(self.checkpoint_limit()),
         );
         let shared = self.shared(&recovered, generation, log_start_offset);
         let floor = RecoveryFloor::new(&self.state, floor);
@@ -339,14 +344,16 @@ impl OpenLog {
                 .marks
                 .recovery_point
                 .is_some_and(|point| point > log_end_offset);
-        // After a crash, the checkpointed high watermark may predate a truncation. It must not
-        // cover the records appended since.
-        let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
-        let high_watermark = truncated_to.map_or(high_watermark, |truncated_to| {
-            high_watermark.min(truncated_to)
-        });
+        let high_watermark = high_watermark.min(self.checkpoint_limit());
         recovery.high_watermark = high_watermark.clamp(log_start_offset, log_end_offset);
         Ok(log_start_offset)
+    }
+
+    /// Returns how far the checkpoints count. After a crash they may predate a truncation, and must
+    /// not cover the records appended since.
+    fn checkpoint_limit(&self) -> Offset {
+        let truncated_to = self.marks.durable_floor.filter(|_| !self.clean);
+        truncated_to.unwrap_or(Offset::MAX)
     }
 
     fn shared(&self, recovered: &Recovered, generation: u64, log_start_offset: Offset) -> Shared {
@@ -372,6 +379,7 @@ impl OpenLog {
             state: Arc::clone(&self.state),
             dir: self.dir.clone(),
             damage: Arc::default(),
+            origin: None,
             aborted: AbortedIndex::default(),
         }
     }

@@ -191,13 +191,16 @@ impl Log {
     pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
         self.journaling.invalidate_from(&self.dir, offset)?;
         self.segments.prepare_truncation(&self.dir, offset)?;
-        if self.flushed.offset() <= offset {
-            // No checkpoint exceeds the flushed offset, so no file is needed. This lets a failed
-            // append roll back on a full disk.
+        // In flush mode `page` it can exceed the flushed offset.
+        let high_watermark = self.flushed.begin_truncation();
+        if self.flushed.offset() > offset {
+            // Do this while a full disk can still stop the truncation.
+            self.rebuild().keep_deleted_producers(offset)?;
+        } else if high_watermark <= offset {
+            // No checkpoint exceeds the offset, so no file is needed. This lets a failed append roll
+            // back on a full disk.
             return Ok(());
         }
-        // Do this while a full disk can still stop the truncation.
-        self.rebuild().keep_deleted_producers(offset)?;
         Ok(self.flushed.lower_floor(&self.dir, offset)?)
     }
 

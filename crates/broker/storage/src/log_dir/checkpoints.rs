@@ -16,7 +16,7 @@ use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 use super::{Key, LogDir, page_logs};
 use crate::checkpoint::{self, Offsets};
-use crate::dir_state::{ClampedOffsets, DirState};
+use crate::dir_state::{ClampedOffsets, DirState, Submitted};
 use crate::error::{DiskError, LogDirError};
 use crate::files::read_small_file;
 use crate::names;
@@ -41,6 +41,28 @@ pub struct PartitionMarks {
     pub recovery_point: Offset,
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
+    /// [`Log::truncations`](crate::Log::truncations) when the offsets were read.
+    pub truncations: u32,
+}
+
+impl PartitionMarks {
+    /// Returns `None` if a truncation has outdated the offsets.
+    fn clamped(&self, state: &DirState, key: &Key) -> Option<ClampedOffsets> {
+        let (recovery_point, high_watermark) = (self.recovery_point, self.high_watermark);
+        let offsets = Submitted {
+            recovery_point,
+            high_watermark,
+        };
+        match state.live(key) {
+            Some(live) => live.submit(offsets, self.truncations),
+            None => Some(ClampedOffsets {
+                recovery_point,
+                log_start_offset: self.log_start_offset,
+                high_watermark,
+                counts_flushed_only: None,
+            }),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -162,9 +184,19 @@ impl Checkpoints {
         self.owners.remove(key);
     }
 
+    /// Lowers the entries of the open logs that were truncated since they submitted them.
+    fn apply_truncations(&mut self, state: &DirState) {
+        let submitted = |key: &Key| state.live(key).map(|live| live.submitted());
+        for (key, point) in &mut self.recovery_points {
+            *point = submitted(key).map_or(*point, |log| log.recovery_point.min(*point));
+        }
+        for (key, mark) in &mut self.high_watermarks {
+            *mark = submitted(key).map_or(*mark, |log| log.high_watermark.min(*mark));
+        }
+    }
+
     /// Stores the `clamped` offsets of one log.
-    fn put(&mut self, mark: &PartitionMarks, clamped: ClampedOffsets) {
-        let key = (mark.topic.clone(), mark.id.partition);
+    fn put(&mut self, key: Key, clamped: ClampedOffsets) {
         match clamped.counts_flushed_only {
             Some(true) => {
                 self.page_logs.remove(&key);
@@ -190,8 +222,8 @@ impl LogDir {
         was_written && !self.with_retained(|logs| logs.contains_key(&id))
     }
 
-    /// Writes the checkpoint files. Partitions not in `marks` keep their entries. Each recovery
-    /// point is capped at the log's current flushed offset.
+    /// Writes the checkpoint files. Partitions not in `marks` keep their entries, capped by their
+    /// truncations. Each recovery point is capped at the log's current flushed offset.
     ///
     /// # Errors
     /// The directory cannot be written. Files that were not replaced remain valid.
@@ -205,22 +237,11 @@ impl LogDir {
                 // These offsets were collected before the partition was deleted.
                 continue;
             }
-            let clamped = self.state.clamp_offsets(
-                &mark.topic,
-                mark.id.partition,
-                mark.recovery_point,
-                mark.log_start_offset,
-                mark.high_watermark,
-            );
-            checkpoints.put(mark, clamped);
+            if let Some(clamped) = mark.clamped(&self.state, &key) {
+                checkpoints.put(key, clamped);
+            }
         }
-        // An open log that is not in `marks` may have been truncated below its old recovery point.
-        for ((topic, partition), point) in &mut checkpoints.recovery_points {
-            let clamped = self
-                .state
-                .clamp_offsets(topic, *partition, *point, *point, *point);
-            *point = clamped.recovery_point;
-        }
+        checkpoints.apply_truncations(&self.state);
         self.replace_checkpoints(&mut on_disk, checkpoints)?;
         self.state.checkpoint_done(serial);
         Ok(())

@@ -180,6 +180,7 @@ impl LogDir {
             state: Arc::clone(&self.state),
             dir: self.path().to_owned(),
             damage: Arc::default(),
+            origin: None,
             marks_lost_below: offset,
             cleaner: ArcSwap::default(),
             aborted: Default::default(),

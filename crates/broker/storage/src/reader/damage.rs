@@ -114,9 +114,12 @@ impl LogReader {
         position: u64,
         error: &dyn fmt::Display,
     ) {
-        if self
-            .corruption()
-            .is_some_and(|known| known.segment <= segment)
+        // A truncation changes the files under a read.
+        let live = self.shared.origin.as_ref().unwrap_or(self);
+        if live.generation() != snapshot.generation
+            || self
+                .corruption()
+                .is_some_and(|known| known.segment <= segment)
         {
             return;
         }

@@ -28,6 +28,7 @@ impl LogReader {
             damage: Arc::clone(&live.damage),
             marks_lost_below: live.marks_lost_below,
             aborted: AbortedIndex::default(),
+            origin: Some(self.clone()),
         }))
     }
 }

@@ -458,6 +458,7 @@ fn p23_startup_succeeds_on_a_full_disk() {
         recovery_point: end,
         log_start_offset: offset(0),
         high_watermark: end,
+        truncations: 0,
     };
     rig.dir.write_checkpoints(&[marks]).unwrap();
     rig.dir.mark_clean_shutdown(BrokerEpoch::new(5)).unwrap();

@@ -168,6 +168,7 @@ impl TestLog {
             recovery_point: self.log.flushed_offset(),
             log_start_offset: self.log.log_start_offset(),
             high_watermark,
+            truncations: self.log.truncations(),
         }
     }
 
@@ -180,15 +181,12 @@ impl TestLog {
     /// Shuts down cleanly and reopens the log.
     pub(super) fn restart(self) -> TestLog {
         let config = self.log.config().clone();
-        let (log_end, log_start) = (self.log.log_end_offset(), self.log.log_start_offset());
-        self.log.close().unwrap();
+        let log_end = self.log.log_end_offset();
         let marks = PartitionMarks {
-            topic: TOPIC.to_owned(),
-            id: id(),
             recovery_point: log_end,
-            log_start_offset: log_start,
-            high_watermark: log_end,
+            ..self.marks(log_end)
         };
+        self.log.close().unwrap();
         self.dir.write_checkpoints(&[marks]).unwrap();
         self.dir.mark_clean_shutdown(BrokerEpoch::new(5)).unwrap();
         TestLog::open(self.files.after_kill(), config)

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, end_transaction_marker};
-use ottla_types::{ProducerEpoch, ProducerId, WallClockMs};
+use ottla_types::{Offset, ProducerEpoch, ProducerId, WallClockMs};
 
 use super::support::{NOW, TestLog, batch, config, epoch, fill, idempotent, offset, segment_path};
 use crate::testing::Faults;
-use crate::{LogConfig, LogError, ReadError, SequenceVerdict};
+use crate::{LogConfig, LogError, PartitionMarks, ReadError, SequenceVerdict};
 
 fn next_offset(bytes: &[u8]) -> i64 {
     BatchHeader::parse(bytes).unwrap().next_offset().get()
@@ -432,4 +432,58 @@ fn p8_adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
         .unwrap();
     let retry = BatchHeader::parse(&idempotent(7, 0, 1, 1)).unwrap();
     assert_eq!(rig.log.check_sequence(&retry), SequenceVerdict::New);
+}
+
+#[test]
+fn r7_no_checkpoint_brings_back_the_high_watermark_from_before_a_truncation() {
+    let outdated_marks: fn(TestLog, PartitionMarks) -> TestLog = |rig, marks| {
+        rig.dir.write_checkpoints(&[marks]).unwrap();
+        rig
+    };
+    let no_marks = |rig, _| rig;
+    let crash = |rig: TestLog, _| TestLog::open(rig.files.after_kill(), config());
+    for meanwhile in [outdated_marks, no_marks, crash] {
+        let mut rig = TestLog::new(config());
+        rig.append("kept", 4);
+        fill(&mut rig, 10);
+        rig.flush();
+        rig.checkpoint();
+        let marks = rig.marks(rig.log.log_end_offset());
+        rig.log.truncate_to(offset(4)).unwrap();
+        fill(&mut rig, 10);
+        rig.flush();
+
+        let mut rig = meanwhile(rig, marks);
+        rig.dir.write_checkpoints(&[]).unwrap();
+        rig.flush();
+        assert!(!rig.log.has_recovery_floor());
+        let rig = TestLog::open(rig.files.after_kill(), config());
+        assert_eq!(rig.recovery.high_watermark, offset(4));
+    }
+}
+
+#[test]
+fn r7_a_truncation_of_unflushed_records_caps_the_checkpointed_high_watermark() {
+    let config = LogConfig {
+        flush_messages: u64::MAX,
+        ..LogConfig::default()
+    };
+    let mut rig = TestLog::new(config.clone());
+    rig.append("kept", 2);
+    rig.append("cut", 2);
+    rig.dir.write_checkpoints(&[rig.marks(offset(4))]).unwrap();
+    rig.log.truncate_to(offset(2)).unwrap();
+    rig.append("uncommitted", 2);
+    let rig = TestLog::open(rig.files.after_kill(), config);
+    assert_eq!(rig.recovery.high_watermark, offset(2));
+}
+
+#[test]
+fn a_pinned_read_of_truncated_records_reports_no_damage() {
+    let mut rig = TestLog::new(LogConfig::default());
+    fill(&mut rig, 10);
+    let pinned = rig.log.reader().pin();
+    rig.log.truncate_to(offset(2)).unwrap();
+    assert!(pinned.read(offset(8), Offset::MAX, 1 << 20, true).is_err());
+    assert!(pinned.damage().is_none());
 }
