@@ -148,20 +148,20 @@ pub(crate) async fn describe(
     let (image, now) = (cx.image(), cx.broker().time().timestamp);
     let rows = image.mirrors.iter().map(|(name, mirror)| {
         let unknown = || MirrorStatus {
-            problems: Vec::from_iter(
-                [NOT_CHECKED.to_owned()].into_iter().chain(
-                    gap_problems(&image, name)
-                        .into_iter()
-                        .take(UNCHECKED_GAPS_MAX),
-                ),
-            ),
+            problems: vec![NOT_CHECKED.to_owned()],
             cut_time: image.mirror_cut(name).time,
             ..MirrorStatus::default()
         };
         let status = statuses.remove(name);
         let is_unchecked = status.is_none();
-        let mut row =
-            row(name, mirror, status.unwrap_or_else(unknown), now).with_unchecked(is_unchecked);
+        let mut status = status.unwrap_or_else(unknown);
+        // `accept-gaps` also accepts those that are newer than the last check.
+        let mut gaps = gap_problems(&image, name);
+        gaps.retain(|gap| !status.problems.contains(gap));
+        status
+            .problems
+            .extend(gaps.into_iter().take(UNCHECKED_GAPS_MAX));
+        let mut row = row(name, mirror, status, now).with_unchecked(is_unchecked);
         row.topics
             .retain(|topic| cx.allows_item(Resource::topic(&topic.name)));
         row
