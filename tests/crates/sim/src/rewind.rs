@@ -219,7 +219,7 @@ impl World {
             self.committed.end(id) == 0 && record.replicas().iter().any(lacks_disk);
         // An undelete trusts no log that a power loss may have shortened meanwhile (P-39).
         let may_be_shortened = self.params.mix.loses_unflushed()
-            && record.inherited().undeleted
+            && self.losses.undeleted_offline.get(&id) == Some(&record.leader_epoch())
             && record.last_known_elr().is_empty();
         complete.all(lacks_disk) && (was_never_created || may_be_shortened)
     }

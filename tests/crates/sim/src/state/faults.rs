@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_invariants::BatchFacts;
-use ottla_types::{BrokerEpoch, PartitionId};
+use ottla_types::{BrokerEpoch, LeaderEpoch, PartitionId};
 
 use crate::{disks::Disk, params::Micros, state::replicas::ReplicaState};
 
@@ -69,6 +69,8 @@ pub(crate) struct Losses {
     pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
     /// Partitions that may have lost their last eligible log, and then wait for an operator (P-15).
     pub(crate) may_need_operator: BTreeSet<PartitionId>,
+    /// Partitions that an undelete brought back without a leader, with their leader epoch then.
+    pub(crate) undeleted_offline: BTreeMap<PartitionId, LeaderEpoch>,
     /// By replica, the end of its committed and flushed records when it lost power, and the time of
     /// the failure.
     pub(crate) kept: BTreeMap<(PartitionId, usize), (i64, Micros)>,

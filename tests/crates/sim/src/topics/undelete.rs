@@ -104,6 +104,13 @@ impl World {
         let (_, outcome) = self.commit(Command::UndeleteTopic(deletion, logs));
         if outcome == Outcome::Done {
             self.trace.reach("a topic was undeleted");
+            for (id, record) in self.controllers.image().partitions() {
+                if id.topic_id == deletion.topic_id && record.leader().is_none() {
+                    self.losses
+                        .undeleted_offline
+                        .insert(id, record.leader_epoch());
+                }
+            }
             // A broker that misses a later purge of this topic keeps its logs.
             self.may_have_strays = true;
         } else if self.controllers.image().retained(deletion).is_none() {
