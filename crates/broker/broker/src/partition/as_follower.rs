@@ -56,6 +56,10 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         subscription: u64,
     ) {
+        if self.log.unfinished_restart().is_some() {
+            // The leader would count the removed records as replicated.
+            return self.finish_restart(env, now);
+        }
         if self.damage.is_truncation_due() {
             // Truncate the corrupt segments first, or the leader would count them as replicated. A
             // successful truncation resubscribes.
@@ -294,6 +298,17 @@ impl Partition {
         let outcome = log.truncate_fully_and_start_at(offset);
         let outcome = outcome.and_then(|()| self.log_start.persist_reset(&self.log, offset));
         self.after_truncation(env, now, outcome);
+    }
+
+    /// Repeats a restart of the log that has failed halfway. A follower then subscribes again, at once
+    /// or after a pause.
+    pub(super) fn finish_restart(&mut self, env: &Env, now: Now) {
+        if let Some(offset) = self.log.unfinished_restart()
+            && self.replica.leader().is_none()
+            && !self.waits_for_disk(now)
+        {
+            self.restart_at(env, now, offset);
+        }
     }
 
     /// Discards the follower's log and replicates it again, because compaction has made it

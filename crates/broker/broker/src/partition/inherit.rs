@@ -39,7 +39,7 @@ pub(super) struct Inheritance {
 
 /// The reason for which a replica goes offline instead of taking a role.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot fit the log to its mirror or to the bucket")]
+#[error("cannot truncate the log as its next role requires")]
 pub(super) struct UnfitLog;
 
 impl Inheritance {

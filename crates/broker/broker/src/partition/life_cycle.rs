@@ -115,6 +115,15 @@ impl Partition {
 
     /// Passes the assignment to the state machine, which first has the log fitted to its bounds.
     fn take_role(&mut self, env: &Env, now: Now, image: &Image, record: &PartitionRecord) {
+        self.finish_restart(env, now);
+        let local = env.config.broker_id;
+        if self.log.unfinished_restart().is_some()
+            && (record.leader() == Some(local)
+                || image.asks_for_log(&self.handle().topic, record, local))
+        {
+            // It must not lead, or stand for election, with records whose files are gone.
+            self.fail(env, &UnfitLog);
+        }
         let bounds = self.metadata.log_bounds(&self.settings);
         let assignment = metadata::assignment(image, record, bounds);
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);

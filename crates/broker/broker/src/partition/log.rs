@@ -122,6 +122,11 @@ impl LocalLog {
         self.get().and_then(Log::damage)
     }
 
+    /// See [`Log::unfinished_restart`].
+    pub(super) fn unfinished_restart(&self) -> Option<Offset> {
+        self.get().and_then(Log::unfinished_restart)
+    }
+
     /// Returns whether appending this batch would create a segment, be it the first or a later one.
     pub(crate) fn needs_segment(&self, header: &BatchHeader, now: Now) -> bool {
         (self.get()).map_or(self.is_unwritten(), |log| log.would_roll(header, now.wall))

@@ -38,7 +38,14 @@ pub(super) struct Segments {
     active_file: ActiveFile,
     holds_early_rolls: bool,
     /// Set if the segment files were removed but no new active segment could be created.
-    is_detached: bool,
+    detached: Option<Detached>,
+}
+
+/// The operation that has removed the active segment's file, and must be repeated if it fails.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Detached {
+    RestartAt(Offset),
+    Quarantine,
 }
 
 /// The segments that [`Segments::cut`] took out of the list. Their files still exist.
@@ -59,7 +66,7 @@ impl Segments {
             active,
             active_file,
             holds_early_rolls: false,
-            is_detached: false,
+            detached: None,
         }
     }
 
@@ -159,7 +166,11 @@ impl Segments {
     /// Returns whether the log has no files to write, until an interrupted truncation is repeated.
     #[inline]
     pub(super) fn is_detached(&self) -> bool {
-        self.is_detached
+        self.detached.is_some()
+    }
+
+    pub(super) fn detached(&self) -> Option<Detached> {
+        self.detached
     }
 
     /// Copies the list for the readers.
@@ -238,7 +249,7 @@ impl Segments {
     /// Makes `segment`, whose file exists, the active segment, even of a detached log.
     pub(super) fn attach(&mut self, segment: ActiveSegment) {
         self.active = segment;
-        self.is_detached = false;
+        self.detached = None;
     }
 
     /// Takes the `count` oldest sealed segments out of the list. No file changes.
@@ -326,9 +337,9 @@ impl Segments {
 
     /// Prepares for the removal of the active segment. The log is detached until
     /// [`Segments::start_at`] succeeds.
-    pub(super) fn detach(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
+    pub(super) fn detach(&mut self, dir: &PartitionDir, by: Detached) -> Result<(), DiskError> {
         self.active_file.record(dir.state(), dir.path(), None)?;
-        self.is_detached = true;
+        self.detached = Some(by);
         Ok(())
     }
 
@@ -359,7 +370,7 @@ impl Segments {
         from: Offset,
         end: Offset,
     ) -> Result<(), DiskError> {
-        self.detach(dir)?;
+        self.detach(dir, Detached::Quarantine)?;
         quarantine(dir, self.active.base_offset())?;
         let valid = self
             .sealed

@@ -15,6 +15,7 @@ use ottla_types::Offset;
 
 use super::Log;
 use super::damage::{clear_quarantine, write_damage_marker};
+use super::segments::Detached;
 use crate::error::LogError;
 use crate::producers::Producers;
 
@@ -123,13 +124,23 @@ impl Log {
         self.restart_at(offset)
     }
 
+    /// Returns the offset with which [`Log::truncate_fully_and_start_at`] must be repeated, after a
+    /// truncation failed halfway. Until then the log's offsets describe records whose files are gone.
+    pub fn unfinished_restart(&self) -> Option<Offset> {
+        match self.segments.detached()? {
+            Detached::RestartAt(offset) => Some(offset),
+            Detached::Quarantine => None,
+        }
+    }
+
     /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
     /// append can roll back on a full disk.
     fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
         // Batches below the log start offset go too, and a replay would create their segments again.
         self.journaling.invalidate_from(&self.dir, Offset::ZERO)?;
         self.prepare_truncation(offset.min(self.start.offset()))?;
-        self.segments.detach(&self.dir)?;
+        self.segments
+            .detach(&self.dir, Detached::RestartAt(offset))?;
         self.enter_new_generation();
         // After a crash, a remaining snapshot would be taken for the state of the restarted log.
         self.producers

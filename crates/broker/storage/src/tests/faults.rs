@@ -303,7 +303,9 @@ fn failed_full_truncation_rejects_appends_until_retried() {
     // The error must not be `NoSpace`, which would pause all logs in the directory.
     assert!(matches!(rejected, Err(AppendError::Busy)));
     assert!(rig.log.begin_flush().is_none());
+    assert_eq!(rig.log.unfinished_restart(), Some(offset(100)));
     rig.log.truncate_fully_and_start_at(offset(100)).unwrap();
+    assert_eq!(rig.log.unfinished_restart(), None);
     let appended = rig
         .log
         .append_as_leader(batch("b", 1), epoch(0), NOW)
