@@ -56,15 +56,11 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         subscription: u64,
     ) {
-        if self.log.unfinished_restart().is_some() {
-            // The leader would count the removed records as replicated.
-            return self.finish_restart(env, now);
-        }
-        if self.damage.is_truncation_due() {
-            // Truncate the corrupt segments first, or the leader would count them as replicated. A
-            // successful truncation resubscribes.
-            self.quarantine_damage(env, now);
-            return;
+        if self.log.get().and_then(Log::unfinished_restart).is_some()
+            || self.damage.is_truncation_due()
+        {
+            // The leader would count the removed or corrupt records as replicated.
+            return self.finish_truncation(env, now);
         }
         if let Err(error) = self.log_start.persist_lowered(&self.log) {
             self.on_log_error(env, &error);
@@ -290,8 +286,10 @@ impl Partition {
             warn!(%topic, %partition, %error, "could not open log");
             return self.replica.back_off(now.at, BACK_OFF_MS);
         }
-        let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
-        record_truncation(cx, offset);
+        if !self.log.is_detached() {
+            let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
+            record_truncation(cx, offset);
+        }
         let Some(log) = self.log.get_mut() else {
             return;
         };
@@ -300,13 +298,13 @@ impl Partition {
         self.after_truncation(env, now, outcome);
     }
 
-    /// Repeats a restart of the log that has failed halfway. A follower then subscribes again, at once
-    /// or after a pause.
-    pub(super) fn finish_restart(&mut self, env: &Env, now: Now) {
-        if let Some(offset) = self.log.unfinished_restart()
-            && self.replica.leader().is_none()
-            && !self.waits_for_disk(now)
-        {
+    /// Repeats a restart of the log, or a quarantine, that is still due. A follower then subscribes
+    /// again, at once or after a pause.
+    pub(super) fn finish_truncation(&mut self, env: &Env, now: Now) {
+        let Some(offset) = self.log.get().and_then(Log::unfinished_restart) else {
+            return self.quarantine_damage(env, now);
+        };
+        if self.replica.leader().is_none() && !self.waits_for_disk(now) {
             self.restart_at(env, now, offset);
         }
     }

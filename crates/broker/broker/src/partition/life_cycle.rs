@@ -115,9 +115,12 @@ impl Partition {
 
     /// Passes the assignment to the state machine, which first has the log fitted to its bounds.
     fn take_role(&mut self, env: &Env, now: Now, image: &Image, record: &PartitionRecord) {
-        self.finish_restart(env, now);
+        if self.log.is_detached() {
+            self.finish_truncation(env, now);
+            self.perform(env, now);
+        }
         let local = env.config.broker_id;
-        if self.log.unfinished_restart().is_some()
+        if self.log.is_detached()
             && (record.leader() == Some(local)
                 || image.asks_for_log(&self.handle().topic, record, local))
         {

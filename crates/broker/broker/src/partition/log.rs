@@ -122,9 +122,9 @@ impl LocalLog {
         self.get().and_then(Log::damage)
     }
 
-    /// See [`Log::unfinished_restart`].
-    pub(super) fn unfinished_restart(&self) -> Option<Offset> {
-        self.get().and_then(Log::unfinished_restart)
+    /// See [`Log::is_detached`].
+    pub(super) fn is_detached(&self) -> bool {
+        self.get().is_some_and(Log::is_detached)
     }
 
     /// Returns whether appending this batch would create a segment, be it the first or a later one.

@@ -320,16 +320,21 @@ impl Segments {
         position: u64,
     ) -> Result<(), DiskError> {
         let base_offset = self.active.base_offset();
-        if cut.old_active.base_offset() != base_offset {
-            dir.remove_segment(cut.old_active.base_offset())?;
-        }
-        for segment in cut.later.iter().rev() {
-            dir.remove_segment(segment.base_offset)?;
-        }
         let path = dir.join(names::segment_file(base_offset, names::LOG));
         let file = &self.active.segment.file;
-        dir.state()
-            .check_write("truncate", &path, file.set_size(position))?;
+        let later = cut.later.iter().rev().map(|segment| segment.base_offset);
+        let removed = std::iter::once(cut.old_active.base_offset())
+            .filter(|old| *old != base_offset)
+            .chain(later)
+            .try_for_each(|base| dir.remove_segment(base))
+            .and_then(|()| (dir.state()).check_write("truncate", &path, file.set_size(position)));
+        if matches!(removed, Err(DiskError::NoSpace)) {
+            // A copy-on-write file system needs space even for this. The log has forgotten these
+            // bytes, so only a recovery can still remove them.
+            let error = std::io::ErrorKind::StorageFull.into();
+            dir.state().fail("truncate", &path, &error);
+        }
+        removed?;
         dir.state().check_sync("sync", &path, file.sync())?;
         self.record_active(dir);
         self.active.truncate_index_files()
@@ -346,8 +351,9 @@ impl Segments {
     /// Removes all segments of a detached log, newest first.
     pub(super) fn remove_all(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
         dir.remove_segment(self.active.base_offset())?;
-        for segment in std::mem::take(&mut self.sealed).iter().rev() {
+        while let Some(segment) = self.sealed.last() {
             dir.remove_segment(segment.base_offset)?;
+            self.sealed.pop();
         }
         Ok(())
     }

@@ -124,8 +124,14 @@ impl Log {
         self.restart_at(offset)
     }
 
-    /// Returns the offset with which [`Log::truncate_fully_and_start_at`] must be repeated, after a
-    /// truncation failed halfway. Until then the log's offsets describe records whose files are gone.
+    /// Returns whether a truncation or a quarantine has failed halfway. Until it is repeated, the log's
+    /// offsets describe records whose files are gone.
+    pub fn is_detached(&self) -> bool {
+        self.segments.is_detached()
+    }
+
+    /// Returns the offset with which [`Log::truncate_fully_and_start_at`] must be repeated, if that is
+    /// what has left the log [detached](Log::is_detached).
     pub fn unfinished_restart(&self) -> Option<Offset> {
         match self.segments.detached()? {
             Detached::RestartAt(offset) => Some(offset),
