@@ -117,8 +117,8 @@ impl DrivenBroker {
     /// number of logs that lost flushed records.
     ///
     /// # Errors
-    /// The partitions of a log directory cannot be listed. A log that cannot be opened is no error: it
-    /// counts among those that lost records.
+    /// The partitions of a log directory cannot be listed, or a log needs a retry. One that can never be
+    /// opened is no error: it counts among those that lost records.
     pub fn recover(&mut self) -> Result<usize, LogDirError> {
         let no_retries = CancellationToken::new();
         no_retries.cancel();

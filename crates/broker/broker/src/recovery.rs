@@ -92,7 +92,12 @@ pub(crate) fn recover(
         }
         open_remaining();
     });
-    let opened = opened.into_inner();
+    // A log whose retries were stopped is not known to be damaged.
+    let settled = opened.into_inner().into_iter().map(|found| match found {
+        (_, _, Err(error)) if error.is_transient() => Err(error),
+        found => Ok(found),
+    });
+    let opened: Vec<FoundLog> = settled.collect::<Result<_, _>>()?;
     let logs = opened
         .iter()
         .filter_map(|(_, _, result)| result.as_ref().ok()?.as_ref());
