@@ -50,6 +50,10 @@ pub(crate) trait Cluster: Send + Sync {
     /// Says what is tested, such as "3 processes".
     fn description(&self) -> String;
     fn nodes(&self) -> &[Node];
+    /// Whether the faults of a killed run were undone just now, so that it needs time to recover.
+    fn was_repaired(&self) -> bool {
+        false
+    }
     /// Whether nodes can lose power, and their log directories can fail, fill up or hang.
     fn supports_disk_faults(&self) -> bool;
     /// Whether `set_link` can delay the traffic between nodes. Otherwise it treats a delay as healthy.

@@ -261,7 +261,7 @@ impl Run<'_> {
     /// Sets `has_topics` once the workload's topics may exist.
     async fn prepare(&self, has_topics: &mut bool) -> Result {
         self.plan.check_support(self.cluster)?;
-        let limit = if self.plan.has_user_data() {
+        let limit = if self.plan.has_user_data() && !self.cluster.was_repaired() {
             ATTACH_LIMIT
         } else {
             RECOVERY_LIMIT

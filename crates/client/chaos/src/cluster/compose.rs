@@ -47,6 +47,7 @@ pub(crate) struct Compose {
     members: Vec<Member>,
     /// The engine's time when the run began, in the format of `docker logs --since`.
     since: String,
+    was_repaired: bool,
     /// Keeps a second run away from the project. The kernel releases it if this process dies.
     _claim: UnixDatagram,
 }
@@ -73,7 +74,8 @@ impl Compose {
         let claim = SocketAddr::from_abstract_name(format!("{NETWORK_PREFIX}{project:.80}"))
             .and_then(|name| UnixDatagram::bind_addr(&name))
             .context(format_args!("another `ottla chaos` is testing {project}"))?;
-        if undo_faults(&docker, &project).await? {
+        let was_repaired = undo_faults(&docker, &project).await?;
+        if was_repaired {
             progress("undid the faults that a killed run had left in the project");
         }
         let since = docker.run(&["info", "--format={{.SystemTime}}"]).await?;
@@ -83,6 +85,7 @@ impl Compose {
             nodes: Vec::new(),
             members: Vec::new(),
             since: since.trim().to_owned(),
+            was_repaired,
             _claim: claim,
         };
         compose.discover().await?;
@@ -290,6 +293,10 @@ impl Cluster for Compose {
 
     fn nodes(&self) -> &[Node] {
         &self.nodes
+    }
+
+    fn was_repaired(&self) -> bool {
+        self.was_repaired
     }
 
     fn supports_disk_faults(&self) -> bool {
