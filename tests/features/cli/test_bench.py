@@ -45,7 +45,7 @@ def test_replay_writes_whole_batches_to_every_partition(world: World, acks: str)
     )
     equal((report["failed"], report["records"] % 10), (0, 0), "failed records, and those outside whole batches")
     assert report["requests_per_s"] == pytest.approx(report["records_per_s"] / 10)
-    partitions = world.run("consume", topic, "--offset", "start", "--until-end", "-f", "%p\\n").out.split()
+    partitions = world.run("consume", topic, "--from-beginning", "--until-end", "-f", "%p\\n").out.split()
     equal(sorted(set(partitions)), list("012345"), "partitions with records")
 
 

@@ -88,8 +88,9 @@ def test_alter_configs_replaces_a_value_just_set_through_another_broker(world: W
 def test_alter_configs_replaces_all_broker_and_default_configs(world: World) -> None:
     broker, everyone = (BROKER, str(world.cluster.broker_ids[0])), (BROKER, "")
     with _requests(world) as requests:
-        equal(requests.alter([(broker, [("log.retention.ms", "5000")])]), [0], "one broker")
-        _wait_for_value(requests, broker, "log.retention.ms", ("5000", DYNAMIC_BROKER))
+        # Longer than the default, because the longest retention of all brokers applies.
+        equal(requests.alter([(broker, [("log.retention.ms", "900000000")])]), [0], "one broker")
+        _wait_for_value(requests, broker, "log.retention.ms", ("900000000", DYNAMIC_BROKER))
         equal(requests.alter([(broker, [("log.roll.ms", "7000")])]), [0], "another key of the same broker")
         _wait_for_value(requests, broker, "log.roll.ms", ("7000", DYNAMIC_BROKER))
         equal(requests.value(broker, "log.retention.ms")[1] == DYNAMIC_BROKER, False, "an omitted key")

@@ -43,11 +43,12 @@ def test_broker_configs_are_described(world: World) -> None:
 
 def test_dynamic_broker_configs_are_altered(world: World) -> None:
     one, everyone = ("--entity-name", "1"), ("--entity-default",)
-    for whom in (one, everyone):
+    # One broker cannot shorten the retention: the longest of all brokers applies (P-47).
+    for whom, value in ((one, "864000123"), (everyone, "86400123")):
         entity = ("--entity-type", "brokers", *whom)
-        tool(world, "configs", *entity, "--alter", "--add-config", "log.retention.ms=86400123")
-        contains(tool(world, "configs", *entity, "--describe"), ["log.retention.ms=86400123"], "describe")
+        tool(world, "configs", *entity, "--alter", "--add-config", f"log.retention.ms={value}")
+        contains(tool(world, "configs", *entity, "--describe"), [f"log.retention.ms={value}"], "describe")
         tool(world, "configs", *entity, "--alter", "--delete-config", "log.retention.ms")
-        equal("86400123" in tool(world, "configs", *entity, "--describe"), False, "after delete")
+        equal(value in tool(world, "configs", *entity, "--describe"), False, "after delete")
     output = rejected(world, "configs", "--entity-type", "brokers", *one, "--alter", "--add-config", "node.id=7")
     contains(output, ["node.id"], "a config that is read only")
