@@ -24,7 +24,8 @@ impl Log {
     /// return or, if file descriptors ran out, after the next flush.
     ///
     /// # Errors
-    /// After [`DiskError::NoSpace`] the log is unchanged. After [`LogError::Corrupt`] it may have
+    /// After [`DiskError::NoSpace`] the log is unchanged, or [detached](Log::is_detached), or its
+    /// directory is offline. After [`LogError::Corrupt`] it may have
     /// been truncated, and [`Log::damage`] reports the corruption. An I/O error takes the log
     /// directory offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
     /// [`Log::ensure_producer_state`].
@@ -208,7 +209,7 @@ impl Log {
     pub(super) fn prepare_truncation(&mut self, offset: Offset) -> Result<(), LogError> {
         self.journaling.invalidate_from(&self.dir, offset)?;
         self.segments.prepare_truncation(&self.dir, offset)?;
-        // In flush mode `page` it can exceed the flushed offset.
+        // In flush mode `page` the checkpointed high watermark can exceed the flushed offset.
         let high_watermark = self.flushed.begin_truncation();
         if self.flushed.offset() > offset {
             // Do this while a full disk can still stop the truncation.
