@@ -92,7 +92,7 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::MarkerBeforeDecision, &["T-1", "T-2"]).with(&["transactions"]),
     caught(Mutant::JournalNotSynced, &["S-1", "S-2"]),
     caught(Mutant::JournalReusedEarly, &["S-1", "S-2"]),
-    caught(Mutant::CommitsCountOutOfOrder, &["S-1", "S-2"]).with(&["power-cut-all"]),
+    caught(Mutant::CommitsCountOutOfOrder, &["S-1", "S-2"]).with(&["power-cut"]),
     caught(Mutant::RolledSegmentNotReplayed, &["S-1", "S-2"]).with(&["power-cut-all"]),
     caught(Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"])
         .with(&["power-cut-after-truncation"]),

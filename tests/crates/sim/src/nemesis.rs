@@ -53,8 +53,10 @@ impl World {
         let (kind, lasts) = (fault.kind, fault.lasts);
         match kind {
             FaultKind::Kill => self.end(node, End::Kill, lasts / 4),
-            FaultKind::PowerCut => self.end(node, End::PowerCut, lasts / 2),
-            FaultKind::PowerCutAfterTruncation | FaultKind::StopAfterReset => {
+            FaultKind::PowerCut if rng.chance(600) => self.end(node, End::PowerCut, lasts / 2),
+            FaultKind::PowerCut
+            | FaultKind::PowerCutAfterTruncation
+            | FaultKind::StopAfterReset => {
                 self.armed.insert(kind, fault);
                 return None;
             }

@@ -4,6 +4,7 @@ use futures::FutureExt as _;
 
 use crate::{
     event::{Event, NodeEvent},
+    mix::FaultKind,
     nemesis::End,
     params::{MS, Micros},
     world::World,
@@ -135,8 +136,18 @@ impl World {
                 0 => self.rng.between(10, 80) * MS,
                 _ => self.rng.between(60, 3_000),
             };
+            let done = NodeEvent::Disk { job: number };
+            if job.syncs.is_none() || !self.armed.contains_key(&FaultKind::PowerCut) {
+                self.node_later(node, took, done);
+            } else if self.rng.chance(20)
+                && let Some(fault) = self.armed.remove(&FaultKind::PowerCut)
+            {
+                self.cut_power_during_sync(node, number, fault);
+            } else {
+                // Shards overlap their syncs only if these are steady and take 2 ms or more.
+                self.node_later(node, 4 * MS, done);
+            }
             self.nodes[node].jobs.insert(number, (job, self.now));
-            self.node_later(node, took, NodeEvent::Disk { job: number });
         }
     }
 

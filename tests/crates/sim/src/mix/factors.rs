@@ -100,7 +100,7 @@ catalogue! {
     Stop = "stop",
     /// Stops or kills the next broker that empties a log to refill it.
     StopAfterReset = "stop-after-reset",
-    /// Cuts a machine's power.
+    /// Cuts a machine's power, at once or while later syncs overtake a slow one.
     PowerCut = "power-cut",
     /// Cuts the power of all machines.
     PowerCutAll = "power-cut-all",

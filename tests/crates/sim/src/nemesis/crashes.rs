@@ -2,10 +2,10 @@
 
 use crate::{
     disks::Disk,
-    event::Event,
+    event::{Event, NodeEvent},
     mix::FaultKind,
     net::Place,
-    params::{MS, Micros},
+    params::{Fault, MS, Micros},
     world::World,
 };
 
@@ -35,6 +35,17 @@ impl World {
         self.after(Place::Controllers, 0, move |world| match kind {
             FaultKind::PowerCutAfterTruncation => world.end(node, End::PowerCut, fault.lasts / 2),
             _ => world.stop_or_kill(node, fault.choice, 20 * MS),
+        });
+    }
+
+    /// Holds up a sync, so that later ones overtake it, and then cuts the power.
+    pub(crate) fn cut_power_during_sync(&mut self, node: usize, job: u64, fault: Fault) {
+        self.after(Place::Controllers, 100 * MS, move |world| {
+            if world.faults_ended {
+                return world.node_later(node, 0, NodeEvent::Disk { job });
+            }
+            world.trace.reach("the power failed during a long sync");
+            world.end(node, End::PowerCut, fault.lasts / 2);
         });
     }
 
