@@ -232,10 +232,12 @@ impl ActiveSegment {
         let Err(error) = written else { return Ok(()) };
         let path = self.path(names::LOG);
         let result = self.state.check_write("append", &path, Err(error));
-        if matches!(result, Err(DiskError::NoSpace)) {
+        if matches!(result, Err(DiskError::NoSpace)) && file.size().ok() != Some(self.end.position)
+        {
             // Remove the partial write, so that the file ends with a complete batch (S-7).
-            self.state
-                .check_write("truncate", &path, file.set_size(self.end.position))?;
+            let removed = file.set_size(self.end.position);
+            let removed = self.state.check_write("truncate", &path, removed);
+            self.state.check_removal(&path, removed)?;
         }
         result
     }

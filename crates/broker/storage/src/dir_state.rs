@@ -253,6 +253,20 @@ impl DirState {
         })
     }
 
+    /// Takes the log directory offline if there was no space to remove bytes that a log has already
+    /// forgotten, as on a copy-on-write file system. The log must not be written on top of them (S-7).
+    pub(crate) fn check_removal(
+        &self,
+        path: &Path,
+        removed: Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        let Err(DiskError::NoSpace) = removed else {
+            return removed;
+        };
+        self.fail("truncate", path, &io::ErrorKind::StorageFull.into());
+        self.ensure_online()
+    }
+
     /// Classifies the result of an fsync. Any error, even a full disk, takes the log directory
     /// offline, because dirty pages may be lost (S-6). The exception is a lack of file
     /// descriptors, where the fsync never ran.

@@ -34,6 +34,8 @@ pub struct Faults {
     pub fail_reads: Option<FailedReads>,
     /// Every rename fails with `ENOSPC`.
     pub fail_renames: bool,
+    /// Every change of a file's size fails with `ENOSPC`, as on a full copy-on-write file system.
+    pub fail_truncations: bool,
     /// Opening a file or syncing a directory fails with `EMFILE`.
     pub fail_opens: bool,
     /// Capacity of the file cache; `None` is unlimited.

@@ -141,6 +141,10 @@ impl Log {
         if self.has_producers() {
             self.producers.queue_snapshot(&self.segments);
         }
+        if appended.is_err() {
+            // The rollback may have recorded `base_offset`, whose segment is removed next (S-24).
+            self.start.record(&self.dir, start)?;
+        }
         self.dir.remove_segment(unused)?;
         appended
     }

@@ -328,16 +328,10 @@ impl Segments {
             .chain(later)
             .try_for_each(|base| dir.remove_segment(base))
             .and_then(|()| (dir.state()).check_write("truncate", &path, file.set_size(position)));
-        if matches!(removed, Err(DiskError::NoSpace)) {
-            // A copy-on-write file system needs space even for this. The log has forgotten these
-            // bytes, so only a recovery can still remove them.
-            let error = std::io::ErrorKind::StorageFull.into();
-            dir.state().fail("truncate", &path, &error);
-        }
-        removed?;
+        dir.state().check_removal(&path, removed)?;
         dir.state().check_sync("sync", &path, file.sync())?;
         self.record_active(dir);
-        self.active.truncate_index_files()
+        (dir.state()).check_removal(&path, self.active.truncate_index_files())
     }
 
     /// Prepares for the removal of the active segment. The log is detached until

@@ -279,6 +279,9 @@ impl File for MemFile {
     fn set_size(&self, size: u64) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.step()?;
+        if inner.faults.fail_truncations {
+            return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
         let mut bytes = self.bytes.lock();
         let (old, size) = (
             bytes.live.len(),

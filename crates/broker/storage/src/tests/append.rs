@@ -215,6 +215,9 @@ fn s7_append_below_the_log_start_rolls_back_on_a_full_disk() {
             assert_eq!(follower.log.log_end_offset(), offset(15), "{space}");
             assert_eq!(follower.log.log_start_offset(), offset(15), "{space}");
             assert!(follower.contents().is_empty() && !follower.dir.failed());
+            let killed = TestLog::open(follower.files.after_kill(), config());
+            assert_eq!(killed.log.log_start_offset(), offset(15), "{space}");
+            assert!(!killed.recovery.damaged_below_durable, "{space}");
             follower.log.append_as_follower(&all, NOW).unwrap();
         }
         assert!(follower.log.generation() > before, "R-3");

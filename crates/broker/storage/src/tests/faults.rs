@@ -48,6 +48,33 @@ fn s7_append_on_a_full_disk_is_atomic_and_retriable() {
 }
 
 #[test]
+fn s7_bytes_that_a_full_disk_cannot_remove_take_the_directory_offline() {
+    let removals: [fn(&mut TestLog) -> bool; 2] = [
+        |rig| rig.log.truncate_to(offset(2)).is_ok(),
+        |rig| (rig.log.append_as_leader(batch("c", 2), epoch(0), NOW)).is_ok(),
+    ];
+    for remove in removals {
+        let mut rig = TestLog::new(config());
+        let all = ["a", "b"].map(|text| rig.append(text, 2).bytes);
+        let full = |space| Faults {
+            space_left: Some(space),
+            fail_truncations: true,
+            ..Faults::default()
+        };
+        rig.files.set_faults(full(0));
+        assert!(
+            !removals[1](&mut rig) && !rig.dir.failed(),
+            "nothing to remove"
+        );
+        rig.files.set_faults(full(30));
+        assert!(!remove(&mut rig));
+        assert!(rig.dir.failed());
+        rig.files.set_faults(Faults::default());
+        assert_eq!(rig.kill().contents(), all);
+    }
+}
+
+#[test]
 fn running_out_of_file_descriptors_is_retriable() {
     let mut rig = TestLog::new(config());
     let mut all: Vec<Bytes> = (0..5)
