@@ -60,6 +60,12 @@ impl Link {
         self.sealed.iter().map(|segment| segment.key.base_offset)
     }
 
+    /// Returns whether the link covers a segment that begins below `offset`.
+    pub(crate) fn begins_below(&self, offset: Offset) -> bool {
+        self.segments()
+            .any(|segment| segment.key.base_offset < offset)
+    }
+
     /// Covers the segment that a roll has started. No file changes.
     pub(crate) fn extend_to(&mut self, segment: &Segment) {
         let key = SegmentKey {

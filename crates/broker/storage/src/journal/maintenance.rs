@@ -150,9 +150,11 @@ impl Journal {
         }
         let path = dir.path.join(names::journal_file(self.id, number));
         dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
+        let next = dir.path.join(names::journal_file(self.id, number + 1));
+        dir.check_read("create", &next, dir.files.open(&next, Access::Create))?;
+        dir.sync_both(|| dir.sync_if_present(&next), || dir.sync_dir(&dir.path))?;
         let file = dir.check_read("open", &path, dir.files.open(&path, Access::Direct))?;
         self.write_zeros(&*file, 0..size)?;
-        dir.sync_dir(&dir.path)?;
         let mut state = self.state.lock();
         state.file_count += 1;
         state.stats.size_bytes += size as u64;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::Offset;
+use ottla_types::{Level, Offset};
 
 use super::block::{self, StoredEntry};
 use super::{Journal, Link, LinkedSegment, SegmentKey};
@@ -155,6 +155,12 @@ impl Journal {
             let count = files.iter().filter(|(of, _)| of == id).count();
             let path = |number| self.dir.path.join(names::journal_file(*id, number));
             journal.is_incomplete |= (0..count).any(|number| !files.contains(&(*id, path(number))));
+            // Release 0.2.0 does not end its journal with an empty file.
+            if !journal.is_incomplete && self.dir.level() >= Level::V2 {
+                let last = path(count - 1);
+                let size = (self.dir.files.open(&last, Access::Read)).and_then(|file| file.size());
+                journal.is_incomplete = check_partition_read("read", &last, size)? > 0;
+            }
             journal.entries.sort_unstable();
             tracing::info!(entries = journal.entries.len(), "replaying the journal");
         }

@@ -93,6 +93,10 @@ impl Journaling {
         dir: &PartitionDir,
         offset: Offset,
     ) -> Result<(), DiskError> {
+        // A failed append has retired the link during that flush.
+        if self.retired.iter().any(|link| link.begins_below(offset)) {
+            return self.invalidate_all(dir);
+        }
         match self
             .link
             .as_mut()

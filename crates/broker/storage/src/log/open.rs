@@ -168,7 +168,7 @@ impl OpenLog {
     fn replay_journal(&mut self) -> Result<Vec<Link>, LogError> {
         let replayed = self.journal.replay(&self.dir)?;
         self.clean &= replayed.links.is_empty();
-        if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
+        if let Some(segment) = replayed.incomplete {
             tracing::error!(dir = %self.dir.display(), "the journal is missing or unreadable");
             write_damage_marker(&self.state, &self.dir, segment)?;
         }

@@ -57,13 +57,23 @@ impl LogDir {
         self.state.ensure_online()?;
         self.journal.end_replay();
         if !self.journal_is_replayed.load(Ordering::Relaxed) {
-            if !self.journal.list_files()?.is_empty() && self.has_unreplayed_log()? {
+            if !self.remove_journal_if_replayed()? {
                 return Ok(false);
             }
-            self.journal.remove_files()?;
             self.journal_is_replayed.store(true, Ordering::Relaxed);
         }
         self.journal.maintain(now)
+    }
+
+    /// Removes the journal's files, unless a log still needs them. Returns whether they are gone.
+    pub(super) fn remove_journal_if_replayed(&self) -> Result<bool, DiskError> {
+        if !self.journal_is_replayed.load(Ordering::Relaxed)
+            && !self.journal.list_files()?.is_empty()
+            && self.has_unreplayed_log()?
+        {
+            return Ok(false);
+        }
+        self.journal.remove_files().map(|()| true)
     }
 
     /// Returns whether a log that could not be opened may have records only in the old journal.

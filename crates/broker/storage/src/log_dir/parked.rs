@@ -297,7 +297,7 @@ impl LogDir {
     /// Completes and syncs a directory's segments: the journal keeps entries only for partitions.
     fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
         let replayed = self.journal.replay(dir)?;
-        if let Some(segment) = replayed.incomplete.filter(|_| !self.same_boot) {
+        if let Some(segment) = replayed.incomplete {
             crate::log::write_damage_marker(&self.state, dir, segment)?;
         }
         let links = replayed.links;

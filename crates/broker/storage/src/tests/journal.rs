@@ -7,7 +7,9 @@ use ottla_types::{BrokerId, Level, MonotonicMs, PartitionId, PartitionIndex};
 
 use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
-use crate::{CleanLimits, CleanStep, CompactionConfig, Disposal, LogConfig, LogDir};
+use crate::{
+    CleanLimits, CleanStep, CompactionConfig, Disposal, Files as _, LogConfig, LogDir, names,
+};
 
 const SECRET: &str = "secret";
 
@@ -166,9 +168,7 @@ fn s24_a_replay_does_not_hide_a_removed_segment() {
     assert!(rig.kill().recovery.damaged_below_durable);
 }
 
-#[test]
-fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
-    let mut rig = journaled(config());
+fn fail_an_append(rig: &mut TestLog) {
     rig.files.set_faults(Faults {
         space_left: Some(10),
         ..Faults::default()
@@ -179,8 +179,25 @@ fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
             .is_err()
     );
     rig.files.set_faults(Faults::default());
+}
+
+#[test]
+fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
+    let mut rig = journaled(config());
+    fail_an_append(&mut rig);
     rig.append("later", 1);
     assert!(!rig.log.can_journal());
+}
+
+#[test]
+fn s22_a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() {
+    let mut rig = rolled_twice();
+    let job = rig.log.begin_flush().unwrap();
+    fail_an_append(&mut rig);
+    rig.log.on_flushed(job.run()).unwrap();
+    let links = paths_with(&rig.files, &names::segment_file(offset(0), "journal"));
+    assert_eq!(links, [] as [PathBuf; 0], "compaction may now replace it");
+    assert_durable(&rig);
 }
 
 #[test]
@@ -218,7 +235,11 @@ fn s23_files_are_reused_within_the_size_limit() {
         assert_durable(&rig);
     }
     assert_eq!(rig.dir.journal_stats().writes, 33);
-    assert!(paths_with(&rig.files, "ottla-journal").len() <= JOURNAL.files_max);
+    let paths = paths_with(&rig.files, "ottla-journal");
+    let sizes = paths
+        .iter()
+        .map(|path| rig.files.content(path).unwrap().len());
+    assert!(sizes.sum::<usize>() <= JOURNAL.files_max * JOURNAL.file_bytes);
 }
 
 #[test]
@@ -300,14 +321,34 @@ fn a_power_loss_during_replay_loses_nothing() {
 
 #[test]
 fn a_missing_journal_is_reported_as_damage() {
-    for lost in [1, usize::MAX] {
-        let rig = journaled(LogConfig::default());
-        for path in paths_with(&rig.files, "ottla-journal").iter().take(lost) {
-            rig.files.lose(path);
+    let count = paths_with(&journaled(LogConfig::default()).files, "ottla-journal").len();
+    for lost in [0..1, 0..count, 1..count, count - 2..count] {
+        // After a kill too, because the partition may have been elsewhere since a power loss.
+        for crash in [TestLog::kill, |rig: TestLog| rig.power_cut(0)] {
+            let rig = journaled(LogConfig::default());
+            for path in &paths_with(&rig.files, "ottla-journal")[lost.clone()] {
+                rig.files.lose(path);
+            }
+            let rig = crash(rig);
+            assert!(rig.recovery.damaged_below_durable, "{lost:?}");
+            assert!(rig.kill().recovery.damaged_below_durable);
         }
-        let rig = rig.power_cut(0);
-        assert!(rig.recovery.damaged_below_durable);
-        assert!(rig.kill().recovery.damaged_below_durable);
+    }
+}
+
+#[test]
+fn s23_a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
+    let rig = journaled(LogConfig::default());
+    for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
+        let path = &paths_with(&files, "partition.metadata")[0];
+        let aside = path.with_extension("aside");
+        files.rename(path, &aside).unwrap();
+        let (dir, _) = LogDir::open(&root(), BrokerId(1), Arc::new(files.clone())).unwrap();
+        dir.mark_clean_shutdown(None).unwrap();
+        files.rename(&aside, path).unwrap();
+        let repaired = TestLog::open(files.after_kill(), LogConfig::default());
+        assert_eq!(repaired.contents(), rig.contents());
+        assert!(!repaired.recovery.damaged_below_durable);
     }
 }
 
