@@ -136,6 +136,26 @@ def test_the_safest_default_of_any_broker_applies(start_cluster: Start, controll
     assert produce(cluster) == Code.NONE
 
 
+def test_a_value_for_one_broker_is_refused_if_it_would_be_overruled(start_cluster: Start) -> None:
+    cluster = start_with_topic(start_cluster, 0, {key: safer for key, (_, _, safer) in DEFAULTS.items()})
+    one, everyone = (configs.BROKER, "1"), (configs.BROKER, "")
+    with connect(cluster, 1) as client:
+        for key, (topic_key, risky, _) in DEFAULTS.items():
+            change = [(key, configs.SET, risky)]
+            assert client.alter_incrementally([(one, change)]) == [Code.INVALID_REQUEST], key
+            assert client.alter([(one, [(key, risky)])]) == [Code.INVALID_REQUEST], key
+            assert client.alter_incrementally([(everyone, change)]) == [Code.NONE], key
+            await_described(cluster, key, topic_key, risky)
+            assert client.alter_incrementally([(one, change)]) == [Code.NONE], key
+
+
+def test_appending_to_the_default_policy_does_not_turn_deletion_on(start_cluster: Start) -> None:
+    key, everyone = "log.cleanup.policy", (configs.BROKER, "")
+    with connect(start_cluster({key: "compact"}, brokers=1), 1) as client:
+        assert client.alter_incrementally([(everyone, [(key, configs.APPEND, "compact")])]) == [Code.NONE]
+        assert client.value(everyone, key)[0] == "compact"
+
+
 @pytest.mark.parametrize(("controllers", "node"), [(0, 3), (1, 101)])
 def test_one_node_turns_topic_deletion_off(start_cluster: Start, controllers: int, node: int) -> None:
     cluster, key = start_with_topic(start_cluster, controllers, {}), "delete.topic.enable"

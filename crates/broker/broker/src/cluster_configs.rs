@@ -10,7 +10,7 @@ use ottla_config::{
     ServerConfig, TopicConfig,
 };
 use ottla_metadata::{ConfigResource, Image};
-use ottla_types::Level;
+use ottla_types::{BrokerId, Level};
 
 type Configs = BTreeMap<String, String>;
 
@@ -108,14 +108,24 @@ impl<'a> ClusterConfigs<'a> {
         entries
     }
 
-    /// Returns what a topic inherits for a [`SafetyKey`], and `None` for any other key.
-    pub fn safety_default(&self, topic_key: &str) -> Option<String> {
-        let key = SafetyKey::all().find(|key| key.topic_name() == topic_key)?;
+    /// Returns what a topic inherits for either name of a [`SafetyKey`], and `None` for any other key.
+    pub fn safety_default(&self, name: &str) -> Option<String> {
+        let key =
+            SafetyKey::all().find(|key| [key.topic_name(), key.broker_name()].contains(&name))?;
         let own = || key.own_value(self.dynamic_broker, self.cluster_default, self.server);
         Some(
             self.safer_default(key)
                 .map_or_else(own, |imposed| imposed.value),
         )
+    }
+
+    /// Returns the value that would apply instead, if the broker key `name` were set to `value` for
+    /// `broker` alone.
+    pub fn overruling(&self, broker: BrokerId, name: &str, value: &str) -> Option<String> {
+        let key = self.shared_keys().find(|key| key.broker_name() == name)?;
+        let dynamic = Configs::from([(name.to_owned(), value.to_owned())]);
+        let own = key.own_value(Some(&dynamic), self.cluster_default, self.server);
+        Some(self.imposed_on(broker, key, own)?.value)
     }
 
     /// Returns `delete.topic.enable`, which any broker or a dedicated controller can turn off.
@@ -153,23 +163,25 @@ impl<'a> ClusterConfigs<'a> {
 
     /// Returns the defaults for which another registered broker has a safer value than this one.
     fn safer_defaults(&self) -> impl Iterator<Item = Imposed> {
+        self.shared_keys().filter_map(|key| self.safer_default(key))
+    }
+
+    /// Returns the keys for which all brokers use the safest value.
+    fn shared_keys(&self) -> impl Iterator<Item = SafetyKey> {
         // A follower of release 0.2.0 would not flush for a leader whose own configs do not say so.
-        let applies = |key: &SafetyKey| {
-            self.image.level() >= Level::V2 || key.topic_name() != "flush.messages"
-        };
         SafetyKey::all()
-            .filter(applies)
-            .filter_map(|key| self.safer_default(key))
+            .filter(|key| self.image.level() >= Level::V2 || key.topic_name() != "flush.messages")
     }
 
     fn safer_default(&self, key: SafetyKey) -> Option<Imposed> {
-        let mut value = key.own_value(self.dynamic_broker, self.cluster_default, self.server);
+        let own = key.own_value(self.dynamic_broker, self.cluster_default, self.server);
+        self.imposed_on(self.server.node_id, key, own)
+    }
+
+    /// Returns what the other brokers impose on `broker`, if its own default is `value`.
+    fn imposed_on(&self, broker: BrokerId, key: SafetyKey, mut value: String) -> Option<Imposed> {
         let mut source = None;
-        for (id, file) in self
-            .image
-            .broker_files()
-            .filter(|(id, _)| *id != self.server.node_id)
-        {
+        for (id, file) in self.image.broker_files().filter(|(id, _)| *id != broker) {
             let levels = [
                 (
                     self.image.configs_of(&ConfigResource::Broker(id)),

@@ -94,7 +94,7 @@ struct DescribeArguments {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  ottla config set topic/orders retention.ms=86400000\n  \
-    ottla config set broker/1 log.retention.ms=86400000 --dry-run\n  \
+    ottla config set broker/1 max.connections=5000 --dry-run\n  \
     ottla config append topic/orders cleanup.policy=delete\n  \
     ottla config subtract topic/orders cleanup.policy=compact"
 )]

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use ottla_access::{Operation, Resource};
+use ottla_broker::ClusterConfigs;
 use ottla_config::{
     BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, Update, check_broker_config,
     check_group_config, check_subscription_config, check_topic_config, dynamic_key, level_of_key,
@@ -143,7 +144,32 @@ pub(super) fn check(
     }
     let cluster_default = image.configs_of(&ConfigResource::ClusterDefault);
     check_broker_config(key, value, scope, cluster_default, &cx.config().server)
-        .map_err(|error| Rejection::new(error_code::alter_broker(&error), error))
+        .map_err(|error| Rejection::new(error_code::alter_broker(&error), error))?;
+    check_not_overruled(cx, resource, key, value)
+}
+
+/// Rejects a new value for one broker that would have no effect, because another's is safer (P-47).
+fn check_not_overruled(
+    cx: &RequestContext,
+    resource: &ConfigResource,
+    key: &str,
+    value: &str,
+) -> Result<(), Rejection> {
+    let image = cx.image();
+    let stored = image.configs_of(resource).and_then(|all| all.get(key));
+    if let ConfigResource::Broker(broker) = *resource
+        // AlterConfigs repeats the values that it keeps.
+        && stored.is_none_or(|stored| stored != value)
+        && let Some(safer) =
+            ClusterConfigs::new(&image, &cx.config().server).overruling(broker, key, value)
+    {
+        let reason = format!(
+            "{key}: the safest value of all brokers applies, which would be \"{safer}\": set it \
+             per topic, or set it for all brokers and then delete the values of single brokers"
+        );
+        return reject(ErrorCode::InvalidRequest, reason);
+    }
+    Ok(())
 }
 
 fn check_cordoned(cx: &RequestContext, value: &str) -> Result<(), Rejection> {

@@ -120,7 +120,9 @@ fn list_base_of(
         | ConfigResource::BrokerFile(_)
         | ConfigResource::ControllerFile => {
             let key = broker_key(name).filter(|key| key.kind == Kind::List)?;
-            Some(key.default_text().unwrap_or_default().to_owned())
+            // The built-in `log.cleanup.policy` would add `delete` to the files' `compact`.
+            let enforced = ClusterConfigs::new(image, &cx.config().server).safety_default(name);
+            Some(enforced.unwrap_or_else(|| key.default_text().unwrap_or_default().to_owned()))
         }
     }
 }
