@@ -215,6 +215,10 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(
                 cluster.stop(4)
                 cluster.reconfigure(4, {"log.dirs": f"{disks.log.path}/first"})
                 cluster.restart(4)
+                # These faults can take out all replicas of a partition. An unacknowledged tail then counts as a
+                # possible loss until it is purged. Both histories are still checked for lost records.
+                if operator.json("stray list"):
+                    operator.run("stray purge --all --execute")
     assert not violated_invariants(binary, cluster.bootstrap)
     events = operator.run("cluster events --kind node --limit 1000")
     assert "broker 5 is lost" in events and "broker 6 was decommissioned" in events
