@@ -17,8 +17,10 @@ impl Level {
 
     /// The formats of Ottla 0.2.0.
     pub const V1: Level = Level(1);
-    /// The level of the next release. Until then, formats may still be added to it.
+    /// The formats of Ottla 0.3.0.
     pub const V2: Level = Level(2);
+    /// The level of the next release. Until then, formats may still be added to it.
+    pub const V3: Level = Level(3);
 }
 
 impl fmt::Display for Level {
