@@ -44,10 +44,18 @@ def _restore(cluster: OttlaProcesses, node: int) -> None:
     cluster.start_node(node)
 
 
+def _create_on_disk(cluster: OttlaProcesses, topic: str) -> None:
+    """A broker that is killed before it has created its replica cannot tell that from a lost directory."""
+    topics.create(cluster.bootstrap, topic, 1)
+    running = filter(cluster.is_running, cluster.broker_ids)
+    files = [cluster.data_dir(node) / f"{topic}-0/partition.metadata" for node in running]
+    until("the replicas' directories", LIMIT_S, lambda: all(file.exists() and file.stat().st_size for file in files))
+
+
 def test_a_restored_voter_catches_up_and_votes_again(quorum: OttlaProcesses) -> None:
     active, restored, other = _voters(quorum)
     _back_up(quorum, restored)
-    topics.create(quorum.bootstrap, "later", 1)
+    _create_on_disk(quorum, "later")
     index = _metric(quorum, active, APPLIED)
     until("replication", LIMIT_S, lambda: _metric(quorum, restored, APPLIED) >= index)
     quorum.kill(active, restored, other)
@@ -66,7 +74,7 @@ def test_a_restored_voter_and_a_lagging_one_wait_for_the_third(quorum: OttlaProc
     complete, restored, lagging = _voters(quorum)
     _back_up(quorum, restored)
     quorum.stop(lagging)
-    topics.create(quorum.bootstrap, "later", 1)
+    _create_on_disk(quorum, "later")
     quorum.kill(complete, restored)
     _restore(quorum, restored)
     quorum.start_node(lagging)
