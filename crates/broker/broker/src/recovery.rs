@@ -159,7 +159,7 @@ pub(crate) fn hand_to_shards(
         }
         if damaged {
             // Keep the checkpoint: it is the only evidence of the loss until the controller knows.
-            warn!(%topic, partition = %id.partition, "log has lost flushed records");
+            warn!(%topic, partition = %id.partition, "log may have lost flushed records");
             recovered.damaged.push(id);
         } else if recovery.checkpoint_ahead {
             ahead.push(PartitionMarks {

@@ -203,8 +203,39 @@ pub(crate) fn journal_file(id: u64, number: usize) -> String {
     format!("{JOURNAL_PREFIX}{id:016x}.{number}")
 }
 
-pub(crate) fn parse_journal_file(name: &str) -> Option<u64> {
-    parse_journal_id_and_number(name.strip_prefix(JOURNAL_PREFIX)?).map(|(id, _)| id)
+/// How many files of a journal can hold entries, and the size of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct JournalSize {
+    pub(crate) files: usize,
+    pub(crate) file_bytes: usize,
+}
+
+/// What the name of one of a journal's files says.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum JournalName {
+    /// The file with this number, which holds blocks.
+    Blocks(usize),
+    /// An empty file that records the journal's size.
+    Size(JournalSize),
+}
+
+pub(crate) fn journal_size_file(id: u64, JournalSize { files, file_bytes }: JournalSize) -> String {
+    format!("{JOURNAL_PREFIX}{id:016x}.{files}x{file_bytes}")
+}
+
+/// Returns the journal id and the rest of the name.
+pub(crate) fn parse_journal_file(name: &str) -> Option<(u64, JournalName)> {
+    let mut parts = name.strip_prefix(JOURNAL_PREFIX)?.splitn(2, 'x');
+    let (id, number) = parse_journal_id_and_number(parts.next()?)?;
+    let number = usize::try_from(number).ok()?;
+    let rest = match parts.next() {
+        None => JournalName::Blocks(number),
+        Some(file_bytes) => JournalName::Size(JournalSize {
+            files: number,
+            file_bytes: file_bytes.parse().ok()?,
+        }),
+    };
+    Some((id, rest))
 }
 
 /// Returns the name of the file that links a segment to its entries in a journal.

@@ -14,7 +14,7 @@ use ottla_types::MonotonicMs;
 use super::{Descriptors, DirtySegment, Journal, JournalFile, State};
 use crate::error::DiskError;
 use crate::files::{Access, File, write_bytes_at};
-use crate::names;
+use crate::names::{self, JournalSize};
 
 /// The journal grows while it has fewer free files than this.
 const SPARE_FILES: usize = 2;
@@ -150,11 +150,12 @@ impl Journal {
         }
         let path = dir.path.join(names::journal_file(self.id, number));
         dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
-        let next = dir.path.join(names::journal_file(self.id, number + 1));
-        dir.check_read("create", &next, dir.files.open(&next, Access::Create))?;
-        dir.sync_both(|| dir.sync_if_present(&next), || dir.sync_dir(&dir.path))?;
         let file = dir.check_read("open", &path, dir.files.open(&path, Access::Direct))?;
-        self.write_zeros(&*file, 0..size)?;
+        dir.sync_both(
+            || dir.sync_dir(&dir.path),
+            || self.write_zeros(&*file, 0..size),
+        )?;
+        self.record_growth(number)?;
         let mut state = self.state.lock();
         state.file_count += 1;
         state.stats.size_bytes += size as u64;
@@ -166,6 +167,16 @@ impl Journal {
             stale_end: 0,
         });
         Ok(true)
+    }
+
+    /// Records durably that the journal, which had `files_before` files, has one more.
+    fn record_growth(&self, files_before: usize) -> Result<(), DiskError> {
+        let (dir, file_bytes) = (&self.dir, self.config.file_bytes);
+        let name = |files| names::journal_size_file(self.id, JournalSize { files, file_bytes });
+        let path = dir.path.join(name(files_before + 1));
+        dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
+        dir.remove_file(&dir.path.join(name(files_before)))?;
+        dir.sync_both(|| dir.sync_if_present(&path), || dir.sync_dir(&dir.path))
     }
 
     fn write_zeros(&self, file: &dyn File, range: Range<usize>) -> Result<(), DiskError> {

@@ -17,7 +17,7 @@ use crate::error::DiskError;
 use crate::files::{
     Access, Entry, File, is_unreadable, read_full_at, read_zeroing_bad_pages, write_all_at,
 };
-use crate::names;
+use crate::names::{self, JournalName, JournalSize};
 
 /// Read limit for a journal file, far above the size that is written.
 const FILE_BYTES_MAX: usize = 64 << 20;
@@ -29,8 +29,19 @@ pub(super) type Previous = BTreeMap<u64, StoredJournal>;
 pub(super) struct StoredJournal {
     /// Sorted.
     entries: Vec<StoredEntry>,
-    /// Whether a file is missing or has unreadable pages.
-    is_incomplete: bool,
+    /// The size of each file that was read without an error, by its number.
+    readable: BTreeMap<usize, usize>,
+    /// One more than the highest file number.
+    file_count: usize,
+    recorded: Option<JournalSize>,
+    has_level_2_entries: bool,
+}
+
+/// A file of any journal in the log directory.
+pub(crate) struct ListedFile {
+    id: u64,
+    name: JournalName,
+    path: PathBuf,
 }
 
 /// The result of replaying the journal into one partition directory.
@@ -38,7 +49,7 @@ pub(super) struct StoredJournal {
 pub(crate) struct Replayed {
     /// The caller must remove these before it appends to the log.
     pub(crate) links: Vec<Link>,
-    /// The base offset of a segment whose journal is missing or unreadable.
+    /// The base offset of a segment whose journal is missing or incomplete.
     pub(crate) incomplete: Option<Offset>,
 }
 
@@ -64,7 +75,8 @@ impl Journal {
                 self.dir.remove_file(&dir.join(&entry.name))?;
                 continue;
             };
-            if previous.is_some() && journal.is_none_or(|journal| journal.is_incomplete) {
+            let is_complete = journal.is_some_and(|journal| journal.is_complete(self.dir.level()));
+            if previous.is_some() && !is_complete {
                 replayed.incomplete = Some(sealed.first().unwrap_or(&newest).key.base_offset);
             }
             replayed.links.push(Link {
@@ -111,15 +123,16 @@ impl Journal {
             .collect()
     }
 
-    /// Returns the journal id and the path of each journal file in the log directory.
-    pub(crate) fn list_files(&self) -> Result<Vec<(u64, PathBuf)>, DiskError> {
+    /// Lists the journal files in the log directory.
+    pub(crate) fn list_files(&self) -> Result<Vec<ListedFile>, DiskError> {
         let dir = &self.dir;
         let entries = dir.check_read("list", &dir.path, dir.files.list(&dir.path))?;
-        let parse = |name: &str| Some((names::parse_journal_file(name)?, dir.path.join(name)));
-        Ok(entries
-            .iter()
-            .filter_map(|entry| parse(&entry.name))
-            .collect())
+        let parse = |entry: &Entry| {
+            let (id, name) = names::parse_journal_file(&entry.name)?;
+            let path = dir.path.join(&entry.name);
+            Some(ListedFile { id, name, path })
+        };
+        Ok(entries.iter().filter_map(parse).collect())
     }
 
     /// Removes all journal files. No partition may have a link.
@@ -131,7 +144,7 @@ impl Journal {
         }
         files
             .iter()
-            .try_for_each(|(_, path)| self.dir.remove_file(path))
+            .try_for_each(|file| self.dir.remove_file(&file.path))
     }
 
     /// Frees the memory that replays have used.
@@ -146,22 +159,23 @@ impl Journal {
         }
         let mut previous = Previous::new();
         let files = self.list_files()?;
-        for (id, path) in files.iter().filter(|(id, _)| *id != self.id) {
-            let file = self.dir.files.open(path, Access::Read);
-            let read = file.and_then(|file| previous.entry(*id).or_default().read(*id, &*file));
-            check_partition_read("read", path, read)?;
-        }
-        for (id, journal) in &mut previous {
-            let count = files.iter().filter(|(of, _)| of == id).count();
-            let path = |number| self.dir.path.join(names::journal_file(*id, number));
-            journal.is_incomplete |= (0..count).any(|number| !files.contains(&(*id, path(number))));
-            // Release 0.2.0 does not end its journal with an empty file.
-            if !journal.is_incomplete && self.dir.level() >= Level::V2 {
-                let last = path(count - 1);
-                let size = (self.dir.files.open(&last, Access::Read)).and_then(|file| file.size());
-                journal.is_incomplete = check_partition_read("read", &last, size)? > 0;
+        for ListedFile { id, name, path } in files.into_iter().filter(|file| file.id != self.id) {
+            let journal = previous.entry(id).or_default();
+            match name {
+                JournalName::Size(size) => journal.recorded = journal.recorded.max(Some(size)),
+                JournalName::Blocks(number) => {
+                    let file = self.dir.files.open(&path, Access::Read);
+                    let read = file.and_then(|file| journal.read(id, number, &*file));
+                    check_partition_read("read", &path, read)?;
+                }
             }
+        }
+        for journal in previous.values_mut() {
             journal.entries.sort_unstable();
+            journal.has_level_2_entries = journal
+                .entries
+                .iter()
+                .any(|entry| entry.base_offset.is_some());
             tracing::info!(entries = journal.entries.len(), "replaying the journal");
         }
         Ok(Arc::clone(cached.insert(Arc::new(previous))))
@@ -169,18 +183,33 @@ impl Journal {
 }
 
 impl StoredJournal {
-    fn read(&mut self, id: u64, file: &dyn File) -> io::Result<()> {
+    fn read(&mut self, id: u64, number: usize, file: &dyn File) -> io::Result<()> {
         let size = usize::try_from(file.size()?).unwrap_or(usize::MAX);
         let mut bytes = vec![0; size.min(FILE_BYTES_MAX)];
         match read_full_at(file, &mut bytes, 0) {
             Err(error) if is_unreadable(&error) => {
-                self.is_incomplete = true;
-                read_zeroing_bad_pages(file, &mut bytes, 0)?
+                read_zeroing_bad_pages(file, &mut bytes, 0)?;
             }
-            read => read?,
-        };
+            read => {
+                read?;
+                self.readable.insert(number, size);
+            }
+        }
+        self.file_count = self.file_count.max(number.saturating_add(1));
         block::decode(id, &Bytes::from(bytes), &mut self.entries);
         Ok(())
+    }
+
+    /// Returns whether no file that can hold entries is missing, shortened or unreadable (S-23).
+    fn is_complete(&self, level: Level) -> bool {
+        let has_no_gap = self.readable.len() == self.file_count;
+        has_no_gap
+            && match self.recorded {
+                Some(size) => (0..size.files)
+                    .all(|number| self.readable.get(&number) == Some(&size.file_bytes)),
+                // Release 0.2.0 does not record the size. An incomplete copy may lack its level too.
+                None => level < Level::V2 && !self.has_level_2_entries,
+            }
     }
 
     fn entries_of(&self, link: u64) -> &[StoredEntry] {

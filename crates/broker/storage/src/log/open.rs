@@ -169,7 +169,7 @@ impl OpenLog {
         let replayed = self.journal.replay(&self.dir)?;
         self.clean &= replayed.links.is_empty();
         if let Some(segment) = replayed.incomplete {
-            tracing::error!(dir = %self.dir.display(), "the journal is missing or unreadable");
+            tracing::error!(dir = %self.dir.display(), "a journal file is missing, shortened or unreadable");
             write_damage_marker(&self.state, &self.dir, segment)?;
         }
         Ok(replayed.links)

@@ -24,9 +24,9 @@ impl Log {
     /// return or, if file descriptors ran out, after the next flush.
     ///
     /// # Errors
-    /// After [`DiskError::NoSpace`] the log is unchanged, or [detached](Log::is_detached), or its
-    /// directory is offline. After [`LogError::Corrupt`] it may have
-    /// been truncated, and [`Log::damage`] reports the corruption. An I/O error takes the log
+    /// After [`DiskError::NoSpace`] the log is unchanged or [detached](Log::is_detached). After
+    /// [`LogError::Corrupt`] it may have been truncated, and [`Log::damage`] reports the corruption.
+    /// An I/O error, or a lack of space to shorten a file, takes the log
     /// directory offline. After [`DiskError::TooManyFiles`] the log may have been truncated; see
     /// [`Log::ensure_producer_state`].
     ///

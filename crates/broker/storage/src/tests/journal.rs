@@ -337,6 +337,33 @@ fn a_missing_journal_is_reported_as_damage() {
 }
 
 #[test]
+fn s23_a_shortened_journal_file_is_reported_as_damage() {
+    for level in [Level::V1, Level::V2] {
+        for (number, length) in [(0, 0), (0, 4096), (1, 0), (2, 4096)] {
+            let rig = journaled_at(level, LogConfig::default());
+            let path = &paths_with(&rig.files, "ottla-journal")[number];
+            rig.files.corrupt(path, |bytes| bytes.truncate(length));
+            assert!(rig.power_cut(0).recovery.damaged_below_durable, "{path:?}");
+        }
+    }
+}
+
+#[test]
+fn s23_only_level_1_accepts_a_journal_without_a_recorded_size() {
+    for level in [Level::V1, Level::V2] {
+        let rig = journaled_at(level, LogConfig::default());
+        let files = rig.files.after_power_cut(0);
+        let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
+        for path in [recorded, paths_with(&files, "ottla-level")].concat() {
+            files.lose(&path);
+        }
+        let recovered = TestLog::open(files, LogConfig::default());
+        assert_eq!(recovered.contents(), rig.contents());
+        assert_eq!(recovered.recovery.damaged_below_durable, level == Level::V2);
+    }
+}
+
+#[test]
 fn s23_a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
     let rig = journaled(LogConfig::default());
     for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
