@@ -2,6 +2,7 @@
 
 Each round runs all workloads on each three-node cluster, in alternating order so that machine noise affects all.
 The inactive clusters are paused, because they would use CPU even when idle. Kafka gets extra rounds to warm up.
+Its JVMs may still be compiling after those, so the table has its best round, and the median of the other systems.
 """
 
 import argparse
@@ -64,21 +65,24 @@ def main() -> int:
     header, rows = ("workload", "measure", *page.columns(names)), list(_rows(found, names))
     console.table(header, rows)
     if arguments.page:
-        page.replace(arguments.page, "bench", f"median of {arguments.rounds} rounds", "bench", header, rows)
+        how = f"median of {arguments.rounds} rounds" + " (Kafka: the best)" * ("Kafka" in names)
+        page.replace(arguments.page, "bench", how, "bench", header, rows)
     return 0
 
 
 def _rows(found: Mapping[str, Mapping[str, list[Measured]]], names: list[str]) -> Iterator[tuple[str, ...]]:
-    def medians(runs: Mapping[str, list[Measured]], attribute: str) -> dict[str, float]:
-        return {system: median(getattr(run, attribute) for run in runs[system]) for system in runs}
+    def summary(runs: Mapping[str, list[Measured]], attribute: str) -> dict[str, float]:
+        best = max if attribute == "records_per_s" else min
+        values = {system: [getattr(run, attribute) for run in runs[system]] for system in runs}
+        return {system: (best if system == "Kafka" else median)(values[system]) for system in values}
 
     for what, runs in found.items():
         for number, (measure, attribute) in enumerate(_MEASURES.items()):
             # Consumers report no latency.
-            if any((values := medians(runs, attribute)).values()):
+            if any((values := summary(runs, attribute)).values()):
                 yield "" if number else what, measure, *page.compared(values, names)
     *_, last = found.values()
-    yield "after the last workload", "largest node, MiB", *page.compared(medians(last, "rss_mib"), names)
+    yield "after the last workload", "largest node, MiB", *page.compared(summary(last, "rss_mib"), names)
 
 
 def _workloads(patterns: str) -> list[str]:
