@@ -1,9 +1,11 @@
 """Tests the admin calls added in kafka-python 3."""
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 from kafka import TopicPartition
+from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError
 from kafka.structs import OffsetAndMetadata
 
 from harness.waiting import until
@@ -82,7 +84,7 @@ def test_group_offsets_are_altered_reset_and_deleted(servers: str) -> None:
         def altered() -> bool:  # The coordinator may not know the new topic yet.
             return {error.__name__ for error in admin.alter_group_offsets(group, wanted).values()} == {"NoError"}
 
-        until("the offsets", 10, altered)
+        until("the offsets", 10, lambda: _once_loaded(altered))
         equal(committed(), {first: 3, second: 3}, "as altered")
         admin.reset_group_offsets(group, {first: OffsetSpec.LATEST, second: OffsetSpec.EARLIEST})
         equal(committed(), {first: 5, second: 0}, "as reset")
@@ -99,6 +101,7 @@ def test_members_are_removed_and_groups_filtered(servers: str) -> None:
     with admin_client(servers) as admin:
         with consumer(servers, topic, group_id=group, group_instance_id="one") as client:
             read(client, 1)
+            until("loaded coordinators", 30, lambda: _once_loaded(admin.list_groups))
             equal(group in str(admin.list_groups(states_filter=["Stable"])), True, "in state Stable")
             equal(group in str(admin.list_groups(types_filter=["classic"])), True, "of type classic")
             equal(group in str(admin.list_groups(states_filter=["Empty"])), False, "in state Empty")
@@ -148,3 +151,11 @@ def test_partitions_are_reassigned(servers: str) -> None:
 
         until("the new replicas", 20, moved)
         equal(admin.list_partition_reassignments({topic: [0]}), {}, "ongoing reassignments")
+
+
+def _once_loaded(call: Callable[[], object]) -> object:
+    """Returns None while a new cluster creates or loads its offsets topic. The admin client does not retry that."""
+    try:
+        return call()
+    except (CoordinatorLoadInProgressError, CoordinatorNotAvailableError):
+        return None
