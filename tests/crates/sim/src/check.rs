@@ -259,7 +259,8 @@ impl World {
         }
         let incarnation = u64::from(self.nodes[node].incarnation);
         self.watch.observe(incarnation, &facts, &mut found);
-        if seen.leads && !self.losses.ended(id, seen.leader_epoch) {
+        let shows_commits = seen.leads || self.follows_damaged_leader(node, id, seen);
+        if shows_commits && !self.losses.ended(id, seen.leader_epoch) {
             let known = self.committed.batches(id).len();
             self.committed.observe(&facts, &mut found);
             for batch in &self.committed.batches(id)[known..] {
@@ -275,6 +276,21 @@ impl World {
         self.found(found);
         self.fold_groups(node, id);
         self.check_members(id);
+    }
+
+    /// Returns whether a replica is in sync with a leader that has lost files. That leader's log is not
+    /// observed, so only its followers show what it commits.
+    fn follows_damaged_leader(&self, node: usize, id: PartitionId, seen: &ReplicaState) -> bool {
+        let leader = self.leader_of(id).map(|leader| &self.nodes[leader]);
+        leader.is_some_and(|leader| leader.lost_files == Some(id) && leader.has_missing_records())
+            && self
+                .controllers
+                .image()
+                .partition(id)
+                .is_some_and(|record| {
+                    record.leader_epoch().get() == seen.leader_epoch
+                        && record.isr().contains(&self.nodes[node].id)
+                })
     }
 
     fn is_current(&self, node: usize, seen: &ReplicaState) -> bool {

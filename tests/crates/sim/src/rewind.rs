@@ -214,9 +214,11 @@ impl World {
     fn waits_by_design(&self, id: PartitionId, record: &PartitionRecord) -> bool {
         let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
         let mut complete = record.isr().iter().chain(record.elr().iter());
-        // A disk that failed before a log was created looks like one that has lost it (P-61).
-        let was_never_created =
-            self.committed.end(id) == 0 && record.replicas().iter().any(lacks_disk);
+        // A disk that failed or was replaced before a log was created looks like one that has lost it
+        // (P-61, R-26).
+        let is_disk_gone =
+            record.replicas().iter().any(lacks_disk) || !record.absent_logs().is_empty();
+        let was_never_created = self.committed.end(id) == 0 && is_disk_gone;
         // An undelete trusts no log that a power loss may have shortened meanwhile (P-39).
         let may_be_shortened = self.params.mix.loses_unflushed()
             && self.losses.undeleted_offline.get(&id) == Some(&record.leader_epoch())
