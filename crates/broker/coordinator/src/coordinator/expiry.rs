@@ -5,9 +5,11 @@
 //! expires by its timestamp and the cluster's clock (P-35), but only after a grace period, in which
 //! consumers can return from an outage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, WallClockMs, restart_grace_ms};
+use ottla_types::{
+    CLOCK_TOLERANCE_MS, MonotonicMs, PartitionIndex, TopicId, WallClockMs, restart_grace_ms,
+};
 
 use crate::{
     ClassicState, CommittedGroup, CommittedOffset, Now, OffsetsRecord,
@@ -93,7 +95,7 @@ impl Coordinator {
             self.expire_group(now, &group_id, topics);
             self.store_owner(&group_id);
         }
-        self.delete_orphaned_shares(topics);
+        self.on_topics_changed(topics);
         if !self.in_doubt.is_empty() {
             // Write a no-op tombstone (the empty group id never has metadata). Once it is
             // committed, the outcome of all earlier in-doubt commits is known.
@@ -128,7 +130,7 @@ impl Coordinator {
         let due: Vec<(String, PartitionIndex)> = offsets_of(stored)
             .filter(|(topic, partition, offset)| {
                 !group.has_pending_offset(topic, *partition)
-                    && (is_orphan(topic, offset, topics)
+                    && (is_orphan(topic, offset.topic_id, topics)
                         || policy.has_expired(now, self.activated_at, topic, offset, retention))
             })
             .map(|(topic, partition, _)| (topic.clone(), partition))
@@ -141,32 +143,59 @@ impl Coordinator {
         }
     }
 
-    /// Deletes the offsets of deleted topics in all groups. An offset with a newer commit in flight
-    /// is left to [`Coordinator::expire`], because the tombstone would delete the newer one.
+    /// Deletes the offsets of deleted topics in all groups, also those of open transactions, as Kafka
+    /// does. A tombstone deletes every offset of its topic name, so it is left to
+    /// [`Coordinator::expire`] while a new topic of that name may have one.
     pub fn on_topics_changed(&mut self, topics: &dyn Topics) {
         self.delete_orphaned_shares(topics);
-        let mut orphans: Vec<(String, Vec<(String, PartitionIndex)>)> = Vec::new();
+        let mut orphans = BTreeSet::new();
         for (group_id, stored) in self.committed.groups() {
-            if self.committed.has_open_transaction(group_id) || self.in_doubt.has_group(group_id) {
-                continue;
-            }
-            let group = self.groups.get(group_id);
-            let is_pending = |topic: &str, partition| {
-                group.is_some_and(|group| group.has_pending_offset(topic, partition))
-            };
-            let offsets: Vec<_> = offsets_of(stored)
-                .filter(|(topic, partition, offset)| {
-                    is_orphan(topic, offset, topics) && !is_pending(topic, *partition)
-                })
-                .map(|(topic, partition, _)| (topic.clone(), partition))
-                .collect();
-            if !offsets.is_empty() {
-                orphans.push((group_id.clone(), offsets));
+            for (topic, partition, offset) in offsets_of(stored) {
+                if is_orphan(topic, offset.topic_id, topics) {
+                    orphans.insert((group_id, topic, partition));
+                }
             }
         }
-        for (group_id, offsets) in orphans {
+        let mut current = BTreeSet::new();
+        for (_, record) in self.committed.open_records() {
+            if let OffsetsRecord::Offset {
+                group_id,
+                topic,
+                partition,
+                value: Some(value),
+            } = record
+            {
+                if is_orphan(topic, value.topic_id, topics) {
+                    orphans.insert((group_id, topic, *partition));
+                } else {
+                    current.insert((group_id, topic, *partition));
+                }
+            }
+        }
+        let mut due = BTreeMap::<String, Vec<_>>::new();
+        for &(group_id, topic, partition) in orphans.difference(&current) {
+            if !self.may_have_newer_offset(group_id, topic, partition, topics) {
+                due.entry(group_id.clone())
+                    .or_default()
+                    .push((topic.clone(), partition));
+            }
+        }
+        for (group_id, offsets) in due {
             self.write_tombstones(&group_id, offsets);
         }
+    }
+
+    /// Returns whether a commit that is in flight or in doubt may be for a new topic of this name.
+    fn may_have_newer_offset(
+        &self,
+        group_id: &str,
+        topic: &str,
+        partition: PartitionIndex,
+        topics: &dyn Topics,
+    ) -> bool {
+        let group = self.groups.get(group_id);
+        let is_in_flight = group.is_some_and(|group| group.has_pending_offset(topic, partition));
+        topics.topic_id(topic).is_some() && (is_in_flight || self.in_doubt.has_group(group_id))
     }
 
     fn write_tombstones(&mut self, group_id: &str, offsets: Vec<(String, PartitionIndex)>) {
@@ -189,8 +218,8 @@ fn offsets_of(
 }
 
 /// Returns whether the offset's topic was deleted, even if a new topic has the same name.
-fn is_orphan(topic: &str, offset: &CommittedOffset, topics: &dyn Topics) -> bool {
-    match offset.topic_id {
+fn is_orphan(topic: &str, topic_id: Option<TopicId>, topics: &dyn Topics) -> bool {
+    match topic_id {
         Some(stored) => topics.is_deleted(topic, stored),
         None => topics.topic_id(topic).is_none(),
     }

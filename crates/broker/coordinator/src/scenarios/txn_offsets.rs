@@ -45,6 +45,35 @@ fn is_unstable(world: &World) -> bool {
 }
 
 #[test]
+fn a_deleted_topic_loses_its_offsets_beside_an_open_transaction() {
+    let mut world = World::new();
+    world.commit(&commit_request(None, "u", 5));
+    stage(&mut world, 1, 10);
+    world.topics.create("u");
+    world.coordinator.on_topics_changed(&world.topics);
+    world.settle();
+    end(&mut world, 1, true);
+    let stored = world.coordinator.committed().group(GROUP).unwrap();
+    assert_eq!(Vec::from_iter(stored.offsets.keys()), ["t"]);
+}
+
+#[test]
+fn a_deleted_topic_loses_its_pending_offsets_unless_its_successor_has_one() {
+    for newer in [None, Some(20)] {
+        let mut world = World::new();
+        stage(&mut world, 1, 10);
+        world.topics.create("t");
+        newer.inspect(|offset| stage(&mut world, 2, *offset));
+        world.coordinator.on_topics_changed(&world.topics);
+        world.settle();
+        assert_eq!(is_unstable(&world), newer.is_some());
+        end(&mut world, 1, true);
+        end(&mut world, 2, true);
+        assert_eq!(world.offset("t"), newer);
+    }
+}
+
+#[test]
 fn a_later_plain_commit_wins_over_a_pending_offset() {
     let mut world = World::new();
     stage(&mut world, 1, 10);
