@@ -87,6 +87,31 @@ def test_a_record_that_is_deleted_while_it_waits_leaves_its_origin(brokers: Brok
     until("archived records", LIMIT_S, lambda: queue.progress() == (3, 0))
 
 
+def test_a_record_that_is_compacted_while_it_is_held_leaves_its_origin(brokers: Brokers) -> None:
+    partition = Partition(brokers, COMPACT)
+    dead = queues.dead_letter_topic(brokers)
+    member = Member(Queue(partition, 3, configs={DEAD_LETTERS: dead.topic, COPY_RECORD: "true"}))
+    member.take()
+    partition.append("k0=new", "k2=new")
+    partition.compact_until("compaction", lambda: len(partition.read()) == 3)
+    assert not member.acknowledge((0, 2, REJECT))
+    until("the dead letters", LIMIT_S, lambda: dead.offset() == 3)
+    letters = [record for found in dead.stored_batches() for record in found]
+    assert [(it.headers[2][1], it.value) for it in letters] == [(b"0", None), (b"1", b"k1=v"), (b"2", None)]
+
+
+def test_an_old_gap_in_a_compacted_batch_gives_few_dead_letters(brokers: Brokers) -> None:
+    partition = Partition(brokers, COMPACT)
+    dead = queues.dead_letter_topic(brokers)
+    partition.append("first=v", *["same=v"] * 99)
+    partition.compact_until("compaction", lambda: len(partition.read()) == 2)
+    member = Member(queue := Queue(partition, configs={DEAD_LETTERS: dead.topic}))
+    member.take()
+    assert not member.acknowledge((0, 99, REJECT))
+    until("archived records", LIMIT_S, lambda: queue.progress()[0] >= 100)
+    assert dead.offset() == 2 + 16
+
+
 def test_a_rejected_dead_letter_is_not_copied_to_its_own_topic(brokers: Brokers) -> None:
     dead = queues.dead_letter_topic(brokers)
     member = Member(queue := Queue(dead, 1, configs={DEAD_LETTERS: dead.topic}))

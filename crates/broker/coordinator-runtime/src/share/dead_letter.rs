@@ -28,6 +28,9 @@ const RECORD_BYTES_MAX: usize = 8 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// Every dead letter repeats the group id, which may be far larger than the record.
 const GROUP_CHARACTERS_MAX: usize = 255;
+/// The most dead letters for one gap within a compacted batch. Consumers acquire such a gap with its
+/// batch however old it is, so a few stored bytes could otherwise cause any number of dead letters.
+const GAP_LETTERS_MAX: usize = 16;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Copies a group's dead letters, forever.
@@ -217,8 +220,10 @@ impl Copies {
 impl Source {
     fn read(&self) -> Option<Copies> {
         let first = self.letters.first()?.offsets.start;
+        let mut builder = BatchBuilder::new(self.timestamp);
         if first < self.offsets.start {
-            return self.deleted();
+            let end = self.push_origins(&mut builder, first..self.offsets.start)?;
+            return Some(Copies::new(builder, end));
         }
         let bytes = match &self.records {
             FetchedRecords::Empty => Bytes::new(),
@@ -226,16 +231,18 @@ impl Source {
             FetchedRecords::File(slice) => slice.read().ok()?,
         };
         let mut end = self.offsets.end;
-        let mut builder = BatchBuilder::new(self.timestamp);
-        'batches: for batch in batches(&bytes) {
+        // The dead letters below this offset are in the batch.
+        let mut next = first;
+        for batch in batches(&bytes) {
             let (header, batch) = batch.ok()?;
+            next = next.max(self.push_origins(&mut builder, next..header.first_offset())?);
+            if next < header.first_offset() {
+                end = next;
+                break;
+            }
             end = header.next_offset();
-            let overlaps = |letters: &DeadLetters| letters.offsets.start < header.next_offset();
-            if header.attributes.is_control()
-                || !self
-                    .letters_from(header.first_offset())
-                    .is_some_and(overlaps)
-            {
+            if header.attributes.is_control() || self.letters_in(next..end).next().is_none() {
+                next = next.max(end);
                 continue;
             }
             let codec = header.attributes.codec().ok()?;
@@ -253,37 +260,61 @@ impl Source {
                 else {
                     continue;
                 };
+                self.push_gap(&mut builder, next..offset)?;
                 if builder.record_count() > 0
                     && builder.size_bytes() + size_bytes(&record) > BATCH_BYTES
                 {
-                    end = offset;
-                    break 'batches;
+                    return Some(Copies::new(builder, offset));
                 }
                 self.push(&mut builder, record, letters).then_some(())?;
+                next = offset.next();
             }
+            self.push_gap(&mut builder, next..end)?;
+            next = end;
         }
+        let end = self.push_origins(&mut builder, next..end)?;
         // A new leader's high watermark can still be below the first dead letter.
         (end > first).then(|| Copies::new(builder, end))
     }
 
-    /// Returns the origins of the first records that were deleted while they waited.
-    fn deleted(&self) -> Option<Copies> {
-        let letters = self.letters.first()?;
-        let (mut builder, mut end) = (BatchBuilder::new(self.timestamp), letters.offsets.start);
-        while end < letters.offsets.end.min(self.offsets.start)
-            && builder.size_bytes() < BATCH_BYTES
-        {
-            let record = Record {
-                offset: end.get(),
-                timestamp: self.timestamp,
-                key: None,
-                value: None,
-                headers: Vec::new(),
-            };
-            self.push(&mut builder, record, letters).then_some(())?;
-            end = end.next();
+    /// Adds the dead letters in `offsets`, whose records were deleted or compacted while they were
+    /// held, with their origin alone. Returns the offset up to which they fit into the batch.
+    fn push_origins(&self, builder: &mut BatchBuilder, offsets: Range<Offset>) -> Option<Offset> {
+        for offset in self.letters_in(offsets.clone()) {
+            if builder.size_bytes() >= BATCH_BYTES {
+                return Some(offset);
+            }
+            self.push_origin(builder, offset)?;
         }
-        Some(Copies::new(builder, end))
+        Some(offsets.end)
+    }
+
+    /// Adds the origins of the first dead letters in a gap within a stored batch.
+    fn push_gap(&self, builder: &mut BatchBuilder, gap: Range<Offset>) -> Option<()> {
+        self.letters_in(gap)
+            .take(GAP_LETTERS_MAX)
+            .try_for_each(|offset| self.push_origin(builder, offset))
+    }
+
+    fn push_origin(&self, builder: &mut BatchBuilder, offset: Offset) -> Option<()> {
+        let record = Record {
+            offset: offset.get(),
+            timestamp: self.timestamp,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        };
+        self.push(builder, record, self.letters_from(offset)?)
+            .then_some(())
+    }
+
+    /// Iterates over the offsets of the dead letters in a range.
+    fn letters_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = Offset> {
+        let first_from = |from: Offset| Some(from.max(self.letters_from(from)?.offsets.start));
+        std::iter::successors(first_from(offsets.start), move |offset| {
+            first_from(offset.next())
+        })
+        .take_while(move |offset| *offset < offsets.end)
     }
 
     /// Returns the first dead letters that end after `offset`.
