@@ -57,6 +57,7 @@ pub(crate) struct Partition<S: StateMachine> {
     reading_checkpoint: bool,
     /// The earliest time for the next log read, after a failed one.
     read_after: MonotonicMs,
+    failed_reads: ottla_tasks::RepeatedFailure,
     /// The earliest time at which a timer starts another leadership confirmation.
     confirm_after: MonotonicMs,
     /// Whether the partition had an input in this step and so may have effects to perform.
@@ -73,6 +74,7 @@ impl<S: StateMachine> Partition<S> {
             responses: Responses::new(),
             reading_checkpoint: false,
             read_after: MonotonicMs(0),
+            failed_reads: ottla_tasks::RepeatedFailure::default(),
             confirm_after: MonotonicMs(0),
             dirty: false,
         }
@@ -347,7 +349,11 @@ impl<S: StateMachine> Partition<S> {
             }
             ReadOutcome::Diverged => self.reload(env, "the log diverged from the applied records"),
             ReadOutcome::Failed(error) => {
-                debug!(%partition, %error, "read of internal topic failed");
+                if self.failed_reads.on_failure(env.now.monotonic.0) {
+                    warn!(%partition, %error, "reads of an internal topic keep failing");
+                } else {
+                    debug!(%partition, %error, "read of internal topic failed");
+                }
                 self.read_after = retry_at;
             }
             ReadOutcome::Damaged(error) => {

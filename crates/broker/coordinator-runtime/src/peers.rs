@@ -43,6 +43,7 @@ pub struct PeerStreams {
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     streams: Mutex<HashMap<BrokerId, Stream>>,
+    failures: Arc<Mutex<ottla_tasks::RepeatedFailure>>,
 }
 
 impl PeerStreams {
@@ -53,6 +54,7 @@ impl PeerStreams {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             streams: Mutex::default(),
+            failures: Arc::default(),
         }
     }
 
@@ -138,6 +140,8 @@ impl PeerStreams {
             waiters: Arc::clone(&waiters),
             last_id: 0,
         };
+        let failures = Arc::clone(&self.failures);
+        let clock = self.broker.clock().clone();
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             let ended = stop
@@ -145,7 +149,11 @@ impl PeerStreams {
                 .await;
             waiters.lock().take();
             if let Some(Err(error)) = ended {
-                debug!(address, %error, "call stream failed");
+                if failures.lock().on_failure(clock.now().0) {
+                    tracing::warn!(address, %error, "calls to other brokers keep failing");
+                } else {
+                    debug!(address, %error, "call stream failed");
+                }
             }
         });
         stream

@@ -7,6 +7,7 @@
 //! No task fails in silence: the process aborts, or the task is restarted and that is counted.
 
 mod backoff;
+mod failures;
 mod group;
 mod panics;
 mod supervisor;
@@ -14,6 +15,7 @@ mod task;
 mod timeout;
 
 pub use backoff::Backoff;
+pub use failures::RepeatedFailure;
 pub use group::TaskGroup;
 pub use panics::{catch_panic, catch_panics_on_this_thread, panics_are_caught};
 pub use supervisor::{Supervisor, TaskStatus};
