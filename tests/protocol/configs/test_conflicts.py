@@ -149,6 +149,19 @@ def test_a_value_for_one_broker_is_refused_if_it_would_be_overruled(start_cluste
             assert client.alter_incrementally([(one, change)]) == [Code.NONE], key
 
 
+def test_other_changes_without_effect_are_refused(start_cluster: Start) -> None:
+    with connect(start_cluster(brokers=1), 1) as client:
+        for broker, key, value, expected in [
+            ("1", UNCLEAN, "true", Code.INVALID_REQUEST),
+            ("1", UNCLEAN, "false", Code.NONE),
+            ("1", "log.retention.ms", "-1", Code.NONE),
+            ("", "log.retention.ms", "1000", Code.INVALID_REQUEST),
+            ("", "log.retention.ms", "-1", Code.NONE),
+        ]:
+            change = ((configs.BROKER, broker), [(key, configs.SET, value)])
+            assert client.alter_incrementally([change]) == [expected], change
+
+
 def test_appending_to_the_default_policy_does_not_turn_deletion_on(start_cluster: Start) -> None:
     key, everyone = "log.cleanup.policy", (configs.BROKER, "")
     with connect(start_cluster({key: "compact"}, brokers=1), 1) as client:

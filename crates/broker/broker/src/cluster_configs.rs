@@ -128,6 +128,19 @@ impl<'a> ClusterConfigs<'a> {
         Some(self.imposed_on(broker, key, own)?.value)
     }
 
+    /// Returns a broker whose own dynamic value would apply everywhere, if the broker key `name` were
+    /// set to `value` for all brokers.
+    pub fn broker_overruling_default(&self, name: &str, value: &str) -> Option<BrokerId> {
+        let key = self.shared_keys().find(|key| key.broker_name() == name)?;
+        let default = Configs::from([(name.to_owned(), value.to_owned())]);
+        let wanted = key.own_value(None, Some(&default), self.server);
+        self.image.broker_files().map(|(id, _)| id).find(|id| {
+            let dynamic = self.image.configs_of(&ConfigResource::Broker(*id));
+            let theirs = key.own_value(dynamic, Some(&default), self.server);
+            key.safer_than(&wanted, &theirs).is_some()
+        })
+    }
+
     /// Returns `delete.topic.enable`, which any broker or a dedicated controller can turn off.
     pub fn allows_topic_deletion(&self) -> bool {
         let others = self

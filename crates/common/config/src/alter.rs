@@ -119,10 +119,10 @@ pub fn check_broker_config(
         UNCLEAN_ELECTION if scope == BrokerScope::One => {
             let effective = server.layers(None, cluster_default).value(name);
             let is_on = |value: &str| parse_bool(value.trim()) == Some(true);
-            if is_on(value) || !effective.is_some_and(|value| is_on(&value)) {
+            if is_on(value) == effective.is_some_and(|value| is_on(&value)) {
                 return Ok(());
             }
-            reject("cannot be turned off per broker: set it for all brokers or per topic")
+            reject("cannot be changed per broker: set it for all brokers or per topic")
         }
         _ if server.update_of(name) != Update::Restart => Ok(()),
         _ if key.dynamic == Dynamic::ReadOnly => reject(READ_ONLY),

@@ -148,7 +148,7 @@ pub(super) fn check(
     check_not_overruled(cx, resource, key, value)
 }
 
-/// Rejects a new value for one broker that would have no effect, because another's is safer (P-47).
+/// Rejects a new value that would have no effect, because that of some broker is safer (P-47).
 fn check_not_overruled(
     cx: &RequestContext,
     resource: &ConfigResource,
@@ -157,15 +157,26 @@ fn check_not_overruled(
 ) -> Result<(), Rejection> {
     let image = cx.image();
     let stored = image.configs_of(resource).and_then(|all| all.get(key));
+    // AlterConfigs repeats the values that it keeps.
+    if stored.is_some_and(|stored| stored == value) {
+        return Ok(());
+    }
+    let configs = ClusterConfigs::new(&image, &cx.config().server);
+    if *resource == ConfigResource::ClusterDefault
+        && let Some(broker) = configs.broker_overruling_default(key, value)
+    {
+        let reason = format!(
+            "{key}: the safest value of all brokers applies, which would be that of broker {broker}: \
+             make that the value for all brokers, delete it from broker {broker}, and try again"
+        );
+        return reject(ErrorCode::InvalidRequest, reason);
+    }
     if let ConfigResource::Broker(broker) = *resource
-        // AlterConfigs repeats the values that it keeps.
-        && stored.is_none_or(|stored| stored != value)
-        && let Some(safer) =
-            ClusterConfigs::new(&image, &cx.config().server).overruling(broker, key, value)
+        && let Some(safer) = configs.overruling(broker, key, value)
     {
         let reason = format!(
             "{key}: the safest value of all brokers applies, which would be \"{safer}\": set it \
-             per topic, or set it for all brokers and then delete the values of single brokers"
+             per topic, or for all brokers"
         );
         return reject(ErrorCode::InvalidRequest, reason);
     }
