@@ -103,6 +103,16 @@ async fn delete(
         ),
     )
     .about(Subject::Topic(name.clone()));
+    // As in Kafka, the request's timeout is for the followers, and not for the leader's own disk.
+    let has_followers = cx
+        .image()
+        .partition(id)
+        .is_some_and(|record| record.replicas().len() > 1);
+    let deadline = if has_followers {
+        deadline
+    } else {
+        deadline.max(cx.default_deadline())
+    };
     let deletion = cx.broker().delete_records(id, before, deadline);
     // The start of an uploaded log is in the metadata.
     let deleted = match cx.broker().led_log(id).and_then(|log| log.remote) {
