@@ -8,6 +8,8 @@
 //! * One wrong clock never makes data expire early on any node: expiry follows the lower median, and
 //!   a lone node has no median while another broker holds a replica.
 //! * Forward jumps of running nodes expire nothing, even if all of them jump (P-22).
+//! * A period that protects data never starts before the time for timestamps. A restart takes a
+//!   forward jump for true, and would otherwise end the period early.
 //! * A late message can only make the medians too early.
 
 use std::collections::BTreeMap;
@@ -120,10 +122,12 @@ impl NodeClock {
     pub fn time(&self, now: MonotonicMs, wall: WallClockMs) -> ClusterTime {
         let steady = self.reading(now, wall).steady;
         let Some(received) = self.received else {
-            let (earliest, latest) = (WallClockMs(0), steady);
             return ClusterTime {
                 timestamp: wall,
-                bounds: TimeBounds { earliest, latest },
+                bounds: TimeBounds {
+                    earliest: WallClockMs(0),
+                    latest: wall,
+                },
                 skew_ms: 0,
             };
         };
@@ -137,23 +141,20 @@ impl NodeClock {
         let is_behind = estimate.0.saturating_sub(wall.0) > CLOCK_TOLERANCE_MS.cast_signed();
         let skews = [received.low, received.high]
             .map(|median| wall.0.saturating_sub(median.wall.at(now).0));
+        let timestamp = if is_behind || overrules(estimate, wall) {
+            estimate
+        } else {
+            wall
+        };
         ClusterTime {
-            timestamp: if is_behind || overrules(estimate, wall) {
-                estimate
-            } else {
-                wall
-            },
+            timestamp,
             bounds: TimeBounds {
                 earliest: if overrules(low, steady) {
                     low
                 } else {
                     low.min(steady)
                 },
-                latest: if overrules(high, steady) {
-                    high
-                } else {
-                    high.max(steady)
-                },
+                latest: high.max(timestamp),
             },
             skew_ms: std::cmp::max_by_key(skews[0], skews[1], |skew| skew.unsigned_abs()),
         }

@@ -131,6 +131,15 @@ fn p22_forward_jumps_expire_nothing_even_if_every_node_jumps() {
 }
 
 #[test]
+fn a_period_that_starts_after_a_sleep_is_not_cut_short_by_a_restart() {
+    let mut cluster = Cluster::start(&[Some(-2)]);
+    cluster.jump(0, 0);
+    let (_, clock) = cluster.nodes[0].unwrap();
+    let true_time = wall(cluster.now, 0);
+    assert_eq!(clock.time(cluster.now, true_time).bounds.latest, true_time);
+}
+
+#[test]
 fn p22_a_wrong_node_does_not_confirm_a_jump_while_a_third_is_down() {
     let mut cluster = Cluster::start(&[Some(30), Some(0), None]);
     cluster.jump(1, 30);
