@@ -446,7 +446,9 @@ fn database_options() -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0); // Never reuse WAL files.
-    options.set_max_total_wal_size(32 << 20);
+    // RocksDB preallocates both sizes, and the store may share a small volume with the logs.
+    options.set_max_total_wal_size(4 << 20);
+    options.set_manifest_preallocation_size(256 << 10);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
     options.set_keep_log_file_num(2);
