@@ -412,11 +412,7 @@ impl ActiveSegment {
             let _ = self.state.remove_file(&self.path(names::TIME_INDEX));
             return Arc::clone(&self.segment);
         }
-        let files = IndexFiles::new(
-            Arc::clone(&self.state.files),
-            self.dir.clone(),
-            self.base_offset(),
-        );
+        let files = IndexFiles::new(&*self.state.files, &self.dir, self.base_offset(), "");
         let (file, indexes) = (Arc::clone(&self.segment.file), Indexes::in_files(files));
         Arc::new(Segment::new(self.base_offset(), file, indexes, self.end))
     }

@@ -274,6 +274,8 @@ impl CleanPass {
         self.cursor = segment.base_offset.max(self.target.log_start_offset);
         self.filter.transactions.rewind_segment();
         let CleanTarget { shared, config, .. } = &self.target;
+        // An earlier pass may have failed halfway, and its files have the same temporary names.
+        self.target.derived.swap.complete(&shared.state)?;
         let create = || Replacement::create(shared, segment, config.index_interval_bytes);
         self.replacement = Some(self.if_current(create)?);
         Ok(())
@@ -320,6 +322,10 @@ impl CleanPass {
     }
 
     fn finish(&self) -> Result<CleanStep, CleanError> {
+        self.target
+            .derived
+            .swap
+            .complete(&self.target.shared.state)?;
         let end = self.filter.dirty.end;
         self.update_checkpoint(|checkpoint| {
             if checkpoint.marks.clean <= end {

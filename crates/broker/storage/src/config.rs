@@ -124,6 +124,19 @@ impl JournalConfig {
         }
     }
 
+    /// Limits the journal to 1/32 of a volume. A small one gets smaller files, so that it has eight.
+    #[must_use]
+    pub fn fitted_to(self, volume_bytes: u64) -> JournalConfig {
+        let bytes_max = usize::try_from(volume_bytes / 32).unwrap_or(usize::MAX);
+        let file_bytes = (bytes_max / 8).max(2 * self.entry_bytes_max);
+        let file_bytes = self.file_bytes.min(1 << file_bytes.ilog2());
+        JournalConfig {
+            file_bytes,
+            files_max: self.files_max.min(bytes_max / file_bytes),
+            ..self
+        }
+    }
+
     /// Returns whether a flush of `bytes` may use the journal. A log that must erase records sooner
     /// than the journal does may not.
     pub(crate) fn accepts(&self, log: &LogConfig, bytes: usize) -> bool {

@@ -15,6 +15,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use ottla_types::Offset;
 
+use crate::cleaner_swap::PendingSwap;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
 use crate::names;
@@ -53,6 +54,7 @@ pub(crate) struct DerivedFiles {
     dir: PathBuf,
     state: Arc<DirState>,
     written: Mutex<Written>,
+    pub(crate) swap: PendingSwap,
 }
 
 impl DerivedFiles {
@@ -66,6 +68,7 @@ impl DerivedFiles {
                 log_deleted: false,
                 txn_indexes: TxnIndexFiles::default(),
             }),
+            swap: PendingSwap::default(),
         }
     }
 
@@ -73,6 +76,7 @@ impl DerivedFiles {
     /// because a new log may reuse the path.
     pub(crate) fn retire(&self) {
         self.written.lock().log_deleted = true;
+        self.swap.abandon();
     }
 
     /// Like [`DerivedFiles::retire`] if `rename` succeeds, with no write in between.

@@ -397,6 +397,28 @@ impl DirState {
         }
     }
 
+    /// Adds `.deleted` to the name of a file that may be missing. Reads in progress continue, and
+    /// startup removes any such files.
+    pub(crate) fn mark_deleted(&self, path: &Path) -> Result<(), DiskError> {
+        let mut deleted = path.as_os_str().to_owned();
+        deleted.push(names::DELETED);
+        match self.files.rename(path, Path::new(&deleted)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            // Even a rename can fail on a full disk, so delete the file immediately to free
+            // space (P-23). Readers either have it open or retry.
+            Err(error) if is_no_space(&error) => self.remove_file(path),
+            result => self.check_write("rename", path, result),
+        }
+    }
+
+    /// Creates an empty `.damaged` marker in a partition directory. It must be durable before the
+    /// recovery floor is lowered, or recovery after a crash could discard valid segments as a torn write.
+    pub(crate) fn write_damage_marker(&self, dir: &Path, segment: Offset) -> Result<(), DiskError> {
+        let path = dir.join(names::quarantine_file(segment, 0, names::DAMAGED));
+        self.check_read("create", &path, self.files.open(&path, Access::Create))?;
+        self.sync_dir(dir)
+    }
+
     /// Registers an open log and returns the shared offsets that it must keep up to date.
     pub(crate) fn register(
         &self,

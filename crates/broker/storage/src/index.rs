@@ -6,7 +6,7 @@
 //! memory.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -168,9 +168,15 @@ impl OpenIndex {
 
 impl IndexFiles {
     /// Creates lazy handles to the segment's current index files. The handles follow later renames.
-    pub(crate) fn new(files: Arc<dyn Files>, dir: PathBuf, base_offset: Offset) -> IndexFiles {
+    /// `ending` follows the usual names, and is empty unless the files are temporary.
+    pub(crate) fn new(
+        files: &dyn Files,
+        dir: &Path,
+        base_offset: Offset,
+        ending: &str,
+    ) -> IndexFiles {
         let [offsets, times] = [names::OFFSET_INDEX, names::TIME_INDEX].map(|suffix| {
-            let path = dir.join(names::segment_file(base_offset, suffix));
+            let path = dir.join(names::segment_file(base_offset, suffix) + ending);
             LazyIndex {
                 file: files.open_lazily(&path).ok(),
                 open: OnceLock::new(),
@@ -420,7 +426,7 @@ mod tests {
 
     #[test]
     fn failed_index_open_is_retried() {
-        let (files, dir) = (MemFiles::new(), PathBuf::from("/data"));
+        let (files, dir) = (MemFiles::new(), std::path::PathBuf::from("/data"));
         files.create_dir(&dir).unwrap();
         let path = dir.join(names::segment_file(Offset::ZERO, names::OFFSET_INDEX));
         let entry = OffsetEntry {
@@ -430,7 +436,7 @@ mod tests {
         let file = files.open(&path, Access::Create).unwrap();
         write_bytes_at(&*file, &entry.encode(), 0).unwrap();
         let cached = CachedFiles::new(Arc::new(files.clone()), 1);
-        let index = IndexFiles::new(Arc::new(cached), dir, Offset::ZERO);
+        let index = IndexFiles::new(&cached, &dir, Offset::ZERO, "");
         let indexes = Indexes::in_files(index);
         files.set_faults(Faults {
             fail_opens: true,

@@ -29,6 +29,7 @@ mod active;
 mod checkpoint;
 mod cleaner;
 mod cleaner_marks;
+mod cleaner_swap;
 mod config;
 mod derived;
 mod dir_state;
@@ -78,4 +79,4 @@ pub use log_dir::{
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};
-pub use reader::{Damage, LogReader, LogScrub, LogSlice};
+pub use reader::{BATCH_BYTES_MAX, Damage, LogReader, LogScrub, LogSlice};

@@ -70,7 +70,6 @@ mod view;
 
 pub use append::Appended;
 pub use commit::{Commit, CommitDone};
-pub(crate) use damage::write_damage_marker;
 pub use flush::{FlushDone, FlushJob};
 pub use open::Recovery;
 pub(crate) use open_inputs::{Marks, OpenLog};

@@ -23,10 +23,12 @@ use crate::meta::{self, MetaProperties};
 
 mod checkpoints;
 mod copy;
+mod high_watermarks;
 mod identity;
 mod journaling;
 mod level;
 mod moves;
+mod new_logs;
 mod owner;
 mod page_logs;
 mod parked;
@@ -91,6 +93,8 @@ pub struct LogDir {
     meta: Mutex<MetaProperties>,
     checkpoints: Mutex<Checkpoints>,
     checkpoints_on_disk: Mutex<checkpoints::OnDisk>,
+    high_watermarks: high_watermarks::RecentHighWatermarks,
+    new_logs: new_logs::NewLogs,
     reservations: NameReservations,
     parking: parked::Parking,
     /// See [`LogDir::ensure_not_swapped`]. Searched for at most once.
@@ -162,6 +166,8 @@ impl LogDir {
                 JournalConfig::with_size(0),
             )),
             journal_is_replayed: AtomicBool::new(false),
+            high_watermarks: high_watermarks::RecentHighWatermarks::read(&state)?,
+            new_logs: new_logs::NewLogs::read(&state)?,
             state,
             clean: marker.is_some(),
             same_boot: marker.is_some() || !boot_id_changed,
@@ -184,6 +190,14 @@ impl LogDir {
     /// The disk is full, or has failed, which takes the directory offline (P-25).
     pub fn probe(&self) -> Result<(), crate::DiskError> {
         self.probe.run(&self.state)
+    }
+
+    /// Creates as many files as a new log needs, and removes them again.
+    ///
+    /// # Errors
+    /// `NoSpace` without inodes, and `TooManyFiles` without descriptors.
+    pub fn probe_file_creation(&self) -> Result<(), crate::DiskError> {
+        self.probe.create_files(&self.state)
     }
 
     pub fn path(&self) -> &Path {
@@ -209,6 +223,14 @@ impl LogDir {
     /// Returns how often readers have found damage, so that owners need not poll every log for it.
     pub fn damage_reports(&self) -> u64 {
         self.state.damage_reports.load(Ordering::SeqCst)
+    }
+
+    /// Returns the size of the directory's file system, or `u64::MAX` if that reports none.
+    pub fn volume_bytes(&self) -> u64 {
+        match self.state.files.space(self.path()) {
+            Ok(space) if space.total_bytes > 0 => space.total_bytes,
+            Ok(_) | Err(_) => u64::MAX,
+        }
     }
 
     /// Returns the free and total space of the directory's file system.

@@ -38,6 +38,10 @@ mod timestamps;
 pub use damage::Damage;
 pub use scrub::LogScrub;
 
+/// The largest batch that a log may be given. A timestamp lookup loads a whole batch, and takes a
+/// larger one for damage.
+pub const BATCH_BYTES_MAX: usize = 256 << 20;
+
 use damage::CorruptBatch;
 
 /// Maximum number of attempts for a read that is invalidated by concurrent truncation.

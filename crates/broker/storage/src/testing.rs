@@ -1,7 +1,8 @@
 //! An in-memory file system that simulates full disks, I/O errors and power loss.
 //!
-//! On power loss, each unsynced page is independently kept or lost, and a prefix of the unsynced
-//! directory changes survives. All choices are derived from a seed.
+//! It promises no more than POSIX (ADR 62). On power loss, each unsynced page and each unsynced
+//! directory change is kept or lost on its own. Only changes to the same name keep their order, and
+//! a rename is atomic. All choices are derived from a seed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,10 @@ pub struct Faults {
     pub fail_reads: Option<FailedReads>,
     /// Every rename fails with `ENOSPC`.
     pub fail_renames: bool,
-    /// Every change of a file's size fails with `ENOSPC`, as on a full copy-on-write file system.
+    /// Without space left, renames, removals, truncations and overwrites fail with `ENOSPC` too, as
+    /// they can on a copy-on-write file system.
+    pub copy_on_write: bool,
+    /// Every change of a file's size fails with `ENOSPC`.
     pub fail_truncations: bool,
     /// Opening a file or syncing a directory fails with `EMFILE`.
     pub fail_opens: bool,
@@ -56,6 +60,11 @@ pub struct FailedReads {
 }
 
 impl Faults {
+    /// Returns whether even the changes that free space, or need none in place, fail.
+    fn refuses_all_changes(&self) -> bool {
+        self.copy_on_write && self.space_left == Some(0)
+    }
+
     fn of_read(&self, path: &Path) -> io::Result<()> {
         match &self.fail_reads {
             Some(failed) if path.starts_with(&failed.path) => {
@@ -135,11 +144,7 @@ impl MemFiles {
     pub fn after_power_cut(&self, seed: u64) -> MemFiles {
         let mut seeded = Seeded(seed);
         let inner = self.inner.lock();
-        let mut names = inner.durable.clone();
-        let kept = seeded.below(inner.pending.len() + 1);
-        for change in inner.pending.iter().take(kept) {
-            change.apply(&mut names);
-        }
+        let mut names = inner.names_after_power_cut(&mut seeded);
         for node in names.values_mut() {
             if let Node::File(bytes) = node {
                 let survived = survive(&bytes.lock(), &mut seeded);

@@ -14,6 +14,7 @@ mod forgotten;
 mod journal;
 mod kafka;
 mod model;
+mod power_loss;
 mod preallocate;
 mod read;
 mod recovery;

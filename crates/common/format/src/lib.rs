@@ -21,7 +21,7 @@ pub const LEVEL_FILE: &str = "ottla-level";
 
 /// The highest level of the formats below. This binary cannot read a file above it, whatever levels
 /// it claims.
-pub const FORMAT_LEVEL_MAX: Level = Level::V2;
+pub const FORMAT_LEVEL_MAX: Level = Level::V3;
 
 pub const BOOT: Format = Format::new(b"BOOT", Level::V1);
 pub const BUCKET_INDEX: Format = Format::new(b"BIDX", Level::V2);
@@ -38,6 +38,7 @@ pub const MEMBERS: Format = Format::new(b"MBRS", Level::V1);
 pub const PAGE_LOGS: Format = Format::new(b"PAGE", Level::V1);
 pub const PRODUCERS: Format = Format::new(b"PROD", Level::V1);
 pub const READDED: Format = Format::new(b"READ", Level::V1);
+pub const RECENT_HIGH_WATERMARKS: Format = Format::new(b"HWMS", Level::V3);
 pub const RECOVERY_FLOOR: Format = Format::new(b"FLOR", Level::V1);
 pub const REGISTRATION: Format = Format::new(b"REGN", Level::V1);
 pub const STORE_SEQUENCE: Format = Format::new(b"SEQN", Level::V1);

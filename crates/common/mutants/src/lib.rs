@@ -132,6 +132,10 @@ pub enum Mutant {
     CommitsCountOutOfOrder,
     /// MU-62: a replay does not create the segment of a roll that a power loss has undone.
     RolledSegmentNotReplayed,
+    /// MU-63: a roll records its new segment as durable before the directory is synced.
+    DirectoryChangesAssumedInOrder,
+    /// MU-64: followers lose their eligibility to a leader that is down and not yet fenced.
+    AbsentLeaderKeepsIsr,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

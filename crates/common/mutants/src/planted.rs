@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 56] = [
+    pub const ALL: [Mutant; 58] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -77,6 +77,8 @@ impl Mutant {
         Mutant::RestoreDropsCut,
         Mutant::CommitsCountOutOfOrder,
         Mutant::RolledSegmentNotReplayed,
+        Mutant::DirectoryChangesAssumedInOrder,
+        Mutant::AbsentLeaderKeepsIsr,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -138,6 +140,8 @@ impl Mutant {
             Mutant::RestoreDropsCut => 60,
             Mutant::CommitsCountOutOfOrder => 61,
             Mutant::RolledSegmentNotReplayed => 62,
+            Mutant::DirectoryChangesAssumedInOrder => 63,
+            Mutant::AbsentLeaderKeepsIsr => 64,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The segment that the cleaner writes in place of one or more adjacent segments.
 //!
 //! Its files have temporary names and are removed at startup. Renaming the log file to `.swap` is
-//! the commit point: after that, recovery completes the swap (`log/recover/swap.rs`).
+//! the commit point: `cleaner_swap.rs` has the steps after it.
 
 use std::io;
 use std::path::PathBuf;
@@ -105,7 +105,8 @@ impl Replacement {
         Ok(len)
     }
 
-    /// Writes the indexes and makes the content of all three files durable.
+    /// Writes the indexes and makes all three files durable, along with the earlier changes to the
+    /// directory: neither a journal link nor an earlier `.swap` file may cover the inputs after a crash.
     pub(super) fn complete(&self) -> Result<(), CleanError> {
         for (file, entries) in self
             .index_files
@@ -119,40 +120,29 @@ impl Replacement {
                 .state
                 .check_sync("sync", &self.shared.dir, file.sync())?;
         }
-        Ok(())
+        Ok(self.shared.state.sync_dir_if_present(&self.shared.dir)?)
     }
 
-    /// Renames the output files to the names of the first input segment. An error after the commit
-    /// point takes the log directory offline, because only recovery can complete the swap.
-    pub(crate) fn swap(
-        &self,
-        rename_to_deleted: impl Fn(&Segment) -> Result<(), DiskError>,
-    ) -> Result<Segment, DiskError> {
+    /// Commits the swap, and returns the segment that the log reads from now on. Syncs nothing.
+    ///
+    /// # Errors
+    /// The inputs stay in use.
+    pub(crate) fn commit(&self, derived: &DerivedFiles) -> Result<Segment, DiskError> {
         let Shared { state, dir, .. } = &*self.shared;
-        let path = |suffix, ending| path(&self.shared, &self.inputs[0], suffix, ending);
-        let rename = |suffix, from, to| state.files.rename(&path(suffix, from), &path(suffix, to));
-        let rename_inputs = || {
-            self.inputs
-                .iter()
-                .try_for_each(|input| rename_to_deleted(input))
-        };
         if active(Mutant::SwapNotAtomic) {
-            rename_inputs()?;
+            for input in &self.inputs {
+                state.mark_deleted(&path(&self.shared, input, names::LOG, ""))?;
+            }
         }
-        state.check_write(
-            "rename",
-            dir,
-            rename(names::LOG, names::TEMPORARY, names::SWAP),
-        )?;
-        let completed = rename_inputs()
-            .map_err(io::Error::other)
-            .and_then(|()| rename(names::OFFSET_INDEX, names::TEMPORARY, ""))
-            .and_then(|()| rename(names::TIME_INDEX, names::TEMPORARY, ""))
-            .and_then(|()| rename(names::LOG, names::SWAP, ""));
-        // Wrap the error so that even a full disk is fatal: a half-done swap cannot be retried.
-        state.check_write("swap", dir, completed.map_err(io::Error::other))?;
+        let output = |ending| path(&self.shared, &self.inputs[0], names::LOG, ending);
+        let renamed = state
+            .files
+            .rename(&output(names::TEMPORARY), &output(names::SWAP));
+        state.check_write("rename", dir, renamed)?;
+        let inputs = Vec::from_iter(self.inputs.iter().map(|input| input.base_offset));
+        derived.swap.begin(state, dir, &inputs);
         let base_offset = self.output.base_offset();
-        let indexes = IndexFiles::new(Arc::clone(&state.files), dir.clone(), base_offset);
+        let indexes = IndexFiles::new(&*state.files, dir, base_offset, names::TEMPORARY);
         let file = Arc::clone(&self.output.segment.file);
         Ok(Segment::new(
             base_offset,
@@ -162,11 +152,12 @@ impl Replacement {
         ))
     }
 
-    /// Syncs the directory and removes the replaced segments, or the output if it was never swapped
+    /// Completes the swap and removes the replaced segments, or the output if it was never swapped
     /// in. Readers with an open file can continue reading.
     pub(super) fn remove_leftovers(self, derived: &DerivedFiles) -> Result<(), DiskError> {
-        let Shared { state, dir, .. } = &*self.shared;
+        let state = &self.shared.state;
         state.ensure_online()?;
+        derived.swap.complete(state)?;
         let remove = |segment, ending| {
             let mut suffixes = SUFFIXES.into_iter().chain([names::TXN_INDEX]);
             suffixes.try_for_each(|suffix| {
@@ -176,7 +167,6 @@ impl Replacement {
         // The slow part, freeing the blocks, happens outside the lock when the files are closed.
         let removed = derived.while_current(None, || {
             remove(&self.inputs[0], names::TEMPORARY)?;
-            state.sync_dir(dir)?;
             self.inputs
                 .iter()
                 .try_for_each(|input| remove(input, names::DELETED))

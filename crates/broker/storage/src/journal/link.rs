@@ -82,11 +82,11 @@ impl Link {
             .for_each(|segment| segment.has_durable_name.store(true, Ordering::Relaxed));
     }
 
-    /// Syncs the segments and removes the link. The caller syncs the directory.
+    /// Makes the segments and their names durable, and removes the link. The caller syncs the directory.
     pub(crate) fn remove(&self, state: &DirState) -> Result<(), DiskError> {
         state.ensure_online()?;
         for segment in self.segments() {
-            state.check_sync("sync", &self.path, segment.file.sync())?;
+            segment.sync(state)?;
         }
         for segment in &self.sealed {
             state.sync_indexes(&segment.dir, segment.key.base_offset)?;
@@ -130,16 +130,19 @@ impl Journal {
         let path = self.link_path(dir, key);
         let created = self.dir.files.open(&path, Access::Create);
         self.dir.check_read("create", &path, created)?;
-        Ok(Link {
+        let link = Link {
             path,
             sealed: Vec::new(),
             newest: LinkedSegment::new(key, Arc::clone(&segment.file), dir.into()),
             outlasts_rolls: self.dir.level() >= JOURNAL_BLOCK_V2.level,
-        })
+        };
+        // The segment gets no entry before the caller's sync.
+        link.on_dir_synced();
+        Ok(link)
     }
 
     /// Takes the segments below `offset` out of a link. They and the directory must have been synced
-    /// since they were sealed or deleted. Any later change to the directory makes this one durable.
+    /// since they were sealed. The cleaner syncs the directory before it replaces one of them.
     pub(crate) fn advance(&self, link: &mut Link, offset: Offset) -> io::Result<()> {
         let count = (link.sealed).partition_point(|segment| segment.key.base_offset < offset);
         if count > 0 {

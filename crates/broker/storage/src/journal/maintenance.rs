@@ -175,8 +175,10 @@ impl Journal {
         let name = |files| names::journal_size_file(self.id, JournalSize { files, file_bytes });
         let path = dir.path.join(name(files_before + 1));
         dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;
+        dir.sync_both(|| dir.sync_if_present(&path), || dir.sync_dir(&dir.path))?;
+        // The old name goes only now, or a power loss could leave neither.
         dir.remove_file(&dir.path.join(name(files_before)))?;
-        dir.sync_both(|| dir.sync_if_present(&path), || dir.sync_dir(&dir.path))
+        dir.sync_dir(&dir.path)
     }
 
     fn write_zeros(&self, file: &dyn File, range: Range<usize>) -> Result<(), DiskError> {

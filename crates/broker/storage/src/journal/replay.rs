@@ -44,19 +44,12 @@ pub(crate) struct ListedFile {
     path: PathBuf,
 }
 
-/// The result of replaying the journal into one partition directory.
-#[derive(Debug, Default)]
-pub(crate) struct Replayed {
-    /// The caller must remove these before it appends to the log.
-    pub(crate) links: Vec<Link>,
-    /// The base offset of a segment whose journal is missing or incomplete.
-    pub(crate) incomplete: Option<Offset>,
-}
-
 impl Journal {
     /// Writes the journaled batches of a partition directory to its segments, without syncing them.
-    pub(crate) fn replay(&self, dir: &Path) -> Result<Replayed, DiskError> {
-        let mut replayed = Replayed::default();
+    /// Returns the links, which the caller must remove before it appends to the log. Marks the log
+    /// as damaged if its journal is incomplete, or if a segment that was durable is gone.
+    pub(crate) fn replay(&self, dir: &Path) -> Result<Vec<Link>, DiskError> {
+        let mut links = Vec::new();
         let entries = check_partition_read("list", dir, self.dir.files.list(dir))?;
         let mut found = FoundSegments::among(&entries);
         for entry in &entries {
@@ -68,7 +61,15 @@ impl Journal {
             let previous = (id != self.id).then(|| self.read_previous()).transpose()?;
             let journal = previous.as_ref().and_then(|previous| previous.get(&id));
             let stored = journal.map_or(&[][..], |journal| journal.entries_of(link));
-            found.add_lost_rolls(stored, base_offset);
+            for missing in found.missing(stored, base_offset) {
+                // The journal may have only some of its batches.
+                if Some(missing) <= found.last_durable {
+                    tracing::error!(dir = %dir.display(), from = %missing,
+                        "log is damaged: a segment is missing, restoring what the journal has of it");
+                    self.dir.write_damage_marker(dir, missing)?;
+                }
+                found.base_offsets.insert(missing);
+            }
             let mut sealed = self.write_segments(dir, first, &found, stored)?;
             let Some(newest) = sealed.pop() else {
                 // A truncation has deleted the segments.
@@ -77,16 +78,18 @@ impl Journal {
             };
             let is_complete = journal.is_some_and(|journal| journal.is_complete(self.dir.level()));
             if previous.is_some() && !is_complete {
-                replayed.incomplete = Some(sealed.first().unwrap_or(&newest).key.base_offset);
+                tracing::error!(dir = %dir.display(), "a journal file is missing, shortened or unreadable");
+                let oldest = sealed.first().unwrap_or(&newest);
+                self.dir.write_damage_marker(dir, oldest.key.base_offset)?;
             }
-            replayed.links.push(Link {
+            links.push(Link {
                 path: dir.join(&entry.name),
                 sealed,
                 newest,
                 outlasts_rolls: false,
             });
         }
-        Ok(replayed)
+        Ok(links)
     }
 
     /// Opens or creates the segments from `first` on, and writes their entries.
@@ -221,8 +224,10 @@ impl StoredJournal {
 /// The segments of a partition directory.
 struct FoundSegments {
     base_offsets: BTreeSet<Offset>,
-    /// The last segment on disk, unless the directory shows that a later one is missing (S-24).
-    last: Option<Offset>,
+    /// The segments that begin below this offset lie entirely below the log start offset.
+    deleted_below: Offset,
+    /// The base offset of the last segment whose name is known to have been durable (S-24).
+    last_durable: Option<Offset>,
 }
 
 impl FoundSegments {
@@ -231,29 +236,39 @@ impl FoundSegments {
         let logs = files.clone().filter_map(names::parse_segment_file);
         let logs = logs.filter(|(_, suffix)| *suffix == names::LOG);
         let base_offsets = BTreeSet::from_iter(logs.map(|(base_offset, _)| base_offset));
-        let recorded = files
-            .filter_map(|name| names::parse_log_active_file(name)?.1)
-            .max();
+        let recorded_start = files.clone().filter_map(names::parse_log_start_file).max();
+        let start = recorded_start
+            .or(base_offsets.first().copied())
+            .unwrap_or_default();
         FoundSegments {
-            last: base_offsets
-                .last()
+            deleted_below: base_offsets
+                .range(..=start)
+                .next_back()
                 .copied()
-                .filter(|last| Some(*last) >= recorded),
+                .unwrap_or(start),
+            last_durable: files
+                .filter_map(|name| names::parse_log_active_file(name)?.1)
+                .max(),
             base_offsets,
         }
     }
 
-    /// Adds the segments from `first` on whose creation a power loss has undone. Changes to a directory
-    /// become durable in order, so one that is missing below the last was deleted.
-    fn add_lost_rolls(&mut self, stored: &[StoredEntry], first: Offset) {
-        if let Some(last) = self
-            .last
-            .filter(|_| !active(Mutant::RolledSegmentNotReplayed))
+    /// Returns the segments from `first` on that have entries but no file, and were not deleted.
+    /// Usually a power loss has undone their creation.
+    fn missing(&self, stored: &[StoredEntry], first: Offset) -> BTreeSet<Offset> {
+        if active(Mutant::RolledSegmentNotReplayed)
+            || (active(Mutant::DirectoryChangesAssumedInOrder)
+                && self.base_offsets.last().copied() < self.last_durable)
         {
-            let named = stored.iter().filter_map(|entry| entry.base_offset);
-            self.base_offsets
-                .extend(named.filter(|base| *base > last && *base > first));
+            return BTreeSet::new();
         }
+        stored
+            .iter()
+            .map(|entry| entry.base_offset.unwrap_or(first))
+            .filter(|base| {
+                *base >= first.max(self.deleted_below) && !self.base_offsets.contains(base)
+            })
+            .collect()
     }
 }
 

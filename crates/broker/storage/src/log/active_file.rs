@@ -4,8 +4,9 @@
 //! directory shows which partition of its topic it holds.
 //!
 //! # Invariant (S-24)
-//! If the name has a base offset, a segment begins at or above it. The offset is dropped from the
-//! name before such a segment is removed.
+//! If the name has a base offset, a segment begins at or above it. So it names a segment only after
+//! a sync of the directory has made that durable, and durably drops the offset before the segment
+//! is removed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -66,6 +67,16 @@ impl ActiveFile {
 
     pub(super) fn base_offset(&self) -> Option<Offset> {
         self.recorded.flatten()
+    }
+
+    /// Drops the base offset from the name, and syncs the directory.
+    pub(super) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
+        let before = self.base_offset();
+        self.record(state, dir, None)?;
+        state.sync_dir(dir).inspect_err(|_| {
+            // The old name may still be the durable one, so a retry must not skip this call.
+            let _ = self.record(state, dir, before);
+        })
     }
 
     /// Renames or creates the file. On a full disk the log goes without it.

@@ -143,9 +143,13 @@ impl Log {
         }
         if appended.is_err() {
             // The rollback may have recorded `base_offset`, whose segment is removed next (S-24).
-            self.start.record(&self.dir, start)?;
+            let recorded = self.start.record(&self.dir, start);
+            self.dir.state().check_removal(self.dir.path(), recorded)?;
+            // Without a descriptor for this sync, a power loss can only cause a needless repair.
+            let _ = self.dir.sync();
         }
-        self.dir.remove_segment(unused)?;
+        let removed = self.dir.remove_segment(unused);
+        self.dir.state().check_removal(self.dir.path(), removed)?;
         appended
     }
 

@@ -3,7 +3,8 @@
 //!
 //! # Invariants
 //! * The log start offset never decreases and never exceeds the log end offset.
-//! * Segments are deleted oldest first, so a crash leaves no gap (S-9).
+//! * A segment is deleted only after a flush has made the log start offset and the next segment
+//!   durable. A power loss can then leave gaps only below the log start offset (S-9).
 //! * A segment is deleted only after a durable snapshot has the state of its producers (P-8) or, if
 //!   that cannot be written, after their ids are recorded (P-23).
 
@@ -114,7 +115,30 @@ impl Log {
         Ok(last.end().offset.max(self.start.offset()))
     }
 
-    /// Returns whether a segment below the log start offset waits for a producer snapshot. After the
+    /// Returns whether retention would have deleted all of these records by `now`, had the log grown to
+    /// `end`. The size of that growth is estimated from these records.
+    pub fn is_past_retention(&self, now: WallClockMs, end: Offset) -> bool {
+        let count = |from: Offset, to: Offset| u64::try_from(to.get() - from.get()).unwrap_or(0);
+        let own_end = self.log_end_offset();
+        let record_bytes =
+            self.size_bytes() / count(self.segments.first_base_offset(), own_end).max(1);
+        let growth_bytes = record_bytes.saturating_mul(count(own_end, end));
+        let by_time = Retention {
+            ms: self.config.retention_ms,
+            bytes: None,
+            is_local: false,
+        };
+        let with_records = self.segments.sizes().filter(|bytes| *bytes > 0).count();
+        let expired = || by_time.count_expired(self.view(), now, Offset::MAX);
+        self.config.cleanup_delete
+            && (self
+                .config
+                .retention_bytes
+                .is_some_and(|limit| growth_bytes >= limit)
+                || expired().is_ok_and(|count| count == with_records))
+    }
+
+    /// Returns whether a segment below the log start offset waits for a sync or a snapshot. After the
     /// next flush, [`Log::set_log_start_offset`] deletes it.
     pub fn has_obsolete_segment(&self) -> bool {
         let oldest = self.segments.sealed().first();
@@ -126,19 +150,27 @@ impl Log {
         let start =
             self.producers
                 .prepare_deletion(&self.dir, &self.segments, self.start.offset())?;
-        let below = self.segments.sealed_below(start).len();
-        if below == 0 {
+        let count_below = |offset| self.segments.sealed_below(offset).len();
+        if count_below(self.start.deletable_below()) < count_below(self.start.offset()) {
+            self.flushed.on_dir_changed();
+        }
+        let deletable = count_below(start.min(self.start.deletable_below()));
+        if deletable == 0 {
             return Ok(Vec::new());
         }
         self.ensure_writable()?;
-        let removed = self.segments.take_oldest(below);
-        self.flushed.on_deleted_below(start);
-        self.publish_segments();
-        let mut deleted = Vec::with_capacity(removed.len());
-        for segment in removed {
-            deleted.push(DeletedSegment::rename(&self.dir, &self.derived, &segment)?);
+        self.derived.swap.complete(self.dir.state())?;
+        let mut deleted = Vec::with_capacity(deletable);
+        for segment in &self.segments.sealed()[..deletable] {
+            match DeletedSegment::rename(&self.dir, &self.derived, segment) {
+                Ok(renamed) => deleted.push(renamed),
+                Err(error) if deleted.is_empty() => return Err(error.into()),
+                // The segment stays in the list, so the next call meets this error again.
+                Err(_) => break,
+            }
         }
-        self.flushed.on_dir_changed();
+        self.segments.forget_oldest(deleted.len());
+        self.publish_segments();
         let first = self.segments.first_base_offset();
         self.shared.aborted.remove(Offset::ZERO..first);
         self.producers
@@ -168,9 +200,8 @@ impl Log {
             return Ok(None);
         }
         self.ensure_writable()?;
-        if config.max_lag_ms.is_some() {
-            self.planner
-                .observe(&self.segments, marks.clean, now.latest);
+        if config.max_lag_ms.is_some() || config.min_lag_ms > 0 {
+            self.planner.observe(&self.segments, marks.clean, now);
         }
         let (log, active) = (self.view(), &self.segments.active().segment);
         if active.base_offset < marks.touched
@@ -218,7 +249,7 @@ impl Log {
             .compaction
             .filter(|config| config.max_lag_ms.is_some())?;
         let clean = self.cleaner_marks().clean;
-        self.planner.observe(&self.segments, clean, now);
+        self.planner.observe(&self.segments, clean, now.into());
         self.planner
             .ms_until_overdue(self.view(), config, clean, now)
     }
@@ -265,7 +296,7 @@ impl Log {
         let inputs = &replacement.inputs;
         let first = self.segments.index_of_sealed(&inputs[0]);
         let first = first.ok_or(CleanError::Interrupted)?;
-        let segment = replacement.swap(|input| self.dir.rename_to_deleted(input))?;
+        let segment = replacement.commit(&self.derived)?;
         let offsets = segment.base_offset..segment.end().offset;
         let had_aborts = self.shared.aborted.count(offsets.clone()) > 0;
         // An earlier pass removed the records of these transactions, and this one may remove their

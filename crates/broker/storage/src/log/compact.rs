@@ -24,14 +24,14 @@ pub(super) struct PlanInputs {
     pub(super) keep_tombstones: bool,
 }
 
-/// Plans passes. If `max.compaction.lag.ms` is set, it remembers when it first saw each dirty
-/// segment, so that a record timestamp in the future cannot postpone compaction.
+/// Plans passes. If a compaction lag is set, it remembers when it first saw each dirty segment, so that
+/// neither a record timestamp in the future nor a jump of the clock can postpone compaction.
 #[derive(Debug, Default)]
 pub(super) struct CleaningPlanner {
     /// By base offset.
     dirty: BTreeMap<Offset, WallClockMs>,
     /// By end offset.
-    sealed: BTreeMap<Offset, WallClockMs>,
+    sealed: BTreeMap<Offset, TimeBounds>,
 }
 
 impl CleaningPlanner {
@@ -67,13 +67,15 @@ impl CleaningPlanner {
         let start = marks.clean.max(log.start_offset);
         let (mut end, mut clean_bytes, mut dirty_bytes, mut overdue_ms) = (start, 0, 0, 0);
         for (at, segment) in stable.iter().enumerate() {
-            // Cap timestamps at the segment's seal time, so that future ones cannot delay
-            // compaction.
-            let closed = self.sealed_at(segment).unwrap_or(now);
+            // Either bound can jump ahead alone: the latest after a sleep, and the earliest once the
+            // cluster confirms the time.
+            let sealed = self.sealed_at(segment).unwrap_or(inputs.now);
+            let sealed_for_ms =
+                age_ms(earliest, sealed.earliest.0).min(age_ms(now, sealed.latest.0));
             if segment.end().offset <= start {
                 clean_bytes += segment.size_bytes();
-            } else if config.min_lag_ms > 0
-                && age_ms(earliest, log.newest_timestamp(at)?.min(closed.0)) < config.min_lag_ms
+            } else if sealed_for_ms < config.min_lag_ms
+                && age_ms(earliest, log.newest_timestamp(at)?) < config.min_lag_ms
             {
                 break;
             } else {
@@ -141,12 +143,17 @@ impl CleaningPlanner {
     }
 
     /// Adds the segments that are new at `now`, and drops those that are gone or end below `clean`.
-    pub(super) fn observe(&mut self, segments: &Segments, clean: Offset, now: WallClockMs) {
+    pub(super) fn observe(&mut self, segments: &Segments, clean: Offset, now: TimeBounds) {
         let is_dirty = |segment: &&Arc<Segment>| segment.end().offset > clean;
         let all = segments.iter().filter(is_dirty);
         self.dirty = all
             .filter(|segment| segment.size_bytes() > 0)
-            .map(|segment| (segment.base_offset, self.dirty_at(segment).unwrap_or(now)))
+            .map(|segment| {
+                (
+                    segment.base_offset,
+                    self.dirty_at(segment).unwrap_or(now.latest),
+                )
+            })
             .collect();
         let sealed = segments.sealed().iter().filter(is_dirty);
         self.sealed = sealed
@@ -160,7 +167,7 @@ impl CleaningPlanner {
     }
 
     /// Returns when the segment was first seen sealed, which is after its last append.
-    fn sealed_at(&self, segment: &Segment) -> Option<WallClockMs> {
+    fn sealed_at(&self, segment: &Segment) -> Option<TimeBounds> {
         self.sealed.get(&segment.end().offset).copied()
     }
 }

@@ -17,22 +17,7 @@ use crate::error::DiskError;
 use crate::files::Access;
 use crate::names;
 
-/// Creates an empty `.damaged` marker. It must be durable before the recovery floor is lowered,
-/// or recovery after a crash could discard valid segments as a torn write.
-pub(crate) fn write_damage_marker(
-    state: &DirState,
-    dir: &Path,
-    segment: Offset,
-) -> Result<(), DiskError> {
-    let name = names::quarantine_file(segment, 0, names::DAMAGED);
-    let path = dir.join(name);
-    let created = state.files.open(&path, Access::Create);
-    state.check_read("create", &path, created)?;
-    state.sync_dir(dir)
-}
-
-/// Renames a segment to `.damaged`. Call it newest segment first, so that a crash leaves no
-/// gap.
+/// Renames a segment to `.damaged`.
 pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), DiskError> {
     let from = dir.join(names::segment_file(base_offset, names::LOG));
     let target = quarantine_path(dir.state(), dir.path(), base_offset, names::DAMAGED)?;

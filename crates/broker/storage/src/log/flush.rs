@@ -36,6 +36,7 @@ pub struct FlushJob {
     sync_dir: bool,
     /// The base offset of the active segment.
     sealed_end: Offset,
+    log_start_offset: Offset,
     /// The active segment's link, if it may be new. It is synced along with the directory.
     link: Option<PathBuf>,
     derived: Arc<DerivedFiles>,
@@ -54,6 +55,8 @@ pub struct FlushDone {
     retired_links: Vec<Arc<Link>>,
     dir_changes: u64,
     sealed_end: Offset,
+    /// The log start offset at the start of the job, if the job has synced the directory.
+    durable_start: Option<Offset>,
     /// The offset of the job's newest snapshot, and whether that was written.
     snapshot: Option<(Offset, bool)>,
     result: Result<(), DiskError>,
@@ -115,6 +118,7 @@ impl FlushJob {
             retired_links: self.retired_links,
             dir_changes: self.dir_changes,
             sealed_end: self.sealed_end,
+            durable_start: self.sync_dir.then_some(self.log_start_offset),
             result: result.map(drop),
         }
     }
@@ -271,6 +275,7 @@ impl Log {
             retired_links: self.journaling.retired_links().to_vec(),
             link: link.map(|link| link.path.clone()),
             sealed_end,
+            log_start_offset: self.start.offset(),
             active,
             dir_changes: self.flushed.dir_sync().changes(),
             sync_dir,
@@ -311,6 +316,10 @@ impl Log {
         self.journaling.release_below(&self.dir, done.sealed_end)?;
         self.flushed
             .on_flushed(done.up_to, &done.sealed, done.dir_changes);
+        if let Some(start) = done.durable_start {
+            self.start.set_deletable_below(start.min(done.sealed_end));
+            self.segments.on_durable(&self.dir, done.sealed_end);
+        }
         if let Some(link) = self.journaling.link()
             && !self.flushed.dir_sync().is_due()
         {
@@ -352,6 +361,7 @@ impl Log {
 
     fn sync_files(&mut self) -> Result<(), LogError> {
         self.ensure_writable()?;
+        self.derived.swap.complete(self.dir.state())?;
         self.segments.active_mut().sync_all()?;
         for segment in self.flushed.unsynced() {
             sync_sealed(self.dir.state(), self.dir.path(), segment)?;

@@ -165,12 +165,6 @@ impl FlushState {
         self.advance_to(up_to);
     }
 
-    /// Forgets the segments that lie entirely below `offset`, because they are being deleted.
-    pub(super) fn on_deleted_below(&mut self, offset: Offset) {
-        self.unsynced
-            .retain(|segment| segment.end().offset > offset);
-    }
-
     /// Forgets what a truncation to `end` has removed. The log now consists of `segments`.
     pub(super) fn on_truncated(&mut self, segments: &Segments, end: Offset) {
         self.limit_offset(segments.end_offset());

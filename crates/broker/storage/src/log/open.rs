@@ -20,7 +20,6 @@ use ottla_types::Offset;
 use super::Log;
 use super::active_file::ActiveFile;
 use super::compact::CleaningPlanner;
-use super::damage::write_damage_marker;
 use super::epochs::LeaderEpochs;
 use super::flush_state::FlushState;
 use super::journaling::Journaling;
@@ -88,13 +87,18 @@ impl OpenLog {
         let mut active_file =
             ActiveFile::find(&self.state, &self.dir, &entries, self.id.partition)?;
         self.remove_leftovers(&entries)?;
-        let links = self.replay_journal()?;
+        let links = self.journal.replay(&self.dir)?;
+        self.clean &= links.is_empty();
         let mut listing = self.list()?;
         for base_offset in links.iter().flat_map(Link::sealed) {
             listing.indexed.remove(&base_offset);
         }
         if !self.clean {
-            self.check_last_segment(&mut active_file, &mut listing)?;
+            self.check_last_segment(&active_file, &mut listing)?;
+            // Recovery may remove torn segments. It also builds on the names that it has found, which
+            // a killed process may have left unsynced.
+            active_file.clear(&self.state, &self.dir)?;
+            links.iter().for_each(Link::on_dir_synced);
         }
         // The checkpoint has no checksum and is keyed by topic name, so it is only the fallback.
         let recorded = listing.log_start.or(self.marks.log_start_offset);
@@ -140,7 +144,7 @@ impl OpenLog {
             "log is damaged: its last records are missing");
         recovered.damaged = true;
         // The marker outlives the snapshot and the checkpoint, which are about to be corrected.
-        match write_damage_marker(&self.state, &self.dir, end) {
+        match self.state.write_damage_marker(&self.dir, end) {
             Err(error) if !error.is_transient() => Err(error.into()),
             Ok(()) | Err(_) => Ok(()),
         }
@@ -148,31 +152,15 @@ impl OpenLog {
 
     /// Marks the log as damaged if its last segment is gone. After a crash, the checkpoints may
     /// predate all of that segment's records.
-    fn check_last_segment(
-        &self,
-        file: &mut ActiveFile,
-        listing: &mut Listing,
-    ) -> Result<(), LogError> {
+    fn check_last_segment(&self, file: &ActiveFile, listing: &mut Listing) -> Result<(), LogError> {
         let last = listing.logs.last().copied();
         if let Some(base) = file.base_offset().filter(|base| last < Some(*base)) {
             tracing::error!(dir = %self.dir.display(), from = %base,
                 "log is damaged: its last segment is missing");
             listing.damaged = true;
-            write_damage_marker(&self.state, &self.dir, base)?;
+            self.state.write_damage_marker(&self.dir, base)?;
         }
-        // Recovery may remove torn segments.
-        Ok(file.record(&self.state, &self.dir, None)?)
-    }
-
-    /// Restores the batches that were durable only in the journal, and returns the log's links.
-    fn replay_journal(&mut self) -> Result<Vec<Link>, LogError> {
-        let replayed = self.journal.replay(&self.dir)?;
-        self.clean &= replayed.links.is_empty();
-        if let Some(segment) = replayed.incomplete {
-            tracing::error!(dir = %self.dir.display(), "a journal file is missing, shortened or unreadable");
-            write_damage_marker(&self.state, &self.dir, segment)?;
-        }
-        Ok(replayed.links)
+        Ok(())
     }
 
     /// Removes files left by interrupted deletions, compactions and writes, and completes segment
@@ -302,7 +290,6 @@ impl OpenLog {
         };
         let had_later_snapshots = log.rebuild().remove_later_snapshots()?;
         log.start.record(&log.dir, log_start_offset)?;
-        log.segments.record_active(&log.dir);
         report_damage(&log.shared, log_start_offset, recovered.bad_header);
         log.rebuild().restore(self.clean)?;
         recovery.replayed_bytes = log.producers.unsnapshotted_bytes();
@@ -311,10 +298,14 @@ impl OpenLog {
             log.flushed.on_dir_changed();
             // Without the file, the log start offset is zero too.
             log.start.on_file_durable();
-        } else if !self.clean || had_later_snapshots || changed {
+            return Ok((log, recovery));
+        }
+        if !self.clean || had_later_snapshots || changed {
             log.dir.sync()?;
             log.start.on_file_durable();
         }
+        log.segments
+            .on_durable(&log.dir, log.segments.active().base_offset());
         Ok((log, recovery))
     }
 

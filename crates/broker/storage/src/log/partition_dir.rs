@@ -1,6 +1,5 @@
 //! A log's directory, and the operations on all files of one segment.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,7 +8,6 @@ use ottla_types::{Offset, WallClockMs};
 use crate::active::ActiveSegment;
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::files::is_no_space;
 use crate::names;
 use crate::segment::Segment;
 
@@ -70,19 +68,11 @@ impl PartitionDir {
         Ok(())
     }
 
-    /// Renames a segment's files to `.deleted`. Reads in progress continue, and startup removes any
-    /// such files.
+    /// Renames a segment's files to `.deleted`.
     pub(super) fn rename_to_deleted(&self, segment: &Segment) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let name = names::segment_file(segment.base_offset, suffix);
-            let (from, to) = (self.join(&name), format!("{name}{}", names::DELETED));
-            match self.state.files.rename(&from, &self.join(to)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // Even a rename can fail on a full disk, so delete the file immediately to free
-                // space (P-23). Readers either have it open or retry.
-                Err(error) if is_no_space(&error) => self.state.remove_file(&from)?,
-                result => self.state.check_write("rename", &from, result)?,
-            }
+            self.state.mark_deleted(&self.join(name))?;
         }
         Ok(())
     }

@@ -283,7 +283,7 @@ impl ProducerState {
         self.current = self.unsaved.state_after_loss(&self.current);
     }
 
-    /// Records the ids of the producers on disk, before batches go that no snapshot covers. See
+    /// Durably records the ids of the producers, before batches go that no snapshot covers. See
     /// [`UnsavedProducers::record`].
     pub(super) fn record_unsaved(
         &mut self,
@@ -291,7 +291,8 @@ impl ProducerState {
         spare: Option<&str>,
     ) -> Result<(), DiskError> {
         self.unsaved
-            .record(dir.state(), dir.path(), &self.current, spare)
+            .record(dir.state(), dir.path(), &self.current, spare)?;
+        dir.sync()
     }
 
     /// Counts a batch that the next recovery would have to replay.
@@ -484,8 +485,9 @@ impl ProducerState {
     }
 
     fn remove_snapshot(&mut self, offset: Offset, files: &DerivedFiles) -> Result<(), DiskError> {
+        files.remove_snapshot(offset)?;
         self.snapshots.remove(&offset);
-        files.remove_snapshot(offset)
+        Ok(())
     }
 }
 

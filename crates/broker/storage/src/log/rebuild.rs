@@ -174,6 +174,7 @@ impl<'a> Rebuild<'a> {
                 let bytes = producer_snapshot::encode(&deleted, &Manifest::default());
                 dir.state().replace_file(&path, &bytes)?;
                 self.producers.add_snapshot(first);
+                dir.sync()?;
             }
             break;
         }

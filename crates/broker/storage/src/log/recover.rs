@@ -121,6 +121,7 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
         bad_header: None,
     };
     if !open.clean {
+        recovery.finish_deletion(&mut candidates)?;
         recovery.check_from_recovery_point(&mut candidates)?;
     }
     let mut indexes_rebuilt = 0;
@@ -167,8 +168,7 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
                 continue;
             }
         }
-        let files = Arc::clone(&open.state.files);
-        let files = IndexFiles::new(files, open.dir.clone(), candidate.base_offset);
+        let files = IndexFiles::new(&*open.state.files, &open.dir, candidate.base_offset, "");
         let end = SegmentEnd {
             position: candidate.size,
             offset: end_offset,

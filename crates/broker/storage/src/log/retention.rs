@@ -120,8 +120,8 @@ impl DeletedSegment {
     /// Permanently removes the segment's files.
     ///
     /// # Errors
-    /// The directory cannot be modified. The next startup removes the files.
-    pub fn remove(self) -> Result<(), DiskError> {
+    /// The directory cannot be modified. The call can be repeated, and startup removes the files too.
+    pub fn remove(&self) -> Result<(), DiskError> {
         for suffix in SUFFIXES {
             let path = self.path(suffix);
             match self.state.files.remove_file(&path) {
@@ -139,7 +139,7 @@ impl DeletedSegment {
     ///
     /// # Errors
     /// As for [`DeletedSegment::remove`].
-    pub fn unlink(self) -> Result<Option<RemovedFile>, DiskError> {
+    pub fn unlink(&self) -> Result<Option<RemovedFile>, DiskError> {
         let files = &self.state.files;
         // A reader may still be sending the file, and a new log may have reused the path.
         let may_shrink = self.size_bytes > GRADUAL_BYTES_MIN
@@ -149,11 +149,6 @@ impl DeletedSegment {
         let Some(Ok(file)) = file else {
             return self.remove().map(|()| None);
         };
-        // A power loss must not bring the segment back shorter.
-        match files.sync_dir(&self.dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            synced => self.state.check_sync("sync", &self.dir, synced)?,
-        }
         self.remove().map(|()| RemovedFile::new(file))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * The segments are ordered by offset, and only the last one, the active segment, is written.
-//! * The name of the [`ActiveFile`] follows the active segment (S-24).
+//! * The name of the [`ActiveFile`] follows the active segment, once that is durable (S-24).
 //! * Readers see a change only once the log has published a new [`Segments::snapshot`].
 
 use std::ops::Range;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_types::{Offset, WallClockMs};
 
@@ -224,21 +225,30 @@ impl Segments {
         if self.active.end().position == 0 {
             return Ok(None);
         }
+        if self.sealed.is_empty() && self.active_file.base_offset().is_none() {
+            // A new log rolls before its first flush. If a power loss kept only the second segment,
+            // recovery would report the first one as lost.
+            dir.sync()?;
+        }
         let next = dir.create_segment(self.end_offset(), now)?;
         let sealed = self.active.seal();
         self.active = next;
-        self.record_active(dir);
+        if active(Mutant::DirectoryChangesAssumedInOrder) {
+            self.on_durable(dir, self.active.base_offset());
+        }
         self.sealed.push(Arc::clone(&sealed));
         Ok(Some(sealed))
     }
 
-    /// Records the active segment in the name of the [`ActiveFile`].
-    pub(super) fn record_active(&mut self, dir: &PartitionDir) {
-        let base_offset = Some(self.active.base_offset());
-        // An earlier name stays true, and a failed disk has marked itself.
-        let _ = self
-            .active_file
-            .record(dir.state(), dir.path(), base_offset);
+    /// Records in the name of the [`ActiveFile`] that the directory was synced after the segment at
+    /// `base_offset` was created.
+    pub(super) fn on_durable(&mut self, dir: &PartitionDir, base_offset: Offset) {
+        if !self.is_detached() {
+            // An earlier name stays true, and a failed disk has marked itself.
+            let _ = self
+                .active_file
+                .record(dir.state(), dir.path(), Some(base_offset));
+        }
     }
 
     /// Makes `segment` the active segment, and returns the previous one. No file changes.
@@ -253,8 +263,8 @@ impl Segments {
     }
 
     /// Takes the `count` oldest sealed segments out of the list. No file changes.
-    pub(super) fn take_oldest(&mut self, count: usize) -> Vec<Arc<Segment>> {
-        self.sealed.drain(..count).collect()
+    pub(super) fn forget_oldest(&mut self, count: usize) {
+        self.sealed.drain(..count);
     }
 
     /// Replaces the sealed segments at `indexes` with their compacted form. No file changes.
@@ -269,8 +279,8 @@ impl Segments {
         dir: &PartitionDir,
         offset: Offset,
     ) -> Result<(), DiskError> {
-        if Some(offset) <= self.active_file.base_offset() {
-            self.active_file.record(dir.state(), dir.path(), None)?;
+        if Some(offset) < self.active_file.base_offset() {
+            self.active_file.clear(dir.state(), dir.path())?;
         }
         Ok(())
     }
@@ -330,32 +340,34 @@ impl Segments {
             .and_then(|()| (dir.state()).check_write("truncate", &path, file.set_size(position)));
         dir.state().check_removal(&path, removed)?;
         dir.state().check_sync("sync", &path, file.sync())?;
-        self.record_active(dir);
         (dir.state()).check_removal(&path, self.active.truncate_index_files())
     }
 
     /// Prepares for the removal of the active segment. The log is detached until
     /// [`Segments::start_at`] succeeds.
     pub(super) fn detach(&mut self, dir: &PartitionDir, by: Detached) -> Result<(), DiskError> {
-        self.active_file.record(dir.state(), dir.path(), None)?;
+        self.active_file.clear(dir.state(), dir.path())?;
         self.detached = Some(by);
         Ok(())
     }
 
-    /// Removes all segments of a detached log, newest first.
+    /// Durably removes all segments of a detached log. The first one goes last, because recovery
+    /// reports a log that lacks only its beginning as damaged.
     pub(super) fn remove_all(&mut self, dir: &PartitionDir) -> Result<(), DiskError> {
-        dir.remove_segment(self.active.base_offset())?;
-        while let Some(segment) = self.sealed.last() {
+        for segment in self.iter().skip(1) {
             dir.remove_segment(segment.base_offset)?;
-            self.sealed.pop();
         }
-        Ok(())
+        if !self.sealed.is_empty() {
+            dir.sync()?;
+        }
+        dir.remove_segment(self.first_base_offset())?;
+        self.sealed.clear();
+        dir.sync()
     }
 
     /// Gives a detached log an empty active segment at `offset`. The caller syncs the directory.
     pub(super) fn start_at(&mut self, dir: &PartitionDir, offset: Offset) -> Result<(), DiskError> {
         self.attach(dir.create_segment(offset, self.active.created())?);
-        self.record_active(dir);
         Ok(())
     }
 

@@ -1,8 +1,8 @@
 //! The log start offset, recorded in the name of an empty file in the partition directory (ADR 31).
 //!
 //! # Invariants
-//! * The file is renamed before any segment is removed. Changes to one directory become durable in
-//!   order, so a first segment that begins above the recorded offset proves a loss (S-24).
+//! * The file's new name is durable before any segment is removed, so a first segment that begins
+//!   above the recorded offset proves a loss (S-24).
 //! * The file never names an outdated offset. If it cannot be renamed it is removed, and recovery
 //!   uses `log-start-offset-checkpoint` instead.
 
@@ -25,6 +25,8 @@ pub(super) struct LogStart {
     offset: Offset,
     /// The offset in the name of the log start file, if that exists.
     recorded: Option<Offset>,
+    /// See [`LogStart::deletable_below`].
+    deletable_below: Offset,
     /// What the checkpoint writer reads.
     live: Arc<LiveOffsets>,
 }
@@ -38,8 +40,19 @@ impl LogStart {
         LogStart {
             offset,
             recorded,
+            deletable_below: Offset::ZERO,
             live,
         }
+    }
+
+    /// Returns the offset below which recovery would miss no segment: the durable log start offset,
+    /// or the base offset of the last durable segment if that is lower.
+    pub(super) fn deletable_below(&self) -> Offset {
+        self.deletable_below
+    }
+
+    pub(super) fn set_deletable_below(&mut self, offset: Offset) {
+        self.deletable_below = offset;
     }
 
     #[inline]

@@ -3,7 +3,8 @@
 //! # Invariants
 //! * When the call returns, the data is gone from disk and the log generation has changed, so
 //!   earlier flushes are ignored.
-//! * Segments are deleted newest first, so a crash leaves a prefix without gaps (S-9).
+//! * A power loss may undo the removal of any segment. Recovery ends the log at the first gap above
+//!   the recovery floor, so a prefix remains (S-9).
 //! * Recovery must not assume that data appended after a truncation is durable because an old
 //!   checkpoint covers its offsets. The `recovery-floor` file caps the checkpointed offsets until
 //!   the next checkpoint.
@@ -14,7 +15,7 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::Log;
-use super::damage::{clear_quarantine, write_damage_marker};
+use super::damage::clear_quarantine;
 use super::segments::Detached;
 use crate::error::LogError;
 use crate::producers::Producers;
@@ -63,6 +64,9 @@ impl Log {
             // If the first segment is missing, the offset may lie above the log start offset.
             self.restart_at(offset.min(self.start.offset()))?;
             return Ok(false);
+        }
+        if offset < self.cleaner_marks().touched {
+            self.derived.swap.complete(self.dir.state())?;
         }
         let at = self.segments.index_of(offset);
         let segment = Arc::clone(self.segments.get(at));
@@ -143,6 +147,7 @@ impl Log {
     /// Like [`Log::truncate_fully_and_start_at`], without the record of the producers, so that a failed
     /// append can roll back on a full disk.
     fn restart_at(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.derived.swap.complete(self.dir.state())?;
         // Batches below the log start offset go too, and a replay would create their segments again.
         self.journaling.invalidate_from(&self.dir, Offset::ZERO)?;
         self.prepare_truncation(offset.min(self.start.offset()))?;
@@ -154,6 +159,7 @@ impl Log {
             .remove_snapshots_from(Offset::ZERO, &self.derived)?;
         self.segments.remove_all(&self.dir)?;
         self.start.record(&self.dir, offset)?;
+        self.dir.sync()?;
         self.segments.start_at(&self.dir, offset)?;
         self.flushed.set_offset(offset);
         self.flushed.publish();
@@ -179,11 +185,14 @@ impl Log {
             return Ok(());
         };
         self.dir.state().ensure_online()?;
+        self.derived.swap.complete(self.dir.state())?;
         // Compaction may have merged the reported segment into another one in the meantime.
         let containing = self.segments.sealed_containing(damage.segment);
         damage.segment = containing.map_or(damage.segment, |segment| segment.base_offset);
         let end = damage.segment.max(self.start.offset());
-        write_damage_marker(self.dir.state(), self.dir.path(), damage.segment)?;
+        self.dir
+            .state()
+            .write_damage_marker(self.dir.path(), damage.segment)?;
         self.journaling.invalidate_from(&self.dir, damage.segment)?;
         self.prepare_truncation(end)?;
         self.segments
@@ -230,6 +239,7 @@ impl Log {
         self.shared.aborted.bump_version();
         self.journaling.retire_link();
         self.flushed.forget_commits();
+        self.start.set_deletable_below(Offset::ZERO);
         self.producers.drop_pending_snapshots();
     }
 
@@ -240,7 +250,10 @@ impl Log {
             .txn_indexes()
             .invalidate(end.min(self.segments.active().base_offset())..);
         self.flushed.on_truncated(&self.segments, end);
-        self.rebuild().remove_later_snapshots()?;
+        let removed = self.rebuild().remove_later_snapshots();
+        self.dir
+            .state()
+            .check_removal(self.dir.path(), removed.map(drop))?;
         self.producers.limit_durable_snapshot(end);
         self.epochs.truncate_from_end(end);
         self.epochs.mark_changed();
@@ -251,7 +264,9 @@ impl Log {
             Ok(()) | Err(_) => {}
         }
         match self.flushed.sync_changed_dir(&self.dir) {
-            Ok(()) => {}
+            Ok(()) => self
+                .segments
+                .on_durable(&self.dir, self.segments.active().base_offset()),
             // The next flush syncs the directory. Do not fail here: the caller must still rebuild
             // the producer state, or retries of truncated batches would count as duplicates (P-8).
             Err(error) if error.is_transient() => {}

@@ -2,8 +2,8 @@
 //! name needs no data block, so this works on a disk that has no room for a snapshot (P-8, P-23).
 //!
 //! # Invariant
-//! The file has its name before any segment is removed, and stays until a durable snapshot covers the
-//! removed offsets. Changes to one directory become durable in order.
+//! The file's name is durable before any segment is removed, and stays until a durable snapshot covers the
+//! removed offsets.
 
 use std::io;
 use std::path::Path;
@@ -83,9 +83,11 @@ impl UnsavedProducers {
 
     /// Removes the file.
     pub(super) fn clear(&mut self, state: &DirState, dir: &Path) -> Result<(), DiskError> {
-        self.name
-            .take()
-            .map_or(Ok(()), |name| state.remove_file(&dir.join(name)))
+        if let Some(name) = &self.name {
+            state.remove_file(&dir.join(name))?;
+        }
+        self.name = None;
+        Ok(())
     }
 
     fn ids_with(&self, producers: &Producers) -> Forgotten {

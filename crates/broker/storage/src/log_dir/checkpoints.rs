@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::MutexGuard;
 
-use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
+use ottla_types::{Level, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
 
 use super::{Key, LogDir, page_logs};
 use crate::checkpoint::{self, Offsets};
@@ -79,8 +79,9 @@ pub(super) struct Checkpoints {
     /// Deleted partitions that the checkpoint files may still list. The files must be rewritten
     /// before a new partition reuses the name.
     pub(super) stale_on_disk: BTreeSet<Key>,
-    /// The content of [`WRITTEN_LOGS`] at startup.
-    written_before: BTreeSet<PartitionId>,
+    /// The content of [`WRITTEN_LOGS`] at startup. It stays in the file until the controller knows
+    /// which of these logs are gone.
+    pub(super) written_before: BTreeSet<PartitionId>,
 }
 
 /// The content of the files that are rewritten only when it changes. Its lock orders all writes.
@@ -173,6 +174,7 @@ impl Checkpoints {
                 topic_id,
                 partition,
             })
+            .chain(self.written_before.iter().copied())
             .collect()
     }
 
@@ -222,6 +224,18 @@ impl LogDir {
         was_written && !self.with_retained(|logs| logs.contains_key(&id))
     }
 
+    /// Returns whether a partition is known to have had no record in this log directory, or was
+    /// deleted from it. Call it at startup, for a partition without a directory.
+    pub fn was_never_written(&self, id: PartitionId) -> bool {
+        // Earlier releases do not mark new logs.
+        self.level() >= Level::V3
+            && !self.failed()
+            && self.stray_count_of(StrayKind::WholeLog) == 0
+            && !self.with_retained(|logs| logs.contains_key(&id))
+            && !self.new_logs.contains(id)
+            && !self.checkpoints.lock().written_before.contains(&id)
+    }
+
     /// Writes the checkpoint files. Partitions not in `marks` keep their entries, capped by their
     /// truncations. Each recovery point is capped at the log's current flushed offset.
     ///
@@ -241,9 +255,21 @@ impl LogDir {
                 checkpoints.put(key, clamped);
             }
         }
+        let owners = checkpoints.owners.iter();
+        let open =
+            BTreeSet::from_iter(owners.map(|((_, partition), topic_id)| (*topic_id, *partition)));
+        self.high_watermarks.retain(|id| {
+            open.contains(&(id.topic_id, id.partition))
+                || checkpoints.written_before.contains(&id)
+                || self.new_logs.contains(id)
+        });
         checkpoints.apply_truncations(&self.state);
         self.replace_checkpoints(&mut on_disk, checkpoints)?;
         self.state.checkpoint_done(serial);
+        for mark in marks {
+            self.high_watermarks
+                .forget_up_to(mark.id, mark.high_watermark);
+        }
         Ok(())
     }
 
@@ -314,6 +340,9 @@ impl LogDir {
             on_disk.written = written;
         }
         self.state.sync_dir(self.path())?;
+        for id in &on_disk.written {
+            self.new_logs.unmark(&self.state, *id);
+        }
         // A partition that was deleted during the write is still in the files.
         (self.checkpoints.lock().stale_on_disk).retain(|key| !stale.contains(key));
         self.write_page_logs(on_disk, page_logs)

@@ -102,6 +102,7 @@ impl LogDir {
     /// The directory cannot be written. It then holds this boot id or the previous one, and the call
     /// can be repeated.
     pub fn confirm_boot(&self) -> Result<(), LogDirError> {
+        self.checkpoints.lock().written_before.clear();
         if !self.boot_recorded.load(Ordering::SeqCst) {
             write_boot(&self.state)?;
             self.state.sync_dir(self.path())?;

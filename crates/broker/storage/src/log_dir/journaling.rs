@@ -16,6 +16,7 @@ use crate::names;
 impl LogDir {
     /// Enables the journal. Call it before opening a log. An existing journal is replayed either way.
     pub fn enable_journal(&mut self, config: JournalConfig) {
+        let config = config.fitted_to(self.volume_bytes());
         self.journal = Arc::new(Journal::new(Arc::clone(&self.state), config));
     }
 

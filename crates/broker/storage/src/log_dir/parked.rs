@@ -296,11 +296,7 @@ impl LogDir {
 
     /// Completes and syncs a directory's segments: the journal keeps entries only for partitions.
     fn detach_from_journal(&self, dir: &Path) -> Result<(), DiskError> {
-        let replayed = self.journal.replay(dir)?;
-        if let Some(segment) = replayed.incomplete {
-            crate::log::write_damage_marker(&self.state, dir, segment)?;
-        }
-        let links = replayed.links;
+        let links = self.journal.replay(dir)?;
         for base_offset in links.iter().flat_map(Link::sealed) {
             // Without this file, opening the log rebuilds both indexes.
             let index = names::segment_file(base_offset, names::TIME_INDEX);

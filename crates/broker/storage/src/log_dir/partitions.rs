@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_types::{PartitionId, PartitionIndex, WallClockMs};
+use ottla_types::{Offset, PartitionId, PartitionIndex, WallClockMs};
 
 use super::Key;
 use super::reservations::Reservation;
@@ -56,12 +56,7 @@ impl LogDir {
             dirs.push((entry, topic, partition));
         }
         let contents = parallel::map(&dirs, |(entry, ..)| {
-            let path = self
-                .path()
-                .join(&entry.name)
-                .join(names::PARTITION_METADATA);
-            let bytes = read_small_file(&*self.state.files, &path, SMALL_BYTES_MAX);
-            check_partition_read("read", &path, bytes)
+            self.read_metadata(&self.path().join(&entry.name))
         });
         let mut found = PartitionDirs::default();
         for ((entry, topic, partition), bytes) in dirs.into_iter().zip(contents) {
@@ -203,6 +198,9 @@ impl LogDir {
         if !created && !was_unwritten {
             self.ensure_not_swapped(&key)?;
         }
+        if created || was_unwritten || is_synced {
+            self.new_logs.mark(&self.state, id)?;
+        }
         let (marks, first_time) = {
             let mut checkpoints = self.checkpoints.lock();
             let marks = Marks {
@@ -237,7 +235,7 @@ impl LogDir {
     /// Creates the partition directory or verifies its topic id. Returns whether it was created.
     pub(super) fn claim(&self, dir: &Path, key: &Key, id: PartitionId) -> Result<bool, LogError> {
         self.drop_stale_checkpoints(key)?;
-        let (state, expected) = (&self.state, id.topic_id);
+        let expected = id.topic_id;
         let path = dir.join(names::PARTITION_METADATA);
         if let Some(bytes) = self.read_partition_file(&path)? {
             let found = meta::decode_partition_metadata(&bytes);
@@ -246,9 +244,6 @@ impl LogDir {
             }
             return Err(LogError::TopicIdMismatch { expected, found });
         }
-        state.check_read("create", dir, state.files.create_dir(dir))?;
-        // That call creates missing parents too.
-        self.ensure_in_place()?;
         if self.holds_data(dir)? {
             // The directory has records but no topic id, so they may belong to another topic
             //
@@ -257,11 +252,8 @@ impl LogDir {
                 found: None,
             });
         }
-        // The caller syncs the new directory itself.
-        state.sync_both(
-            || state.replace_file(&path, &meta::encode_partition_metadata(expected)),
-            || state.sync_dir(self.path()),
-        )?;
+        self.write_topic_id(dir, id)?;
+        self.commit_topic_id(dir)?;
         // Drop the checkpoint entries of an earlier partition with the same name.
         self.forget(key);
         Ok(true)
@@ -356,6 +348,15 @@ impl LogDir {
     fn free_name(&self, topic: &str, partition: PartitionIndex) {
         self.state.deregister(topic, partition);
         let key = (topic.to_owned(), partition);
+        let owner = self.checkpoints.lock().owners.get(&key).copied();
+        if let Some(topic_id) = owner {
+            let id = PartitionId {
+                topic_id,
+                partition,
+            };
+            self.new_logs.unmark(&self.state, id);
+            self.high_watermarks.forget_up_to(id, Offset::MAX);
+        }
         self.forget(&key);
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.opened.remove(&key);

@@ -12,6 +12,8 @@ use crate::{
 
 /// The file has this name only for a moment, so it needs no format and no cleanup.
 const NAME: &str = ".ottla-probe";
+/// A new log needs about this many inodes and descriptors.
+const FILES_OF_A_LOG: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Probe {
@@ -35,13 +37,25 @@ impl Probe {
         state.check_write("sync", &path, file.sync())
     }
 
+    pub(super) fn create_files(&self, state: &DirState) -> Result<(), DiskError> {
+        state.ensure_online()?;
+        let path = state.path.join(NAME);
+        let _name_in_use = self.file.lock();
+        let files = (0..FILES_OF_A_LOG).map(|_| self.create(state, &path));
+        files.collect::<Result<Vec<_>, _>>().map(drop)
+    }
+
     fn open(&self, state: &DirState, path: &Path) -> Result<Arc<dyn File>, DiskError> {
         let mut file = self.file.lock();
         if let Some(file) = &*file {
             return Ok(Arc::clone(file));
         }
+        Ok(Arc::clone(file.insert(self.create(state, path)?)))
+    }
+
+    fn create(&self, state: &DirState, path: &Path) -> Result<Arc<dyn File>, DiskError> {
         let created = state.check_read("create", path, self.files.open(path, Access::Replace))?;
         state.check_write("remove", path, self.files.remove_file(path))?;
-        Ok(Arc::clone(file.insert(created)))
+        Ok(created)
     }
 }

@@ -15,12 +15,12 @@ use std::sync::atomic::AtomicI64;
 use arc_swap::ArcSwap;
 use ottla_types::{Offset, PartitionId, PartitionIndex};
 
-use super::Key;
-use super::LogDir;
 use super::removals::READDED;
 use super::reservations::Reservation;
+use super::{Key, LogDir, SMALL_BYTES_MAX};
+use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
-use crate::files::{Access, File, write_bytes_at};
+use crate::files::{Access, File, read_small_file, write_bytes_at};
 use crate::index::{Indexes, MemoryIndexes};
 use crate::reader::{LogReader, Shared, Snapshot};
 use crate::segment::{Segment, SegmentEnd};
@@ -30,43 +30,27 @@ use crate::{meta, names};
 /// unrelated data.
 const CREATED_TOGETHER_MIN: usize = 128;
 
+/// The name of `partition.metadata` until its content is durable.
+const NEW_METADATA: &str = "partition.metadata.tmp";
+
 impl LogDir {
     /// Creates a partition's directory, or verifies its topic id. Returns whether the log is
-    /// unwritten, and so need not be opened yet. If so, call [`LogDir::sync_created`] soon.
+    /// unwritten, and so need not be opened yet.
     ///
     /// # Errors
     /// As for [`LogDir::open_log`].
     pub fn create_log(&self, topic: &str, id: PartitionId) -> Result<bool, LogError> {
         let (key, reservation) = self.reserve(topic, id)?;
         let dir = self.partition_path(topic, id.partition);
-        let is_unwritten = self.claim(&dir, &key, id).and_then(|created| {
-            let is_unwritten = self.is_unwritten(topic, id.partition);
-            if created && !is_unwritten {
-                self.state.sync_dir(&dir)?;
-            }
-            if !created && is_unwritten {
-                // An earlier attempt may have failed before this sync.
-                self.state.sync_dir(self.path())?;
-            }
-            Ok(is_unwritten)
-        });
+        let claimed = self.claim(&dir, &key, id);
+        let is_unwritten = claimed.map(|_| self.is_unwritten(topic, id.partition));
         if reservation == Reservation::Acquired {
             self.reservations.free(&key);
         }
         is_unwritten
     }
 
-    /// Makes an unwritten log durable, as its first flush would. Until then, a power loss can leave its
-    /// directory half created.
-    ///
-    /// # Errors
-    /// The directory cannot be synced.
-    pub fn sync_created(&self, topic: &str, partition: PartitionIndex) -> Result<(), DiskError> {
-        self.state
-            .sync_dir_if_present(&self.partition_path(topic, partition))
-    }
-
-    /// Creates many unwritten logs with two syncs of the file system in all, and returns their ids.
+    /// Creates many unwritten logs with one sync of the file system, and returns their ids.
     /// Pass the others to [`LogDir::create_log`], which also reports any error.
     pub fn create_logs_together(&self, logs: &[(&str, PartitionId)]) -> BTreeSet<PartitionId> {
         let is_worthwhile = logs.len() >= CREATED_TOGETHER_MIN;
@@ -74,7 +58,6 @@ impl LogDir {
         let Some(sync) = sync.flatten() else {
             return BTreeSet::new();
         };
-        let temporary = format!("{}{}", names::PARTITION_METADATA, names::TEMPORARY);
         let (mut reserved, mut created) = (Vec::new(), Vec::new());
         for &(topic, id) in logs {
             let Ok((key, Reservation::Acquired)) = self.reserve(topic, id) else {
@@ -84,7 +67,7 @@ impl LogDir {
             let listed = self.state.files.list(&dir);
             if listed.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
                 && self.drop_stale_checkpoints(&key).is_ok()
-                && self.write_topic_id(&dir, &temporary, id).is_ok()
+                && self.write_topic_id(&dir, id).is_ok()
             {
                 self.forget(&key);
                 created.push((id, dir));
@@ -94,23 +77,56 @@ impl LogDir {
         // An error may be another file's, so it does not take the directory offline.
         let is_synced = !created.is_empty() && sync().is_ok();
         created.retain(|(_, dir)| {
-            let (from, to) = (dir.join(&temporary), dir.join(names::PARTITION_METADATA));
+            let from = dir.join(NEW_METADATA);
+            let to = dir.join(names::PARTITION_METADATA);
             is_synced && self.state.files.rename(&from, &to).is_ok()
         });
-        if is_synced && sync().is_err() {
-            created.clear();
-        }
         reserved.iter().for_each(|key| self.reservations.free(key));
         created.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Creates a directory with the topic id in the file `name`, without a sync.
-    fn write_topic_id(&self, dir: &Path, name: &str, id: PartitionId) -> Result<(), DiskError> {
-        let (state, path) = (&self.state, dir.join(name));
+    /// Creates a directory with the topic id under its temporary name, without a sync.
+    pub(super) fn write_topic_id(&self, dir: &Path, id: PartitionId) -> Result<(), DiskError> {
+        let state = &self.state;
+        let path = dir.join(NEW_METADATA);
         state.check_read("create", dir, state.files.create_dir(dir))?;
+        // That call creates missing parents too.
+        self.ensure_in_place()?;
         let file = state.check_read("create", &path, state.files.open(&path, Access::Replace))?;
         let bytes = meta::encode_partition_metadata(id.topic_id);
         state.check_write("write", &path, write_bytes_at(&*file, &bytes, 0))
+    }
+
+    /// Makes the result of [`LogDir::write_topic_id`] durable, with three syncs at the same time, and
+    /// gives the file its final name. If a power loss undoes that rename, [`LogDir::read_metadata`]
+    /// repeats it.
+    pub(super) fn commit_topic_id(&self, dir: &Path) -> Result<(), DiskError> {
+        let state = &self.state;
+        let from = dir.join(NEW_METADATA);
+        state.sync_both(
+            || state.sync_if_present(&from),
+            || state.sync_both(|| state.sync_dir(dir), || state.sync_dir(self.path())),
+        )?;
+        let to = dir.join(names::PARTITION_METADATA);
+        state.check_write("rename", &from, state.files.rename(&from, &to))
+    }
+
+    /// Reads a directory's `partition.metadata`, or returns `None` if it has none.
+    pub(super) fn read_metadata(&self, dir: &Path) -> Result<Option<Vec<u8>>, DiskError> {
+        let read = |name| {
+            let path = dir.join(name);
+            let bytes = read_small_file(&*self.state.files, &path, SMALL_BYTES_MAX);
+            check_partition_read("read", &path, bytes)
+        };
+        if let Some(bytes) = read(names::PARTITION_METADATA)? {
+            return Ok(Some(bytes));
+        }
+        let complete =
+            read(NEW_METADATA)?.filter(|bytes| meta::decode_partition_metadata(bytes).is_some());
+        if complete.is_some() {
+            self.commit_topic_id(dir)?;
+        }
+        Ok(complete)
     }
 
     /// Returns whether the partition's directory holds nothing but its topic id, and no checkpoint

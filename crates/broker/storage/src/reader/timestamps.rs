@@ -9,13 +9,10 @@ use std::sync::Arc;
 use ottla_records::{BatchError, first_record_since};
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::{AttemptError, LogReader, Snapshot};
+use super::{AttemptError, BATCH_BYTES_MAX, LogReader, Snapshot};
 use crate::error::ReadError;
 use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError, read_batch};
 use crate::segment::Segment;
-
-/// Maximum size of a batch that is loaded for a timestamp lookup.
-const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Decompression limit per batch in a timestamp lookup. Lookups run concurrently, and a small batch
 /// can expand to hundreds of megabytes.

@@ -119,7 +119,7 @@ impl Files for MemFiles {
         if !inner.live.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        if inner.faults.fail_renames {
+        if inner.faults.fail_renames || inner.faults.refuses_all_changes() {
             return Err(io::Error::from_raw_os_error(ENOSPC));
         }
         inner.change(NameChange::Rename(from.to_owned(), to.to_owned()));
@@ -132,6 +132,9 @@ impl Files for MemFiles {
         if !matches!(inner.live.get(path), Some(Node::File(_))) {
             return Err(io::ErrorKind::NotFound.into());
         }
+        if inner.faults.refuses_all_changes() {
+            return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
         inner.change(NameChange::Remove(path.to_owned()));
         Ok(())
     }
@@ -139,6 +142,9 @@ impl Files for MemFiles {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.step()?;
+        if inner.faults.refuses_all_changes() {
+            return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
         inner.change(NameChange::Remove(path.to_owned()));
         Ok(())
     }
@@ -241,6 +247,9 @@ impl File for MemFile {
             inner.failed = true;
             return Err(io::Error::from_raw_os_error(EIO));
         }
+        if inner.faults.refuses_all_changes() {
+            return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
         let mut data = Vec::new();
         for slice in slices {
             data.extend_from_slice(slice);
@@ -279,7 +288,7 @@ impl File for MemFile {
     fn set_size(&self, size: u64) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.step()?;
-        if inner.faults.fail_truncations {
+        if inner.faults.fail_truncations || inner.faults.refuses_all_changes() {
             return Err(io::Error::from_raw_os_error(ENOSPC));
         }
         let mut bytes = self.bytes.lock();

@@ -82,11 +82,16 @@ pub(super) enum NameChange {
 }
 
 impl NameChange {
-    pub(super) fn within(&self, dir: &Path) -> bool {
-        match self {
-            NameChange::Create(path, _) | NameChange::Remove(path) => path.parent() == Some(dir),
-            NameChange::Rename(from, to) => from.parent() == Some(dir) || to.parent() == Some(dir),
-        }
+    fn paths(&self) -> impl Iterator<Item = &Path> {
+        let paths = match self {
+            NameChange::Create(path, _) | NameChange::Remove(path) => [Some(path), None],
+            NameChange::Rename(from, to) => [Some(from), Some(to)],
+        };
+        paths.into_iter().flatten().map(PathBuf::as_path)
+    }
+
+    fn within(&self, dir: &Path) -> bool {
+        self.paths().any(|path| path.parent() == Some(dir))
     }
 
     /// Updates this pending change's paths after a `later` rename of its directory. Returns `false`
@@ -192,6 +197,24 @@ impl Inner {
         self.pending = waiting;
     }
 
+    /// Returns the durable names with a random subset of the unsynced changes. A change is lost along
+    /// with an earlier one to the same name, or to a directory above it.
+    pub(super) fn names_after_power_cut(&self, seeded: &mut Seeded) -> Names {
+        // Some faults need one lost change among many that are kept, and others the reverse.
+        let lost_of_eight = [1, 4, 4, 7][seeded.below(4)];
+        let mut names = self.durable.clone();
+        let mut lost_paths = BTreeSet::new();
+        for change in &self.pending {
+            let mut needed = change.paths().flat_map(Path::ancestors);
+            if needed.any(|path| lost_paths.contains(path)) || seeded.below(8) < lost_of_eight {
+                lost_paths.extend(change.paths());
+            } else {
+                change.apply(&mut names);
+            }
+        }
+        names
+    }
+
     /// Counts an attempted write or sync.
     pub(super) fn begin(&mut self) -> io::Result<()> {
         self.calls_after_failure += u64::from(self.failed);
@@ -239,6 +262,23 @@ pub(super) fn survive(bytes: &Bytes, seeded: &mut Seeded) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_power_cut_keeps_any_subset_of_the_changes_to_different_names() {
+        let mut disk = Inner::default();
+        disk.change(NameChange::Create("/a".into(), Node::Directory));
+        disk.change(NameChange::Create("/b".into(), Node::Directory));
+        disk.change(NameChange::Rename("/b".into(), "/c".into()));
+        let outcome = |seed| {
+            let names = disk.names_after_power_cut(&mut Seeded(seed));
+            String::from_iter(names.keys().map(|name| name.to_string_lossy()))
+        };
+        let outcomes = BTreeSet::from_iter((0..200).map(outcome));
+        assert_eq!(
+            Vec::from_iter(outcomes),
+            ["", "/a", "/a/b", "/a/c", "/b", "/c"]
+        );
+    }
 
     #[test]
     fn a_synced_entry_stays_in_its_directory_if_the_rename_of_that_is_lost() {

@@ -81,7 +81,7 @@ fn an_index_that_was_never_read_keeps_its_file() {
         position,
     });
     create(&*files, &path, &old.encode());
-    let indexes = Indexes::in_files(IndexFiles::new(files.clone(), "/d".into(), offset(0)));
+    let indexes = Indexes::in_files(IndexFiles::new(&*files, "/d".as_ref(), offset(0), ""));
     files.rename(&path, Path::new("/d/aside")).unwrap();
     create(&*files, &path, &new.encode());
     assert_eq!(indexes.last_offset_where(|_| true).unwrap(), Some(old));
@@ -137,7 +137,7 @@ fn a_log_works_with_one_descriptor() {
     let reader = rig.log.reader();
     let slice = reader.locate(offset(0), offset(2), 1, true).unwrap();
     rig.log.truncate_to(offset(90)).unwrap();
-    let deleted = rig.log.set_log_start_offset(offset(40)).unwrap();
+    let deleted = rig.delete_below(offset(40));
     assert!(!deleted.is_empty());
     rig.flush();
     rig.checkpoint();

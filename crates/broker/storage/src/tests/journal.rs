@@ -161,11 +161,19 @@ fn s3_the_indexes_of_an_unflushed_roll_are_not_trusted() {
 }
 
 #[test]
-fn s24_a_replay_does_not_hide_a_removed_segment() {
-    let rig = rolled_twice();
-    rig.files
-        .lose(paths_with(&rig.files, ".log").last().unwrap());
-    assert!(rig.kill().recovery.damaged_below_durable);
+fn a_replay_restores_a_missing_segment_and_reports_it_if_it_was_durable() {
+    for was_durable in [false, true] {
+        let mut rig = rolled_twice();
+        if was_durable {
+            rig.flush();
+        }
+        let contents = rig.contents();
+        rig.files
+            .lose(paths_with(&rig.files, ".log").last().unwrap());
+        let rig = rig.kill();
+        assert_eq!(rig.contents(), contents);
+        assert_eq!(rig.recovery.damaged_below_durable, was_durable);
+    }
 }
 
 fn fail_an_append(rig: &mut TestLog) {

@@ -129,8 +129,8 @@ fn s12_startup_replays_only_batches_after_the_snapshot() {
             let named = |path: &&std::path::PathBuf| path.to_string_lossy().ends_with(suffix);
             paths.iter().filter(named).count()
         };
-        assert_eq!(ends_with(".snapshot"), ends_with(".producers"));
-        ends_with(".snapshot")
+        // A power loss can undo the removal of either file alone.
+        ends_with(".snapshot").max(ends_with(".producers"))
     };
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,

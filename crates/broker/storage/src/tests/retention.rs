@@ -39,7 +39,7 @@ fn segments_older_than_retention_ms_are_deleted() {
     );
     let now = WallClockMs(NOW.0 + 60_000);
     let end = rig.log.log_end_offset();
-    let deleted = rig.log.apply_retention(now, end).unwrap();
+    let deleted = rig.expire(now, end);
     let start = rig.log.log_start_offset().get();
     // Only whole segments are deleted, and only if their newest record is older than 20 s.
     assert!((30..=39).contains(&start), "{start}");
@@ -66,6 +66,17 @@ fn segments_older_than_retention_ms_are_deleted() {
 }
 
 #[test]
+fn a_size_limit_explains_a_deletion_only_after_enough_growth() {
+    let limited = LogConfig {
+        retention_bytes: Some(100_000),
+        ..config()
+    };
+    let (rig, _) = timed(limited, 10);
+    assert!(!rig.log.is_past_retention(NOW, offset(100)));
+    assert!(rig.log.is_past_retention(NOW, offset(10_000)));
+}
+
+#[test]
 fn r17_retention_stops_at_the_high_watermark() {
     let everything = LogConfig {
         retention_ms: Some(0),
@@ -78,7 +89,7 @@ fn r17_retention_stops_at_the_high_watermark() {
     assert!(start > offset(10) && start <= offset(25), "{start}");
     let end = rig.log.log_end_offset();
     // The active segment is deleted too once it is entirely below the high watermark.
-    rig.log.apply_retention(now, end).unwrap();
+    rig.expire(now, end);
     assert_eq!(rig.log.log_start_offset(), end);
     assert_eq!(rig.log.size_bytes(), 0);
     let rig = rig.restart();
@@ -98,7 +109,7 @@ fn oldest_segments_beyond_retention_bytes_are_deleted() {
     let (mut rig, all) = timed(limit, 60);
     let before = rig.log.size_bytes();
     let end = rig.log.log_end_offset();
-    rig.log.apply_retention(NOW, end).unwrap();
+    rig.expire(NOW, end);
     let after = rig.log.size_bytes();
     assert!(
         before > 4000 && (2500..3600).contains(&after),
@@ -119,7 +130,7 @@ fn without_the_delete_policy_only_the_log_start_counts() {
     let (now, end) = (WallClockMs(NOW.0 + 1_000_000), rig.log.log_end_offset());
     assert!(rig.log.apply_retention(now, end).unwrap().is_empty());
     assert_eq!(rig.contents(), all);
-    let deleted = rig.log.set_log_start_offset(offset(33)).unwrap();
+    let deleted = rig.delete_below(offset(33));
     assert!(deleted.len() > 1 && deleted.iter().all(|d| d.end_offset <= offset(33)));
     assert_eq!(rig.log.log_start_offset(), offset(33));
     // The log start offset never decreases and never exceeds the log end offset.
@@ -266,14 +277,20 @@ fn p23_retention_frees_space_when_files_cannot_be_created() {
         let bases = reader.segment_bases();
         // A timestamp lookup opens the time indexes before the fault is injected.
         reader.max_timestamp(end).unwrap();
-        rig.files.set_faults(faults);
+        rig.files.set_faults(faults.clone());
         let now = WallClockMs(NOW.0 + 1_000_000);
-        let deleted = rig.log.apply_retention(now, end).unwrap();
+        rig.log.apply_retention(now, end).unwrap();
+        // The sync of the directory needs one descriptor, but no space.
+        rig.files.set_faults(Faults {
+            fail_opens: false,
+            ..faults
+        });
+        let deleted = rig.delete_below(rig.log.log_start_offset());
         assert_eq!(deleted.len(), bases.len() - 1);
         assert_eq!(Some(&rig.log.log_start_offset().get()), bases.last());
         // The active segment is deleted as soon as a new one can be created.
         rig.files.set_faults(Faults::default());
-        rig.log.apply_retention(now, end).unwrap();
+        rig.expire(now, end);
         assert_eq!(rig.log.log_start_offset(), end);
     }
 }
@@ -292,7 +309,7 @@ fn p23_retention_frees_space_when_renames_fail() {
         ..Faults::default()
     });
     let now = WallClockMs(NOW.0 + 60_000);
-    let deleted = rig.log.apply_retention(now, end).unwrap();
+    let deleted = rig.expire(now, end);
     assert!(!deleted.is_empty());
     for segment in deleted {
         let log = segment_path(&rig.partition_dir(), segment.base_offset.get(), "log");
@@ -414,6 +431,9 @@ fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
         let observer = std::fs::File::open(log.path().join(format!("{:020}.log", 0))).unwrap();
         let locate = || log.reader().locate(offset(0), offset(1), 1, true).unwrap();
         let _slice = has_reader.then(locate);
+        log.set_log_start_offset(offset(1)).unwrap();
+        let flushed = log.begin_flush().unwrap().run();
+        log.on_flushed(flushed).unwrap();
         for segment in log.set_log_start_offset(offset(1)).unwrap() {
             assert!(
                 segment

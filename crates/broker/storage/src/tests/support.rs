@@ -144,6 +144,24 @@ impl TestLog {
         }
     }
 
+    /// Runs the flush that the segments below the log start offset wait for, and deletes them.
+    pub(super) fn delete_below(&mut self, start: Offset) -> Vec<crate::DeletedSegment> {
+        let mut deleted = self.log.set_log_start_offset(start).unwrap();
+        self.flush();
+        deleted.extend(self.log.set_log_start_offset(start).unwrap());
+        deleted
+    }
+
+    /// Applies retention, and deletes the expired segments.
+    pub(super) fn expire(
+        &mut self,
+        now: WallClockMs,
+        high_watermark: Offset,
+    ) -> Vec<crate::DeletedSegment> {
+        self.log.apply_retention(now, high_watermark).unwrap();
+        self.delete_below(self.log.log_start_offset())
+    }
+
     /// Makes the latest appends durable if the journal takes them, and syncs nothing else.
     pub(super) fn commit(&mut self) -> Result<(), crate::LogError> {
         self.log

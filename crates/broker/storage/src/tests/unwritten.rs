@@ -32,7 +32,6 @@ fn an_unwritten_log_survives_a_power_loss_and_allows_a_clean_shutdown() {
     let files = MemFiles::new();
     let dir = open_dir(&files);
     assert!(dir.create_log(TOPIC, id()).unwrap());
-    dir.sync_created(TOPIC, id().partition).unwrap();
     for seed in 0..8 {
         let dir = open_dir(&files.after_power_cut(seed));
         assert_eq!(dir.list_partitions().unwrap(), [(TOPIC.to_owned(), id())]);
@@ -91,15 +90,35 @@ fn s24_a_log_that_lost_its_files_is_not_unwritten() {
 }
 
 #[test]
-fn logs_created_together_share_two_syncs_and_leave_existing_ones_alone() {
+fn a_log_that_had_records_never_counts_as_never_written() {
+    for is_checkpointed in [false, true] {
+        let mut rig = TestLog::new(config());
+        rig.dir.raise_level(ottla_types::Level::V3).unwrap();
+        rig.append("value", 1);
+        rig.flush();
+        if is_checkpointed {
+            rig.checkpoint();
+        }
+        crate::Files::remove_dir_all(&rig.files, &rig.partition_dir()).unwrap();
+        // The first start may end before it has told the controller.
+        let files = rig.files.after_kill();
+        open_dir(&files).write_checkpoints(&[]).unwrap();
+        let dir = open_dir(&files.after_kill());
+        assert!(!dir.was_never_written(id()) && dir.was_never_written(many()[1].1));
+    }
+}
+
+#[test]
+fn logs_created_together_share_one_sync_and_leave_existing_ones_alone() {
     let mut rig = TestLog::new(config());
     let batch = rig.append("kept", 1).bytes;
     rig.flush();
     let files = rig.files.after_kill();
     let (dir, syncs) = (open_dir(&files), files.syncs());
     let created = dir.create_logs_together(&many());
-    assert_eq!((created.len(), files.syncs() - syncs), (127, 2));
+    assert_eq!((created.len(), files.syncs() - syncs), (127, 1));
     let rig = TestLog::open(files.after_power_cut(0), config());
+    rig.dir.list_partitions().unwrap();
     assert_eq!(rig.contents(), [batch]);
     assert!(
         created
@@ -119,7 +138,8 @@ fn a_power_loss_while_logs_are_created_together_leaves_no_torn_topic_id() {
         });
         let created = dir.create_logs_together(&many());
         let dir = open_dir(&files.after_power_cut(calls));
-        dir.delete_half_created(&[]).unwrap();
+        dir.delete_half_created(&dir.list_partitions().unwrap())
+            .unwrap();
         assert!(
             created
                 .iter()

@@ -31,6 +31,27 @@ pub(super) struct Tail {
 }
 
 impl SegmentRecovery<'_> {
+    /// Removes the segments before the last gap below the log start offset. A power loss has undone
+    /// their deletion, and kept that of a later segment. Segments without such a gap stay, because
+    /// they may hold producer state that no snapshot has yet.
+    pub(super) fn finish_deletion(&mut self, all: &mut Vec<Candidate>) -> Result<(), LogError> {
+        let start = self.open.marks.log_start_offset;
+        let up_to_start = all.partition_point(|segment| Some(segment.base_offset) <= start);
+        for next in (1..up_to_start).rev() {
+            let (tail, scanned) = scan_from(&all[next - 1], 0);
+            if let Err(error @ ScanError::Io(_)) = scanned {
+                return self.open.check_scan(all[next - 1].base_offset, Err(error));
+            }
+            if tail.end_offset < all[next].base_offset {
+                for deleted in all.drain(..next) {
+                    self.open.remove_segment(deleted.base_offset)?;
+                }
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the end of a sealed segment. For an intact one it reads one index entry and the batch
     /// headers after that entry.
     pub(super) fn read_tail(

@@ -28,6 +28,8 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
     while let Some(found) = open.check_scan(base, scan.next())? {
         end = found.header.next_offset();
     }
+    // The syncs keep the order that `cleaner_swap.rs` requires.
+    open.state.sync_dir(&open.dir)?;
     let entries = check_partition_read("list", &open.dir, open.state.files.list(&open.dir))?;
     for entry in entries {
         let covered = names::parse_segment_file(&entry.name).is_some_and(|(other, suffix)| {
@@ -44,6 +46,7 @@ pub(in crate::log) fn finish_swap(open: &OpenLog, base: Offset) -> Result<(), Lo
             open.state.remove_file(&open.dir.join(&entry.name))?;
         }
     }
+    open.state.sync_dir(&open.dir)?;
     for suffix in [
         names::OFFSET_INDEX,
         names::TIME_INDEX,

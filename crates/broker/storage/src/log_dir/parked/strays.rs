@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, StrayKind, TopicId};
+use ottla_types::{
+    LeaderEpoch, Offset, PartitionId, PartitionIndex, StrayKind, TopicId, WallClockMs,
+};
 use uuid::Uuid;
 
 use super::{Parked, ParkedDir};
@@ -13,7 +15,7 @@ use crate::files::Access;
 use crate::index::StoredEntries;
 use crate::log_dir::LogDir;
 use crate::names;
-use crate::scan::{HeaderScan, LOOKUP_CHUNK, ScanError};
+use crate::scan::{HeaderScan, LOOKUP_CHUNK, SCAN_CHUNK, ScanError};
 
 /// A partition directory that is neither assigned to this broker nor known to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,6 +109,29 @@ impl LogDir {
             stray.error = self.describe(stray).err().map(|error| error.to_string());
         }
         Ok(strays)
+    }
+
+    /// Returns whether a stray has records, and both they and their files are older than `cutoff`.
+    /// Whatever cannot be read counts as newer. Blocks.
+    pub fn is_stray_older(&self, stray: &Stray, cutoff: WallClockMs) -> bool {
+        let dir = self.path().join(&stray.directory);
+        let is_older = |name: &str| {
+            let file = self.state.files.open(&dir.join(name), Access::Read).ok()?;
+            let mut newest = file.modified_ms().ok()?;
+            let mut scan = HeaderScan::new(&*file, 0, file.size().ok()?, SCAN_CHUNK);
+            while newest < cutoff.0
+                && let Some(batch) = scan.next().ok()?
+            {
+                newest = newest.max(batch.header.max_timestamp);
+            }
+            Some(newest < cutoff.0)
+        };
+        let mut segments = self.state.files.list(&dir).unwrap_or_default();
+        segments.retain(|entry| names::parse_segment_file(&entry.name).is_some());
+        !segments.is_empty()
+            && segments
+                .iter()
+                .all(|entry| is_older(&entry.name) == Some(true))
     }
 
     /// Adopts a stray log as the directory of a new partition. Call it before [`LogDir::open_log`].

@@ -40,7 +40,8 @@ fn a_crash_or_power_loss_at_any_call_loses_nothing() {
             ..Faults::default()
         });
         let completed = rig.run_pass(pass).is_ok();
-        for files in [rig.files.after_power_cut(calls), rig.files.after_kill()] {
+        let cuts = [0, 1, 2].map(|seed| rig.files.after_power_cut(3 * calls + seed));
+        for files in cuts.into_iter().chain([rig.files.after_kill()]) {
             let mut rig = TestLog::open(files, rig.log.config().clone());
             assert!(!rig.recovery.damaged_below_durable, "{calls}");
             assert_eq!(
@@ -88,6 +89,46 @@ fn a_full_disk_ends_the_pass_and_a_later_one_succeeds() {
         rig.clean(4 * RETENTION_MS).unwrap();
         assert_eq!(rig.table(), table);
     }
+}
+
+#[test]
+fn a_swap_that_a_full_copy_on_write_disk_interrupts_is_completed_later() {
+    let (mut rig, mut pass) = second_pass();
+    let table = rig.table();
+    until_swap(&mut pass);
+    rig.log.apply_cleaning(&mut pass).unwrap();
+    rig.files.set_faults(Faults {
+        space_left: Some(0),
+        copy_on_write: true,
+        ..Faults::default()
+    });
+    assert!(rig.run_pass(pass).is_err() && !rig.dir.failed());
+    assert_eq!(rig.table(), table);
+    rig.files.set_faults(Faults::default());
+    rig.clean(4 * RETENTION_MS).unwrap();
+    assert_eq!(rig.power_cut(0).table(), table);
+}
+
+#[test]
+fn the_minimum_lag_passes_while_the_expiry_clock_is_behind() {
+    let mut rig = compacted(CompactionConfig {
+        min_lag_ms: 2_000,
+        max_lag_ms: None,
+        ..EAGER
+    });
+    rig.put_many(0..30);
+    rig.flush();
+    let is_due = [0, 1_999, 2_000].map(|ms| {
+        let after_a_sleep = ottla_types::TimeBounds {
+            earliest: after(ms - 86_400_000),
+            latest: after(ms),
+        };
+        let plan = rig
+            .log
+            .plan_cleaning(after_a_sleep, rig.log.log_end_offset(), false);
+        plan.unwrap().unwrap().is_due
+    });
+    assert_eq!(is_due, [false, false, true]);
 }
 
 #[test]
