@@ -290,6 +290,7 @@ fn metadata() -> Vec<Seed> {
             unclean: false,
             damaged: [id].into(),
             missing: [id].into(),
+            unwritten: Default::default(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

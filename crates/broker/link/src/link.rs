@@ -157,10 +157,11 @@ impl Link {
     }
 
     /// Registers again, naming replicas whose directory does not exist, so that the controller
-    /// prefers any other eligible replica (P-34). Does nothing if `missing` is empty.
-    pub fn reregister_without(&self, missing: &[PartitionId]) {
+    /// prefers any other eligible replica (P-34). `unwritten` are those of them that never had a record.
+    /// Does nothing if `missing` is empty.
+    pub fn reregister_without(&self, missing: &[PartitionId], unwritten: &[PartitionId]) {
         if !missing.is_empty() {
-            self.inner.registration.report_missing(missing);
+            self.inner.registration.report_missing(missing, unwritten);
             self.inner.heartbeat_due.notify_one();
         }
     }

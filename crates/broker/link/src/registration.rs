@@ -72,9 +72,10 @@ impl OwnRegistration {
     }
 
     /// Ends the current registration and adds replicas without a directory to the next request.
-    pub(crate) fn report_missing(&self, missing: &[PartitionId]) {
+    pub(crate) fn report_missing(&self, missing: &[PartitionId], unwritten: &[PartitionId]) {
         if let Some(registration) = self.registration.lock().as_mut() {
             registration.missing.extend(missing);
+            registration.unwritten.extend(unwritten);
             registration.incarnation = next_incarnation(registration.incarnation);
             self.broker_epoch.store(UNREGISTERED, Ordering::SeqCst);
         }
@@ -129,6 +130,7 @@ impl OwnRegistration {
         registration.unclean = false;
         registration.damaged.clear();
         registration.missing.clear();
+        registration.unwritten.clear();
         registration.power_cut = None;
         let directory = &mut registration.directory_epoch;
         match recorded {
@@ -202,6 +204,7 @@ pub(crate) mod tests {
             unclean,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

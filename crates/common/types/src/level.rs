@@ -43,7 +43,7 @@ impl Levels {
     /// What this binary supports by default.
     pub const STABLE: Levels = Levels {
         min: Level::V1,
-        max: Level::V2,
+        max: Level::V3,
     };
     /// What it supports with `ottla.unstable.levels.enable`: one level more.
     pub const UNSTABLE: Levels = Levels {

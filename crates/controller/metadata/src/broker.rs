@@ -217,6 +217,9 @@ pub struct Registration {
     pub damaged: BTreeSet<PartitionId>,
     /// Replicas in the ISR or ELR whose directory does not exist (P-34).
     pub missing: BTreeSet<PartitionId>,
+    /// Those of `missing` that never had a record, as far as the broker's disks can tell (ADR 63).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unwritten: BTreeSet<PartitionId>,
     /// Set if the machine may have lost power since the broker last ran; holds the broker's default
     /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
     pub power_cut: Option<FlushMode>,

@@ -82,6 +82,9 @@ impl Command {
             {
                 Level::V2
             }
+            Command::RegisterBroker(registration) if !registration.unwritten.is_empty() => {
+                Level::V3
+            }
             Command::RegisterBroker(registration) if !registration.directory_epochs.is_empty() => {
                 Level::V2
             }
@@ -152,6 +155,11 @@ impl Record {
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.demotions.is_empty() => Level::V2,
+            Record::Partition { state, .. } | Record::RetainedPartition { state, .. }
+                if state.was_found_unwritten() =>
+            {
+                Level::V3
+            }
             Record::Partition { state, .. } if state.has_level_2_fields() => Level::V2,
             Record::RetainedPartition { state, .. } if state.has_disk_faults() => Level::V2,
             Record::Cluster { .. }

@@ -199,6 +199,14 @@ impl PartitionRecord {
         (self.leadership.vacancy()).is_some_and(|vacancy| vacancy.leader_was_stale)
     }
 
+    /// Returns whether, since the last leader, a complete replica has reported that its log was never
+    /// created (ADR 63).
+    pub(crate) fn was_found_unwritten(&self) -> bool {
+        self.leadership
+            .vacancy()
+            .is_some_and(|vacancy| vacancy.was_found_unwritten)
+    }
+
     /// Returns the claim of an uncompared replica to have more than the last leader.
     pub fn challenge(&self) -> Option<&Challenge> {
         self.leadership.vacancy()?.challenge.as_ref()

@@ -188,6 +188,7 @@ impl Controller {
             unclean: loss == Loss::Disk && reports_loss,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             power_cut: power_cut.then_some(mode),
             default_flush_mode: mode,
             directory_epoch: Default::default(),

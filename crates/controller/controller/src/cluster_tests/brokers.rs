@@ -44,6 +44,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         unclean: false,
         damaged: BTreeSet::new(),
         missing: BTreeSet::new(),
+        unwritten: BTreeSet::new(),
         power_cut: None,
         default_flush_mode: ottla_types::FlushMode::Ack,
         directory_epoch: Default::default(),

@@ -154,6 +154,7 @@ impl Draft<'_> {
                 let log = FoundLog {
                     is_damaged: registration.damaged.contains(&id),
                     is_missing: registration.missing.contains(&id),
+                    is_unwritten: registration.unwritten.contains(&id),
                     flush_mode: &|unset| self.image.flush_mode(&topic.name, broker_id, unset),
                 };
                 record.after(Event::Replica(

@@ -39,6 +39,8 @@ pub(super) struct Vacancy {
     pub(super) recovered_isr: Vec<BrokerId>,
     /// If set, a newer leader epoch does not imply a more complete log (R-23, P-34).
     pub(super) leader_was_stale: bool,
+    /// See [`super::PartitionRecord::was_found_unwritten`].
+    pub(super) was_found_unwritten: bool,
     pub(super) challenge: Option<Challenge>,
 }
 

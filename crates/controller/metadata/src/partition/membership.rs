@@ -1,6 +1,7 @@
 //! How replicas join and leave the ISR, the ELR and the last known ELR.
 
-use ottla_types::{BrokerId, FlushMode};
+use ottla_mutants::{Mutant, active};
+use ottla_types::{BrokerId, FlushMode, Level};
 
 use super::PartitionRecord;
 use super::context::Context;
@@ -19,6 +20,8 @@ pub(super) enum Departure {
     DiskFailed(FlushMode),
     /// It has no log, which may never have been created (P-11).
     Missing { compares_logs: bool },
+    /// It has no log, and its disks know of no record in it (ADR 63).
+    Unwritten,
     /// Its disk was replaced by an empty one or an older copy.
     Replaced,
 }
@@ -31,6 +34,11 @@ pub(super) fn leave(
     cx: Context<'_>,
 ) {
     record.leadership.depose(broker_id);
+    if leaves_no_live_member(record, broker_id, cx) {
+        // The leader is probably down too, and is only fenced later. While it leads it could commit
+        // without this replica, which would then not be eligible if the leader never came back.
+        record.leadership.vacate();
+    }
     let is_only_copy = (record.complete_replicas().iter()).all(|id| *id == broker_id);
     match departure {
         // The last ISR member stays, because it is known to have all committed records.
@@ -71,6 +79,18 @@ pub(super) fn leave(
                 (record.leadership).update_vacancy(|vacancy| vacancy.leader_was_stale = true);
             }
         }
+        // A volume snapshot from before the topic looks the same as a crash that kept the log from being
+        // created. So the first such replica gives way to any other, and the second is believed.
+        Departure::Unwritten if is_only_copy || record.was_found_unwritten() => {
+            leave(record, broker_id, Departure::Stopped, cx);
+        }
+        Departure::Unwritten => {
+            let is_witness = record.is_complete_on(broker_id);
+            record
+                .leadership
+                .update_vacancy(|vacancy| vacancy.was_found_unwritten = is_witness);
+            leave(record, broker_id, Departure::Replaced, cx);
+        }
         // It also leaves the last known ELR, because any other replica may have more data.
         Departure::Missing { .. } | Departure::Replaced => {
             record.replicas.update(broker_id, |replica| {
@@ -79,6 +99,15 @@ pub(super) fn leave(
             });
         }
     }
+}
+
+/// Returns whether the replica is in an ISR whose other members all lack a live session.
+fn leaves_no_live_member(record: &PartitionRecord, broker_id: BrokerId, cx: Context<'_>) -> bool {
+    let stays = |member: &BrokerId| *member != broker_id && cx.electable.brokers.contains(member);
+    cx.rules.level >= Level::V3
+        && record.isr().contains(&broker_id)
+        && !record.isr().iter().any(stays)
+        && !active(Mutant::AbsentLeaderKeepsIsr)
 }
 
 /// Takes a replica out of the ISR and ELR. It may enter the last known ELR, in case the other

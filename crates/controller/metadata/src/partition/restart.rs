@@ -40,6 +40,7 @@ pub(crate) struct Restart<'a> {
 pub(crate) struct FoundLog<'a> {
     pub(crate) is_damaged: bool,
     pub(crate) is_missing: bool,
+    pub(crate) is_unwritten: bool,
     /// Looks up the log's flush mode, given the broker's default.
     pub(crate) flush_mode: &'a dyn Fn(FlushMode) -> FlushMode,
 }
@@ -113,6 +114,8 @@ pub(super) fn on_restart(
         Departure::Unclean
     } else if !registration.offline_directories.is_empty() {
         Departure::DiskFailed(mode())
+    } else if log.is_unwritten {
+        Departure::Unwritten
     } else if log.is_missing {
         let compares_logs = comparison::is_enabled(restart.level);
         Departure::Missing { compares_logs }

@@ -72,6 +72,8 @@ pub struct PartitionRecord {
     pub uncompared: BTreeMap<BrokerId, MissedOutage>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub challenge: Option<Box<Challenge>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_found_unwritten: bool,
 }
 
 /// A stored partition that contradicts itself, for example with an ISR member that is no replica.
@@ -117,6 +119,7 @@ impl From<&State> for PartitionRecord {
             possible_loss: state.possible_loss,
             last_unclean_epoch: state.last_unclean_epoch,
             leader_was_stale: state.leader_was_stale(),
+            was_found_unwritten: state.was_found_unwritten(),
             uncompared: outages.collect(),
             challenge: state.challenge().cloned().map(Box::new),
         }
@@ -196,6 +199,7 @@ impl PartitionRecord {
                 absent_logs: Vec::new(),
                 recovered_isr: self.recovered_isr.clone(),
                 leader_was_stale: self.leader_was_stale,
+                was_found_unwritten: self.was_found_unwritten,
                 challenge: self.challenge.as_deref().cloned(),
             })),
         };

@@ -1,9 +1,9 @@
 //! Tests of elections after a broker has found its log short or absent at startup (P-34).
 
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::{BrokerId, Level, PartitionId};
 
 use super::world::{World, ids};
-use crate::Registration;
+use crate::{Command, Registration};
 
 /// Stops three brokers one after the other, which leaves broker 1 in the ISR and broker 2 in the ELR.
 fn stopped() -> (World, PartitionId) {
@@ -31,6 +31,28 @@ fn p34_a_replica_without_a_directory_waits_for_an_intact_one() {
     assert_eq!(world.record(id).leader(), None);
     world.start(2);
     assert_eq!(world.record(id).leader(), Some(BrokerId(2)));
+}
+
+#[test]
+fn a_log_counts_as_never_written_once_two_replicas_say_so() {
+    let mut world = World::with_brokers(3);
+    world.apply(Command::UpdateFeatures {
+        levels: [(Level::FEATURE.to_owned(), Level::V3.0)].into(),
+        validate_only: false,
+    });
+    let id = world.create_on(1, &[3, 1, 2]);
+    // All have crashed, and broker 3 stays away.
+    world.live.clear();
+    for (broker, leader) in [(1, None), (2, Some(BrokerId(2)))] {
+        let registration = Registration {
+            missing: [id].into(),
+            unwritten: [id].into(),
+            ..world.registration(broker)
+        };
+        world.register(registration);
+        world.unfence(broker);
+        assert_eq!(world.record(id).leader(), leader);
+    }
 }
 
 #[test]
