@@ -108,6 +108,7 @@ impl Parts {
                 pools,
                 router,
                 flush_threads,
+                &config.server.storage,
             ))
         });
         let disks: Arc<Disks> = Arc::new(disks.collect());
@@ -156,6 +157,7 @@ impl Parts {
             image: link.metadata().clone(),
             state: AtomicU8::new(BrokerState::Starting as u8),
             registry: Arc::default(),
+            replica_errors: Arc::default(),
             io_pool: platform.io_pool,
             cleaner: Arc::new(cleaner),
             lookup_permits: Arc::new(Semaphore::new(
@@ -210,6 +212,7 @@ impl Parts {
                 peers: self.peers.clone(),
                 link: shared.link.clone(),
                 role_log: Default::default(),
+                replica_errors: Arc::clone(&shared.replica_errors),
             };
             let registry = Arc::clone(&shared.registry);
             let (disks, settings) = (Arc::clone(&self.disks), shared.settings.load_full());
@@ -251,6 +254,10 @@ impl Parts {
             tasks.extend([
                 Task::vital_until_done("maintenance", maintenance::run(shared(), disk())),
                 Task::vital_until_done("trash", maintenance::empty_trash(shared(), disk())),
+                Task::vital_until_done(
+                    "high_watermarks",
+                    maintenance::save_high_watermarks(shared(), disk()),
+                ),
                 Task::vital("purge", maintenance::purge(disk())),
                 Task::vital_until_done("disk_failure_watch", failure_watch),
                 Task::vital_until_done("disk_probe", vitals::watch_disk(shared(), disk())),
@@ -270,6 +277,8 @@ impl Parts {
             let retained = retained::run(shared(), Arc::clone(disk));
             tasks.push(Task::vital_until_done("deleted_topics", retained));
         }
+        let broker = crate::handle::BrokerHandle { shared: shared() };
+        tasks.push(Task::vital("stray_expiry", crate::strays::expire(broker)));
         tasks.push(Task::vital("scrubber", scrubber::run(shared())));
         let disk_faults = disk_faults::run(shared(), disks());
         tasks.push(Task::vital_until_done("disk_faults", disk_faults));

@@ -2,7 +2,9 @@
 
 mod budget;
 mod flushes;
+mod high_watermarks;
 mod log_starts;
+mod reserves;
 mod trash;
 
 use std::sync::{
@@ -13,12 +15,16 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use ottla_config::StorageConfig;
 use ottla_metadata::detector::{Gauge, Reading};
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 use ottla_types::{MonotonicMs, StrayKind};
 
 use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
-pub(crate) use {budget::Budget, flushes::Flushes, log_starts::LogStarts, trash::Trash};
+pub(crate) use {
+    budget::Budget, flushes::Flushes, high_watermarks::MovedHighWatermarks, log_starts::LogStarts,
+    reserves::Reserves, trash::Trash,
+};
 
 /// The time from one probe of a disk or of the shards to the next.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 400;
@@ -48,6 +54,8 @@ pub(crate) struct Disk {
     /// One thread, so that the probe measures the disk and not a tenant's backlog of flushes.
     pub(crate) probe_pool: Arc<WorkerPool>,
     pub(crate) space: Space,
+    pub(crate) reserves: Reserves,
+    pub(crate) moved_high_watermarks: MovedHighWatermarks,
     /// The flushes that acknowledgements wait for, and the probes of this disk's own shards.
     pub(crate) flushes: Arc<Flushes>,
     /// The durations of [`LogDir::probe`].
@@ -99,11 +107,14 @@ impl Disk {
         pools: DiskPools,
         router: Arc<Router>,
         flush_threads: usize,
+        config: &StorageConfig,
     ) -> Disk {
         let log_dir = Arc::new(log_dir);
         Disk {
             log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&pools.io), router)),
             empty_reader: log_dir.empty_reader(),
+            reserves: Reserves::new(config, log_dir.volume_bytes()),
+            moved_high_watermarks: MovedHighWatermarks::default(),
             number,
             log_dir,
             opened,
@@ -155,8 +166,8 @@ impl Disk {
 
     /// Returns whether a move can add `bytes` and stay clear of the free space at which deleted topics
     /// are purged early and producers are blocked. True if the disk cannot be measured.
-    pub(crate) fn has_room_for(&self, bytes: u64, produce_free_bytes_min: u64) -> bool {
-        let needed = bytes.saturating_add(produce_free_bytes_min.saturating_mul(2));
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.reserves.produce_bytes.saturating_mul(2));
         !self.space.is_blocked(Writer::Producer)
             && (self.space.measured.lock()).is_none_or(|space| space.usable_bytes >= needed)
     }

@@ -21,6 +21,7 @@ pub(crate) struct Env {
     pub(crate) peers: Peers,
     pub(crate) link: Link,
     pub(crate) role_log: RoleLog,
+    pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,
 }
 
 /// The replica streams between this broker and other brokers.

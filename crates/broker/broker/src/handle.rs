@@ -73,6 +73,7 @@ pub(crate) struct Shared {
     pub(crate) producer_ids: tokio::sync::Mutex<ProducerIdBlock>,
     pub(crate) scrubbing: Scrubbing,
     pub(crate) gauges: Arc<crate::gauges::Gauges>,
+    pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,
 }
 
 impl Shared {

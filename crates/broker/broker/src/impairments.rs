@@ -5,12 +5,56 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
-use ottla_metadata::{Impairment, detector::Reading};
-use ottla_types::{BrokerId, Level};
+use ottla_metadata::{Impairment, PartitionRecord, detector::Reading};
+use ottla_types::{BrokerId, Level, PartitionId};
 
-use crate::handle::BrokerHandle;
+use crate::{handle::BrokerHandle, replica_errors::ReplicaError};
 
 impl BrokerHandle {
+    /// Returns up to `count_max` replicas that cannot open, write, replicate or serve their log, each
+    /// with the reason as a clause that follows "broker 1".
+    pub fn failing_replicas(&self, count_max: usize) -> Vec<(PartitionId, String)> {
+        let mut errors = self.shared.replica_errors.all();
+        let image = self.image();
+        image
+            .partitions_of(self.broker_id())
+            .filter_map(|(id, record)| Some((id, self.failure_of(id, record, errors.remove(&id))?)))
+            .take(count_max)
+            .collect()
+    }
+
+    fn failure_of(
+        &self,
+        id: PartitionId,
+        record: &PartitionRecord,
+        error: Option<ReplicaError>,
+    ) -> Option<String> {
+        let view = self
+            .shared
+            .registry
+            .get(id)
+            .map(|handle| handle.view.load());
+        let Some(view) = view.filter(|view| !view.failed) else {
+            return Some(error?.reason);
+        };
+        if view.has_lost_records {
+            return Some("cannot serve corrupt records that no other replica has".to_owned());
+        }
+        let leader = record.leader()?;
+        if leader != self.broker_id() && record.isr().contains(&self.broker_id()) {
+            return None;
+        }
+        let now = self.shared.clock.now();
+        let is_current = |error: &ReplicaError| {
+            error.log_end_offset == view.log_end_offset && error.is_recent(now)
+        };
+        if let Some(error) = error.filter(is_current) {
+            return Some(error.reason);
+        }
+        let error = self.shared.fetchers.upgrade()?.persistent_error(leader)?;
+        Some(format!("cannot replicate from broker {leader}: {error}"))
+    }
+
     /// Returns this broker's hangs and demotions, worst first.
     pub fn impairments(&self) -> Vec<Impairment> {
         let image = self.image();

@@ -52,6 +52,7 @@ mod produce_future;
 mod recovery;
 mod rejected;
 mod remote;
+mod replica_errors;
 mod replica_fetcher;
 mod replica_stream;
 mod retained;

@@ -158,9 +158,8 @@ impl BrokerHandle {
             .as_ref()
             .map_or(0, |handle| handle.view.load().size_bytes))
         .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
-        let free_bytes_min = shared.config.server.storage.produce_free_bytes_min;
         if target.log_dir.failed()
-            || !(stays || target.has_room_for(missing_bytes, free_bytes_min))
+            || !(stays || target.has_room_for(missing_bytes))
             || record.is_some_and(|record| record.is_offline_on(self.broker_id()))
             || handle
                 .as_ref()

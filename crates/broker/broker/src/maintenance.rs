@@ -8,12 +8,12 @@ use std::{
 
 use tracing::{info, warn};
 
-use ottla_storage::PartitionMarks;
+use ottla_storage::{DiskError, PartitionMarks};
 use ottla_types::MonotonicMs;
 
 use crate::{
     clock_monitor::ClockMonitor,
-    disk::{Disk, with_slack},
+    disk::{Disk, Reserves, with_slack},
     disk_faults::on_disk_changed,
     handle::Shared,
     mailbox::Input,
@@ -41,6 +41,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         if !shared.any_disk(|other| other.number < disk.number && !other.log_dir.failed()) {
             (clock_monitor.get_or_insert_with(ClockMonitor::default)).check(&shared);
         }
+        check_file_creation(&shared, &disk, &mut limits).await;
         check_space(&shared, &disk, &mut limits).await;
         let now = clock.now();
         if now >= next_checkpoint {
@@ -66,9 +67,7 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
             clock.clone(),
         );
         // On a nearly full disk, deleted segments do not wait for `file.delete.delay.ms`.
-        let is_full = !disk
-            .space
-            .has_room_for_copy(shared.config.server.storage.produce_free_bytes_min);
+        let is_full = !disk.space.has_room_for_copy(disk.reserves.produce_bytes);
         let step = move || {
             let begun = timer.micros();
             let has_more = if is_full {
@@ -93,6 +92,14 @@ pub(crate) async fn purge(disk: Arc<Disk>) {
             warn!(%error, "could not remove deleted log directories");
         }
     }
+}
+
+/// Saves the high watermarks that move between two checkpoints, until the log directory fails.
+pub(crate) async fn save_high_watermarks(shared: Arc<Shared>, disk: Arc<Disk>) {
+    let moved = &disk.moved_high_watermarks;
+    moved
+        .save(&disk.log_dir, &disk.journal_pool, &shared.clock)
+        .await;
 }
 
 /// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
@@ -129,21 +136,39 @@ fn recount_strays(disk: &Disk) {
     }
 }
 
+/// After a failed write, checks whether inodes or descriptors are still lacking. Otherwise health would
+/// pass as soon as the producers have given up.
+async fn check_file_creation(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
+    let now = shared.clock.now();
+    if limits.denied.is_none() && !shared.replica_errors.has_recent(now) {
+        return;
+    }
+    let log_dir = Arc::clone(&disk.log_dir);
+    let probed = disk
+        .io_pool
+        .run(move || log_dir.probe_file_creation())
+        .await;
+    match (probed, &mut limits.denied) {
+        (Some(Err(DiskError::NoSpace)), Some((since, _))) => *since = now,
+        (Some(Err(DiskError::TooManyFiles)), _) => shared.replica_errors.renew(now),
+        _ => {}
+    }
+}
+
 async fn check_space(shared: &Shared, disk: &Disk, limits: &mut SpaceLimits) {
     let log_dir = Arc::clone(&disk.log_dir);
     let Some(Ok(space)) = disk.io_pool.run(move || log_dir.space()).await else {
         return;
     };
-    let (config, usable_bytes) = (&shared.config, space.usable_bytes);
+    let usable_bytes = space.usable_bytes;
     *disk.space.measured.lock() = Some(space);
-    let replication_min = config.server.storage.replication_free_bytes_min;
+    let Reserves {
+        produce_bytes,
+        replication_bytes,
+    } = disk.reserves;
     // Internal topics stop above the half that the cleaner needs to compact them.
-    let internal_min = replication_min.min(config.server.storage.produce_free_bytes_min) / 4 * 3;
-    let minima = [
-        config.server.storage.produce_free_bytes_min,
-        replication_min,
-        internal_min,
-    ];
+    let internal_bytes = replication_bytes.min(produce_bytes) / 4 * 3;
+    let minima = [produce_bytes, replication_bytes, internal_bytes];
     let before = limits.blocked;
     let blocked = limits.update(usable_bytes, minima, shared.clock.now());
     disk.space

@@ -194,7 +194,7 @@ impl Mover {
             };
             let (target, view) = (&self.disks[wish.target], handle.view.load());
             let missing_bytes = view.size_bytes.saturating_sub(wish.size_bytes);
-            let (storage, running) = (&shared.config.server.storage, self.running.get(id));
+            let running = self.running.get(id);
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
                 "a log directory has failed"
@@ -203,7 +203,7 @@ impl Mover {
                 "a log directory has stalled"
             } else if segments > shared.config.moved_segments_max {
                 "the log has too many segments"
-            } else if !target.has_room_for(missing_bytes, storage.produce_free_bytes_min) {
+            } else if !target.has_room_for(missing_bytes) {
                 "the replica does not fit on the target"
             } else if is_cordoned(&shared.config, &image, target.log_dir.path()) {
                 "the target is cordoned"

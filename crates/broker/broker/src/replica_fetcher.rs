@@ -27,14 +27,14 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use ottla_rpc::{
     convert,
     replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
-use ottla_tasks::{Backoff, Task, TaskGroup};
+use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
@@ -53,9 +53,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a leader is suspected dead after its stream breaks. The controller fences a dead broker
 /// within this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(3);
-/// Maximum size of a message from a leader. Messages are usually small, but must fit the largest
-/// batch.
-const MESSAGE_BYTES_MAX: usize = 256 << 20;
+/// A follower takes whatever gRPC can frame, because it must replicate any batch that its leader has
+/// accepted. Memory is taken only as the bytes arrive.
+const MESSAGE_BYTES_MAX: usize = u32::MAX as usize;
 /// The HTTP/2 window size. Replica streams have their own flow control, so this is large enough
 /// never to limit them.
 pub(crate) const HTTP2_WINDOW_BYTES: u32 = 64 << 20;
@@ -73,6 +73,51 @@ struct Link {
     broke: Mutex<Option<Instant>>,
     /// The send queue of the live stream, while it is connected.
     live: Mutex<Option<Arc<SendQueue>>>,
+    errors: Mutex<StreamErrors>,
+}
+
+/// The failures of the streams to one leader.
+#[derive(Default)]
+struct StreamErrors {
+    /// The origin of the times in `repeated`.
+    first: Option<Instant>,
+    repeated: RepeatedFailure,
+    /// The error of the last warning.
+    persistent: Option<String>,
+}
+
+impl StreamErrors {
+    fn now_ms(&mut self) -> u64 {
+        let elapsed = self.first.get_or_insert_with(Instant::now).elapsed();
+        u64::try_from(elapsed.as_millis()).unwrap_or(0)
+    }
+
+    fn record(&mut self, leader: BrokerId, lane: u32, error: &dyn std::error::Error) {
+        self.forget_if_over();
+        let now_ms = self.now_ms();
+        if self.repeated.on_failure(now_ms) {
+            let error = with_causes(error);
+            warn!(%leader, lane, error, "replica stream keeps failing");
+            self.persistent = Some(error);
+        } else {
+            debug!(%leader, lane, %error, "replica stream failed");
+        }
+    }
+
+    fn forget_if_over(&mut self) {
+        let now_ms = self.now_ms();
+        if !self.repeated.is_ongoing(now_ms) {
+            self.persistent = None;
+        }
+    }
+}
+
+/// Adds the innermost cause, because the outer errors of a connection only say "transport error".
+fn with_causes(error: &dyn std::error::Error) -> String {
+    match std::iter::successors(error.source(), |cause| cause.source()).last() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    }
 }
 
 /// The replica streams from this broker to all leaders that it follows.
@@ -145,6 +190,14 @@ impl Fetchers {
         })
     }
 
+    /// Returns the error with which the streams to `leader` have been failing for several seconds.
+    pub(crate) fn persistent_error(&self, leader: BrokerId) -> Option<String> {
+        let links = self.links.lock();
+        let mut errors = links.get(&leader)?.errors.lock();
+        errors.forget_if_over();
+        errors.persistent.clone()
+    }
+
     pub(crate) fn follows(&self, leader: BrokerId) -> bool {
         let links = self.links.lock();
         let link = links.get(&leader);
@@ -183,6 +236,7 @@ impl Fetchers {
             up: AtomicBool::new(false),
             broke: Mutex::new(None),
             live: Mutex::new(None),
+            errors: Mutex::default(),
         });
         links.insert(leader, Arc::clone(&link));
         drop(links);
@@ -248,7 +302,7 @@ impl Fetchers {
             served = serve => match served {
                 Ok(()) => true,
                 Err(error) => {
-                    debug!(leader = %link.leader, lane, %error, "replica stream connection failed");
+                    link.errors.lock().record(link.leader, lane, &*error);
                     false
                 }
             },
@@ -309,7 +363,7 @@ impl Fetchers {
                         break;
                     }
                     Err(error) => {
-                        debug!(leader = %link.leader, lane, %error, "replica stream broke");
+                        link.errors.lock().record(link.leader, lane, &error);
                         session.broke();
                         break;
                     }

@@ -91,7 +91,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         }
         if !due.is_empty() || local.is_empty() {
             pressure = Pressure::default();
-        } else if pressure.needs_purge(measure(shared, &disk).await, shared.clock.now()) {
+        } else if pressure.needs_purge(measure(&disk).await, shared.clock.now()) {
             due.extend(largest(&image, &local));
         }
         if !due.is_empty() {
@@ -141,10 +141,10 @@ impl Pressure {
     }
 }
 
-async fn measure(shared: &Shared, disk: &Disk) -> Measurement {
+async fn measure(disk: &Disk) -> Measurement {
     let is_blocked = disk.space.is_blocked(Writer::Internal);
     let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
-    let wanted_bytes = with_slack(shared.config.server.storage.produce_free_bytes_min);
+    let wanted_bytes = with_slack(disk.reserves.produce_bytes);
     let check = move || {
         let lacks_space = || (log_dir.space()).is_ok_and(|space| space.usable_bytes < wanted_bytes);
         if !is_blocked && !lacks_space() {

@@ -84,7 +84,8 @@ impl TopicSettings {
         // Kafka uses `i64::MAX` to mean that the timestamp difference is unlimited.
         let limit = |ms: u64| (ms < i64::MAX.unsigned_abs()).then_some(ms);
         ProduceRules {
-            max_message_bytes: self.config.max_message_bytes as usize,
+            max_message_bytes: ottla_storage::BATCH_BYTES_MAX
+                .min(self.config.max_message_bytes as usize),
             max_decompressed_message_bytes: self.config.max_decompressed_message_bytes as usize,
             timestamp_type: self.log.timestamp_type,
             timestamp_before_max_ms: limit(self.config.message_timestamp_before_max_ms),

@@ -1,8 +1,10 @@
 //! Lists and purges stray partitions: logs on disk that the metadata does not account for.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use ottla_storage::{LogDir, LogDirError, Parked, Stray};
+use ottla_types::{StrayKind, WallClockMs};
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::handle::BrokerHandle;
@@ -19,7 +21,66 @@ pub enum StrayError {
     ShuttingDown,
 }
 
+/// Purges the truncated records that their topic's retention would have deleted by now. The other
+/// kinds of strays stay until an operator decides.
+pub(crate) async fn expire(broker: BrokerHandle) {
+    let shared = &broker.shared;
+    let interval_ms = shared.config.server.storage.log_retention_check_interval_ms;
+    loop {
+        shared
+            .clock
+            .sleep(Duration::from_millis(interval_ms.max(1_000)))
+            .await;
+        // The topic's retention may have been raised meanwhile.
+        let is_current = broker.is_ready() && broker.staleness().is_none();
+        if is_current
+            && shared.any_disk(|disk| disk.log_dir.stray_count_of(StrayKind::Truncated) > 0)
+            && let Err(error) = broker.purge_expired_strays().await
+        {
+            warn!(%error, "purge expired strays");
+        }
+    }
+}
+
 impl BrokerHandle {
+    async fn purge_expired_strays(&self) -> Result<(), StrayError> {
+        let broker = self.clone();
+        let find = move |log_dir: &LogDir| {
+            let mut strays = log_dir.list_strays()?;
+            strays.retain(|stray| {
+                let cutoff = broker.retention_cutoff(stray);
+                cutoff.is_some_and(|cutoff| log_dir.is_stray_older(stray, cutoff))
+            });
+            Ok(strays)
+        };
+        for stray in self.on_log_dirs(find).await?.into_iter().flatten() {
+            info!(
+                directory = stray.directory,
+                "a stray is past its topic's retention"
+            );
+            self.purge_strays(vec![stray.id]).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the time before which a stray's records have expired, if they can expire.
+    fn retention_cutoff(&self, stray: &Stray) -> Option<WallClockMs> {
+        let image = self.image();
+        let topic_id = stray.topic_id?;
+        let config = &self.topic_settings(&image, image.topic_name(topic_id)?).log;
+        let can_expire = StrayKind::of(stray.id) == StrayKind::Truncated
+            && config.cleanup_delete
+            && !image.mirrored.contains_key(&topic_id);
+        let retention_ms = config.retention_ms.filter(|_| can_expire)?;
+        Some(WallClockMs(
+            self.time()
+                .bounds
+                .earliest
+                .0
+                .saturating_sub_unsigned(retention_ms),
+        ))
+    }
+
     /// Describes the stray partitions in the log directories.
     ///
     /// # Errors

@@ -277,6 +277,8 @@ pub(crate) struct PartitionHandle {
     disk: AtomicUsize,
     pub(crate) topic_metrics: Arc<TopicMetrics>,
     pub(crate) view: PublishedView,
+    /// Whether the replica is in its disk's list of moved high watermarks.
+    pub(crate) is_high_watermark_unsaved: AtomicBool,
     /// The number of producers in the log, which the shard updates about once a second.
     pub(crate) producer_count: AtomicUsize,
     /// The same for its segments.
@@ -309,6 +311,7 @@ impl PartitionHandle {
             disk: AtomicUsize::new(disk),
             topic_metrics,
             view: PublishedView::default(),
+            is_high_watermark_unsaved: AtomicBool::new(false),
             producer_count: AtomicUsize::new(0),
             segment_count: AtomicUsize::new(0),
             keep_cache_until_ms: AtomicU64::new(0),

@@ -37,6 +37,11 @@ impl Outage {
     fn vouches_for(self, epoch: LeaderEpoch) -> bool {
         self.ended_in.follows_by_elections(epoch)
     }
+
+    /// Returns whether the controllers have forgotten no election between `epoch` and the outage.
+    fn is_known_since(self, epoch: LeaderEpoch) -> bool {
+        self.ended_in <= epoch || self.vouches_for(epoch)
+    }
 }
 
 /// What the metadata says about the elections that led to the current leader.
@@ -69,6 +74,8 @@ pub struct Tail<'a> {
     /// From the log start offset to the log end offset.
     pub log: Range<Offset>,
     pub high_watermark: Offset,
+    /// The high watermark that was saved a moment before the outage, if the log saves it that often.
+    pub saved_high_watermark: Option<Offset>,
     pub from: Offset,
 }
 
@@ -116,7 +123,24 @@ impl Tail<'_> {
         } else if self.is_below_log_start(unclean) {
             Verdict::RemoveLeader
         } else {
-            Verdict::SetAside(elections.stray_kind(outage))
+            Verdict::SetAside(self.stray_kind(elections, outage, last_epoch))
+        }
+    }
+
+    /// Any crash leaves records that were in flight on some replicas only. They are a possible loss
+    /// if the saved high watermark covers one, or if the outage was more than a crash (ADR 63).
+    fn stray_kind(
+        &self,
+        elections: Elections,
+        outage: Outage,
+        last_epoch: Option<LeaderEpoch>,
+    ) -> StrayKind {
+        let is_clean_election =
+            !elections.is_longest_log && last_epoch.is_some_and(|last| outage.is_known_since(last));
+        match self.saved_high_watermark {
+            Some(committed) if self.from < committed => StrayKind::PossibleLoss,
+            Some(_) if is_clean_election => StrayKind::Truncated,
+            Some(_) | None => elections.stray_kind(outage),
         }
     }
 
@@ -152,6 +176,7 @@ mod tests {
             epochs: &[(LeaderEpoch::saturating(1), Offset::ZERO)],
             log: Offset::ZERO..Offset::saturating(10),
             high_watermark: Offset::saturating(high_watermark),
+            saved_high_watermark: None,
             from: Offset::saturating(5),
         };
         tail.judge(elections, Some(leader))
@@ -183,6 +208,7 @@ mod tests {
             epochs: &[(LeaderEpoch::saturating(1), at(20))],
             log: at(20)..at(30),
             high_watermark: at(20),
+            saved_high_watermark: None,
             from: at(5),
         };
         let judge = |elections| tail.judge(elections, Some(leader(4, 8, 4)));
@@ -220,6 +246,23 @@ mod tests {
             (2, leader(4, 6, 4), Verdict::SetAside(Truncated)),
         ] {
             assert_eq!(judge(0, outage_until_epoch_4(witnesses), leader), expected);
+        }
+    }
+
+    #[test]
+    fn the_saved_high_watermark_tells_a_loss_from_records_in_flight() {
+        for (saved, expected) in [(5, Truncated), (6, PossibleLoss)] {
+            let tail = Tail {
+                epochs: &[(LeaderEpoch::saturating(1), Offset::ZERO)],
+                log: Offset::ZERO..Offset::saturating(10),
+                high_watermark: Offset::ZERO,
+                saved_high_watermark: Offset::new(saved),
+                from: Offset::saturating(5),
+            };
+            for witnesses in [1, 2] {
+                let verdict = tail.judge(outage_until_epoch_4(witnesses), Some(leader(4, 6, 4)));
+                assert_eq!(verdict, Verdict::SetAside(expected));
+            }
         }
     }
 

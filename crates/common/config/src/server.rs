@@ -228,6 +228,8 @@ pub struct StorageConfig {
     pub produce_free_bytes_min: u64,
     /// `ottla.replication.free.bytes.min`.
     pub replication_free_bytes_min: u64,
+    /// Whether neither of the two is set, so that they shrink with a small volume.
+    pub has_default_reserves: bool,
     /// `ottla.log.dirs.imbalance.percent.max`.
     pub imbalance_percent_max: u64,
     /// `ottla.scrub.period.ms`.

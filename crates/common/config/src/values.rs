@@ -75,6 +75,10 @@ impl ServerConfig {
                 log_retention_check_interval_ms: values.number("log.retention.check.interval.ms"),
                 produce_free_bytes_min: values.number("ottla.produce.free.bytes.min"),
                 replication_free_bytes_min: values.number("ottla.replication.free.bytes.min"),
+                has_default_reserves: statics.explicit("ottla.produce.free.bytes.min").is_none()
+                    && statics
+                        .explicit("ottla.replication.free.bytes.min")
+                        .is_none(),
                 imbalance_percent_max: values.number("ottla.log.dirs.imbalance.percent.max"),
                 scrub_period_ms: values.number("ottla.scrub.period.ms"),
                 scrub_bytes_per_second_max: values.number("ottla.scrub.bytes.per.second.max"),

@@ -41,6 +41,18 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
             opened => opened?,
         };
         log_dir.enable_journal(config.journal);
+        let restores = config
+            .server
+            .remote
+            .as_ref()
+            .is_some_and(|remote| remote.restore.is_some());
+        if restores && opened.cluster_id.is_none() {
+            // These logs are the lost cluster's. They have the topic ids of the restored one, and may
+            // have records that the backup lacks.
+            for (topic, id) in log_dir.list_partitions()? {
+                log_dir.dispose(&topic, id, ottla_storage::Disposal::KeepAsStray)?;
+            }
+        }
         if let Some(found) = opened.cluster_id.clone() {
             let expected = (config.server.cluster_id)
                 .get_or_insert(found.clone())

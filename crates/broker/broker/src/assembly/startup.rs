@@ -60,6 +60,7 @@ impl Parts {
             unclean: opened().all(|opened| opened.new_directory),
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             power_cut: power_cut.then_some(default_mode),
             default_flush_mode: default_mode,
             directory_epoch: DirectoryEpoch {
@@ -206,7 +207,9 @@ impl Parts {
         let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
         let image = self.current_image().await;
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
-        let (mut missing, mut lost) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut lost = Vec::new();
+        let mut unwritten = Vec::new();
         for (id, record) in image.partitions_of(broker_id) {
             // Without that proof, the log may never have been created.
             let had_records = || self.disks.iter().any(|disk| disk.log_dir.has_vanished(id));
@@ -228,7 +231,14 @@ impl Parts {
                 error!(%topic, partition = %id.partition,
                     "partition has no leader, and its log is in a log directory that is absent or has failed");
             }
-            if is_electable && !found.contains(&id) && !is_awaited {
+            if !is_electable || found.contains(&id) || is_awaited {
+                continue;
+            }
+            if self.was_never_written(&image, id) {
+                warn!(%topic, partition = %id.partition,
+                    "partition directory was never created, unless this volume was restored from an older snapshot");
+                unwritten.push(id);
+            } else {
                 error!(%topic, partition = %id.partition,
                     "partition directory is missing: its records are lost unless another replica has them");
                 if had_records() {
@@ -244,7 +254,30 @@ impl Parts {
             .damaged_replicas_found
             .add_len(missing.len() + lost.len());
         link.reregister_with_damage(&lost);
-        link.reregister_without(&missing);
+        missing.extend(&unwritten);
+        link.reregister_without(&missing, &unwritten);
+    }
+
+    /// Returns whether a replica without a directory has lost nothing, as when the broker crashed
+    /// before it had created the log. Every disk on which the log could be must confirm that.
+    fn was_never_written(&self, image: &Image, id: PartitionId) -> bool {
+        let config = &self.shared.config;
+        let own = image.broker(config.broker_id);
+        let has_all_disks = config.unusable_dirs.is_empty()
+            && own.is_some_and(|own| own.former_directory_ids.is_empty());
+        let began_empty = image.partition(id).is_some_and(|record| {
+            let inherited = record.inherited();
+            record.is_complete_on(config.broker_id)
+                && !inherited.undeleted
+                && inherited.imported_from.is_none()
+        });
+        image.level() >= ottla_types::Level::V3
+            && has_all_disks
+            && began_empty
+            && self
+                .disks
+                .iter()
+                .all(|disk| disk.log_dir.was_never_written(id))
     }
 
     /// Alerts the operator if the controller found the log directory to be an older copy.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use ottla_storage::{DeletedSegment, RemovedFile};
+use ottla_storage::{DeletedSegment, DiskError, RemovedFile};
 use ottla_types::MonotonicMs;
 
 /// Files that are overdue by this long are freed at once.
@@ -59,8 +59,13 @@ impl Trash {
         if shrinking.is_none()
             && let Some(segment) = self.take_due(now)
         {
-            *shrinking = segment.unlink().inspect_err(warn).ok().flatten();
-            return true;
+            match segment.unlink() {
+                Ok(file) => {
+                    *shrinking = file;
+                    return true;
+                }
+                Err(error) => self.retry(segment, &error),
+            }
         }
         shrinking.is_some()
     }
@@ -74,10 +79,19 @@ impl Trash {
     fn remove_due(&self, now: MonotonicMs) -> bool {
         let mut has_removed = false;
         while let Some(segment) = self.take_due(now) {
-            segment.remove().unwrap_or_else(|error| warn(&error));
+            if let Err(error) = segment.remove() {
+                self.retry(segment, &error);
+                break;
+            }
             has_removed = true;
         }
         has_removed
+    }
+
+    /// Keeps a segment for the next step. A full copy-on-write file system can refuse a removal.
+    fn retry(&self, segment: DeletedSegment, error: &DiskError) {
+        tracing::warn!(%error, "could not remove a deleted segment");
+        self.put(vec![segment], MonotonicMs(0));
     }
 
     /// Takes a segment that is due, or else the oldest if there are too many.
@@ -93,10 +107,6 @@ impl Trash {
         all.by_age.remove(&serial);
         all.by_due_time.remove(&(due, serial))
     }
-}
-
-fn warn(error: &ottla_storage::DiskError) {
-    tracing::warn!(%error, "could not remove a deleted segment");
 }
 
 #[cfg(test)]
@@ -132,6 +142,9 @@ mod tests {
             log.append_as_leader(batch.build(), LeaderEpoch::ZERO, now)
                 .unwrap();
             assert!(log.maybe_roll(WallClockMs(10)).unwrap());
+            log.set_log_start_offset(log.log_end_offset()).unwrap();
+            let flushed = log.begin_flush().unwrap().run();
+            log.on_flushed(flushed).unwrap();
             let deleted = log.set_log_start_offset(log.log_end_offset());
             trash.put(deleted.unwrap(), MonotonicMs(due));
         }

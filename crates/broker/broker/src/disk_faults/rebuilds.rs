@@ -62,13 +62,13 @@ pub(super) async fn admit(
         shared.clock.instant() + REQUEST_TIMEOUT,
     );
     let status = shared.link.call_balancer(&request, deadline).await.ok()?;
-    let reserve_bytes = (config.server.storage.produce_free_bytes_min).saturating_mul(2);
     let percent_max = image.balancer_settings().disk_percent_max;
     let mut rooms = Vec::from_iter(disks.iter().map(|disk| {
         let space = disk.space.measured.lock().unwrap_or(DiskSpace {
             usable_bytes: u64::MAX,
             total_bytes: 0,
         });
+        let reserve_bytes = disk.reserves.produce_bytes.saturating_mul(2);
         (disk.accepts_logs() && !is_cordoned(config, image, disk.log_dir.path()))
             .then(|| Room::new(space, reserve_bytes, percent_max))
     }));

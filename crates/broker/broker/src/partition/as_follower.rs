@@ -205,7 +205,7 @@ impl Partition {
     fn on_out_of_range(&mut self, env: &Env, now: Now, input: &FrameInput, offset: Offset) {
         if !self.log.needs_producers_at(offset) {
             let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
-            let removal = self.divergence.prepare_restart(cx);
+            let removal = self.divergence.prepare_restart(cx, input);
             if self.may_remove(env, now, input, removal) {
                 self.restart_at(env, now, offset);
             }
@@ -370,7 +370,7 @@ impl Partition {
     ) -> Result<Offset, CopyError> {
         let is_bulk =
             matches!(step, Download::Pulled(_) | Download::Append(_)) && !self.metadata.is_internal;
-        let free_bytes_min = env.config.server.storage.produce_free_bytes_min;
+        let free_bytes_min = self.disk().reserves.produce_bytes;
         if is_bulk && !self.disk().space.has_room_for_copy(free_bytes_min) {
             return Err(CopyError::DiskFull);
         }
@@ -392,6 +392,12 @@ impl Partition {
                         || (log.log_start_offset() > start && log.log_end_offset() >= end)
                 }) {
                     return Err(CopyError::AlreadyRestored);
+                }
+                // The log of a topic that is restored by itself can hold only an earlier download.
+                let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
+                let is_new_topic = self.metadata.inheritance.imported_epoch() == last_epoch;
+                if !is_new_topic && !self.divergence.prepare_restore(cx, end) {
+                    return Err(CopyError::NotReset);
                 }
                 self.restart_at(env, now, start);
                 self.perform(env, now);

@@ -112,7 +112,7 @@ impl Cleaning {
             io_buffer_bytes: settings.io_buffer_bytes / settings.threads.max(1),
             // Compaction frees space, so it may use less free space than replication requires
             // (P-23).
-            free_bytes_min: env.config.server.storage.replication_free_bytes_min / 2,
+            free_bytes_min: log.disk().reserves.replication_bytes / 2,
         };
         Some(log.get()?.begin_cleaning(plan, limits))
     }

@@ -41,4 +41,19 @@ impl<'a> Context<'a> {
         let remote = self.metadata.remote.get();
         remote.map_or(local, |remote| remote.first_offset(local))
     }
+
+    /// Returns whether the high watermark is saved soon after it moves. Only another replica can
+    /// make a log give up records, and without fsync any power loss may lose some (ADR 63).
+    pub(super) fn saves_high_watermark(self) -> bool {
+        self.metadata.replication_factor > 1 && self.metadata.leader_flushes
+    }
+
+    /// Tells health checks why the replica makes no progress, in a clause that follows "broker 1".
+    pub(super) fn record_error(self, reason: impl std::fmt::Display) {
+        let log_end_offset = self.replica.marks().log_end_offset;
+        let now = self.env.clock.now();
+        self.env
+            .replica_errors
+            .record(self.log.id(), now, log_end_offset, reason);
+    }
 }

@@ -94,13 +94,21 @@ impl Divergence {
 
     /// Like [`Divergence::prepare_truncation`], for a log that ends below the leader's local log. Its
     /// records cannot be compared. They count as deleted, unless the bucket has their offsets, or a
-    /// leader without a witness may have used them again. After an outage, their removal is reported.
-    pub(super) fn prepare_restart(&mut self, cx: Context<'_>) -> Removal {
+    /// leader without a witness may have used them again and they are not past retention. After an
+    /// outage, their removal is reported.
+    pub(super) fn prepare_restart(&mut self, cx: Context<'_>, frame: &FrameInput) -> Removal {
         let marks = cx.replica.marks();
         let Some(outage) = cx.metadata.missed_outage() else {
             return Removal::Allowed;
         };
-        let from = if outage.witnesses < 2 && cx.metadata.elr.is_empty() {
+        let lacks_witness = outage.witnesses < 2 && cx.metadata.elr.is_empty();
+        let now = cx.env.link.time().bounds.earliest;
+        let has_expired = || {
+            cx.log
+                .get()
+                .is_some_and(|log| log.is_past_retention(now, frame.header.high_watermark))
+        };
+        let from = if lacks_witness && !has_expired() {
             Some(marks.log_start_offset)
         } else {
             let tiered = cx
@@ -148,12 +156,23 @@ impl Divergence {
         true
     }
 
+    /// Copies the records from `offset` on, which a restore would replace. Returns whether they are safe.
+    pub(super) fn prepare_restore(&mut self, cx: Context<'_>, offset: Offset) -> bool {
+        let marks = cx.replica.marks();
+        offset.max(marks.log_start_offset) >= marks.log_end_offset
+            || self
+                .set_aside(cx, offset, StrayKind::PossibleLoss)
+                .is_none()
+    }
+
     fn judge_tail(&self, cx: Context<'_>, frame: &FrameInput, from: Offset) -> Verdict {
         let marks = cx.replica.marks();
+        let saved = cx.log.disk().log_dir.saved_high_watermark(cx.log.id());
         let tail = Tail {
             epochs: cx.log.epochs(),
             log: marks.log_start_offset..marks.log_end_offset,
             high_watermark: cx.replica.high_watermark(),
+            saved_high_watermark: saved.filter(|_| cx.saves_high_watermark()),
             from,
         };
         let elections = Elections {
@@ -192,6 +211,7 @@ impl Divergence {
                 %leader_epoch, %to, high_watermark = %cx.replica.high_watermark(),
                 "leader lacks committed records: refusing to truncate them");
         }
+        cx.record_error("has committed records that its leader lacks");
         cx.env
             .link
             .report(Report::StaleLeader(cx.log.id(), leader_epoch));
@@ -258,6 +278,9 @@ impl Divergence {
                 let (topic, partition) = cx.log.name();
                 error!(%topic, %partition, ?offsets, %error,
                     "cannot keep a copy of records that the leader lacks: staying out of sync");
+                cx.record_error(format_args!(
+                    "cannot keep a copy of the records that it must truncate: {error}"
+                ));
                 Some(COPY_RETRY_MS)
             }
             None => {
@@ -270,7 +293,7 @@ impl Divergence {
                 self.tail_copy = Some(Arc::clone(&copy));
                 let log_dir = Arc::clone(&cx.log.disk().log_dir);
                 // An internal topic must be able to follow on a nearly full disk (G-11).
-                let reserve = cx.env.config.server.storage.replication_free_bytes_min;
+                let reserve = cx.log.disk().reserves.replication_bytes;
                 let free_bytes_min = if cx.metadata.is_internal {
                     reserve / 4 * 3
                 } else {

@@ -259,6 +259,7 @@ impl Leading {
             if !matches!(error, ReadError::Corrupt { .. }) {
                 let (topic, partition) = cx.log.name();
                 warn!(%topic, %partition, %follower, %error, "read for a follower failed");
+                cx.record_error(format_args!("cannot read the log for a follower: {error}"));
             } else if !is_damage_known {
                 // Count corruption only until it is known. `damage.rs` logs and reports it.
                 cx.env.metrics.corrupt_batches.inc();

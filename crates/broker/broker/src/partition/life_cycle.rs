@@ -303,7 +303,9 @@ impl Partition {
         };
         match &error {
             DiskError::NoSpace => self.disk().space.mark_full(),
-            DiskError::TooManyFiles | DiskError::Busy => {}
+            DiskError::TooManyFiles | DiskError::Busy => {
+                self.record_error(env, format_args!("cannot open the log: {error}"));
+            }
             DiskError::DirectoryFailed | DiskError::Io { .. } => self.fail(env, &error),
         }
         Err(error.into())
@@ -314,14 +316,24 @@ impl Partition {
         match error {
             AppendError::Io(_) => self.fail(env, error),
             AppendError::NoSpace => self.disk().space.mark_full(),
+            // On a leader, these are the fault of one producer's batch.
+            AppendError::Corrupt(_) | AppendError::BatchTooLarge { .. }
+                if self.replica.leader().is_some() => {}
             AppendError::Corrupt(_)
             | AppendError::TooManyFiles
             | AppendError::Busy
             | AppendError::BatchTooLarge { .. }
             | AppendError::OutOfOrder { .. }
             | AppendError::EpochRegressed { .. }
-            | AppendError::OffsetsExhausted => {}
+            | AppendError::OffsetsExhausted => {
+                self.record_error(env, format_args!("cannot append: {error}"));
+            }
         }
+    }
+
+    /// See [`Context::record_error`].
+    pub(super) fn record_error(&self, env: &Env, reason: impl std::fmt::Display) {
+        Context::new(env, &self.log, &self.replica, &self.metadata).record_error(reason);
     }
 
     /// Handles a failed log operation. Takes the replica offline if the log directory has failed.
@@ -331,6 +343,9 @@ impl Partition {
         } else {
             let (topic, partition) = self.log.name();
             warn!(%topic, %partition, %error, "log operation failed");
+            if self.replica.leader().is_none() {
+                self.record_error(env, format_args!("cannot change the log: {error}"));
+            }
         }
     }
 
@@ -346,6 +361,7 @@ impl Partition {
         if self.disk().log_dir.failed() {
             self.disk().failed.notify_one();
         } else {
+            self.record_error(env, format_args!("cannot use the log: {error}"));
             env.link.reregister_with_damage(&[self.log.id()]);
         }
     }

@@ -73,6 +73,9 @@ pub(super) fn publish_view(
     };
     view.check();
     cx.log.handle().view.store(Arc::new(view));
+    if cx.replica.high_watermark() > previous.high_watermark && cx.saves_high_watermark() {
+        cx.log.disk().moved_high_watermarks.add(cx.log.handle());
+    }
     if !cx.log.is_unwritten() && !cx.log.disk().has_new_views.load(SeqCst) {
         cx.log.disk().has_new_views.store(true, SeqCst);
     }

@@ -26,7 +26,7 @@ pub(super) fn keep_lost_files(env: &Env, local: &LocalLog, files: Vec<String>, k
     record_event(env, local, kind, message);
     let log = LogTail::of(log, Offset::ZERO);
     let log_dir = Arc::clone(&local.disk().log_dir);
-    let free_bytes_min = env.config.server.storage.produce_free_bytes_min;
+    let free_bytes_min = local.disk().reserves.produce_bytes;
     local.disk().io_pool.submit(move || {
         for file in files {
             if let Err(error) = log_dir.set_aside_lost(&log, &file, kind, free_bytes_min) {

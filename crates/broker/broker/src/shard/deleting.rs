@@ -79,6 +79,7 @@ impl Shard {
     /// Ends a replica whose topic was deleted or that was reassigned. `was_assigned` is for a
     /// log that was opened too late to get metadata.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
+        self.env.replica_errors.clear(id);
         if let Some(partition) = self.slots.on_unassigned(id)
             && let Some(removing) = self.close_replica(now, id, partition, was_assigned)
         {

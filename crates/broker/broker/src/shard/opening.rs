@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::Image;
 use ottla_replication::slot::Retry;
 use ottla_storage::{LogConfig, LogDir, LogError};
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::{BrokerId, Offset, PartitionId};
 use tracing::warn;
 
 use super::{Location, Shard};
@@ -43,21 +43,9 @@ pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Ope
     let created = disk.log_dir.create_logs_together(&new);
     let unwritten = logs.extract_if(.., |log| created.contains(&log.id));
     let mut all = Vec::from_iter(unwritten.map(|log| log.ended(Ok(Some(None)))));
-    let (log_dir, pool) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.flush_pool));
+    let log_dir = Arc::clone(&disk.log_dir);
     all.extend(disk.flush_pool.map(logs, move |log| {
         let result = log.run(&log_dir, now);
-        if matches!(result, Ok(Some(None))) {
-            let (log_dir, topic, partition) = (
-                Arc::clone(&log_dir),
-                Arc::clone(&log.topic),
-                log.id.partition,
-            );
-            pool.submit(move || {
-                if let Err(error) = log_dir.sync_created(&topic, partition) {
-                    warn!(%topic, %partition, %error, "could not sync a new log");
-                }
-            });
-        }
         log.ended(result)
     }));
     all
@@ -185,6 +173,10 @@ impl Shard {
     fn on_incomplete(&mut self, location: Location, id: PartitionId) {
         let topic = &location.topic;
         warn!(%topic, partition = %id.partition, "the log of an undeleted partition is missing or damaged");
+        let reason = "lacks records of the undeleted log";
+        self.env
+            .replica_errors
+            .record(id, self.env.clock.now(), Offset::ZERO, reason);
         self.slots
             .on_open_failed(id, location, Retry::WhenNotCountedOn);
         self.env.link.reregister_with_damage(&[id]);
@@ -198,6 +190,10 @@ impl Shard {
         if disk.log_dir.failed() {
             disk.failed.notify_one();
         }
+        let reason = format_args!("cannot open the log: {error}");
+        self.env
+            .replica_errors
+            .record(id, now.at, Offset::ZERO, reason);
         let is_persistent = matches!(error, LogError::Disk(error) if !error.is_transient());
         let retry = if is_persistent {
             Retry::At(now.at.plus_ms(REOPEN_MS))

@@ -8,8 +8,8 @@ use tonic::{Status, body::Body, codegen::Body as _};
 
 use super::{PREFIX_BYTES, pieces::Pieces};
 
-/// The maximum number of buffered HTTP/2 frames per message, four times what the largest message
-/// needs at the default frame size. It bounds the memory overhead of tiny frames.
+/// The maximum number of buffered HTTP/2 frames per message: far more than the largest message
+/// needs in frames of [`super::HTTP2_FRAME_BYTES_MAX`]. It bounds the memory overhead of tiny frames.
 const PIECES_MAX: usize = 1 << 16;
 
 /// The incoming messages of a replica stream.

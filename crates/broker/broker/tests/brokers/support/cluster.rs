@@ -139,6 +139,7 @@ impl Cluster {
             config.server.storage.log_retention_check_interval_ms = interval_ms;
         }
         let least = |matters: bool| if matters { u64::MAX } else { 0 };
+        config.server.storage.has_default_reserves = false;
         config.server.storage.produce_free_bytes_min = least(self.nearly_full.contains(&id));
         config.server.storage.replication_free_bytes_min = least(self.full.contains(&id));
         config
