@@ -7,13 +7,19 @@ mod links;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use ottla_types::{BrokerId, ImpairmentKind, LinkState};
 
 use self::links::connected;
 pub use self::links::{Link, LinkKind};
 use crate::metadata::TopicPartition;
+
+/// The most obstacles among the problems. A reason that names a file differs for each partition.
+const OBSTACLES_MAX: usize = 10;
 
 /// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
 #[derive(Clone, Debug, Default)]
@@ -30,6 +36,11 @@ pub struct Health {
     pub impairments: Vec<Impairment>,
     /// The links between the nodes that respond. Apache Kafka and level 1 of Ottla measure none.
     pub links: Vec<Link>,
+    /// Why replicas fail or partitions have no leader, as lowercase clauses. Each broker reports a
+    /// limited number of partitions.
+    pub obstacles: BTreeSet<(String, TopicPartition)>,
+    /// The replicas that have one of those obstacles, even if they are still in the ISR.
+    pub failing_replicas: BTreeSet<(BrokerId, TopicPartition)>,
     /// The reassignments that have begun and make no progress, with the reasons.
     pub blocked_moves: Vec<(String, TopicPartition)>,
     /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by path.
@@ -196,6 +207,8 @@ pub enum Problem {
     Impaired(Impairment),
     /// These links, which all lead to one listener, are silent.
     Silent(Vec<Link>),
+    /// The entries of [`Health::obstacles`] with this reason.
+    Obstacle(String, Vec<TopicPartition>),
     /// The reassignments of these partitions make no progress, for this reason.
     BlockedMoves(String, Vec<TopicPartition>),
     /// Fewer brokers have registered than the caller expects.
@@ -252,6 +265,8 @@ impl Health {
             .filter(|partition| partition.status < PartitionStatus::Reassigning)
             .map(|partition| (partition.status, partition.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
+        let obstacles = group(self.obstacles.iter().cloned().collect(), Problem::Obstacle);
+        problems.extend(obstacles.into_iter().take(OBSTACLES_MAX));
         problems.extend(group(self.blocked_moves.clone(), Problem::BlockedMoves));
         if !self.possible_losses.is_empty() {
             problems.push(Problem::PossibleLoss(self.possible_losses.clone()));
@@ -332,13 +347,17 @@ impl Health {
     }
 
     fn risks_to_partitions(&self, node: BrokerId) -> Vec<Problem> {
-        // An impaired broker is about to leave every ISR that still lists it.
-        let stays = |id: &BrokerId| *id != node && self.brokers.get(id) == Some(&NodeStatus::Up);
         let broken = self.broken_links(LinkKind::Replication);
         let (mut impaired, mut unknown) = (Vec::new(), None);
         for partition in (self.partitions.iter()).filter(|partition| partition.isr.contains(&node))
         {
             let name = || partition.partition.clone();
+            // An impaired broker is about to leave every ISR that still lists it.
+            let stays = |id: &BrokerId| {
+                *id != node
+                    && self.brokers.get(id) == Some(&NodeStatus::Up)
+                    && !self.failing_replicas.contains(&(*id, name()))
+            };
             if !partition.isr.iter().chain(&partition.elr).any(stays) {
                 impaired.push((PartitionStatus::Offline, name()));
                 continue;
@@ -410,6 +429,7 @@ impl Problem {
     pub fn partitions(&self) -> &[TopicPartition] {
         match self {
             Problem::Partitions(_, partitions)
+            | Problem::Obstacle(_, partitions)
             | Problem::BlockedMoves(_, partitions)
             | Problem::WouldImpair(_, partitions) => partitions,
             Problem::NoQuorum
@@ -462,6 +482,7 @@ impl fmt::Display for Problem {
                     },
                 )
             }
+            Problem::Obstacle(reason, _) => f.write_str(reason),
             Problem::BlockedMoves(reason, _) => {
                 write!(f, "{count} move{plural} {are} blocked ({reason})")
             }

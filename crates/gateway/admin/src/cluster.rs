@@ -9,6 +9,7 @@ pub(crate) mod describe_quorum;
 pub(crate) mod events;
 pub(crate) mod health;
 pub(crate) mod mirrors;
+mod obstacles;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod scrub;
 pub(crate) mod unregister_broker;

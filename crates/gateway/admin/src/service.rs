@@ -65,6 +65,6 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     AlterReplicationFactor 0..=0 => balancer::alter_factor [Alter Cluster];
     AdoptTopics 0..=0 => balancer::adopt [Alter Cluster];
     DescribeEvents 0..=0 => events::describe [each Describe Topic | Group | Cluster];
-    DescribeHealth 0..=0 => health::describe [open];
+    DescribeHealth 0..=1 => health::describe [open];
     DescribeClients 0..=0 => describe_clients::describe [each Describe Cluster];
 };

@@ -20,6 +20,7 @@ use crate::{
     connection::Response,
     fetch_session::FetchSessions,
     limits::Connections,
+    listener_gaps::ListenerGaps,
     metrics::{BudgetOwner, GatewayMetrics},
     outbox::File,
     peer::Peer,
@@ -50,9 +51,12 @@ pub(crate) struct Shared {
     pub(crate) routes: Routes,
     pub(crate) admin: Box<dyn Administration>,
     pub(crate) rejections: RejectionLog,
+    pub(crate) listener_gaps: ListenerGaps,
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Arc<QuotaManager>,
     pub(crate) tasks: TaskTracker,
+    /// Cancelled when the gateway stops.
+    pub(crate) shutdown: tokio_util::sync::CancellationToken,
     pub(crate) budgets: Budgets,
     pub(crate) connections: Arc<Connections>,
 }
@@ -103,6 +107,11 @@ impl RequestContext {
     /// Returns the clients that are connected to this node.
     pub fn clients(&self) -> &Clients {
         &self.shared.clients
+    }
+
+    /// Returns the listeners whose clients cannot reach every broker.
+    pub fn listener_gaps(&self) -> &ListenerGaps {
+        &self.shared.listener_gaps
     }
 
     pub fn identity(&self) -> Identity {

@@ -135,6 +135,8 @@ impl Gateway {
         let quotas = QuotaManager::new(config.server.quotas, Arc::clone(&metrics.quotas));
         let tasks = TaskGroup::new(&config.supervisor, shutdown.clone());
         let shared = Arc::new(Shared {
+            shutdown: tasks.token().clone(),
+            listener_gaps: Default::default(),
             role,
             revocations: Revocations::new(metadata.clone()),
             metadata,

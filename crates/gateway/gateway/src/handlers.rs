@@ -153,6 +153,7 @@ impl Handlers {
         let open = || {
             Arc::new(ShareConnection::new(
                 self.shared.role.parts().shares.clone(),
+                self.shared.shutdown.clone(),
             ))
         };
         matches!(api, Api::ShareFetch | Api::ShareAcknowledge)

@@ -22,6 +22,7 @@ mod forwarding;
 mod gateway;
 mod handlers;
 mod limits;
+pub mod listener_gaps;
 mod login;
 mod metrics;
 mod offload;

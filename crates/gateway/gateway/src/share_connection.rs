@@ -12,21 +12,28 @@ pub(crate) struct ShareConnection {
     /// Ends waiting fetches, which would otherwise acquire records for a client that has left.
     pub(crate) closing: CancellationToken,
     shares: ShareHandle,
+    /// Cancelled when the gateway stops.
+    shutdown: CancellationToken,
 }
 
 impl ShareConnection {
-    pub(crate) fn new(shares: ShareHandle) -> ShareConnection {
+    pub(crate) fn new(shares: ShareHandle, shutdown: CancellationToken) -> ShareConnection {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         ShareConnection {
             id: ConnectionId(NEXT_ID.fetch_add(1, Relaxed)),
             closing: CancellationToken::new(),
             shares,
+            shutdown,
         }
     }
 }
 
 impl Drop for ShareConnection {
     fn drop(&mut self) {
-        self.shares.disconnect(self.id);
+        // A release would count as a failed delivery, although the consumer has done nothing wrong.
+        // The locks end with the broker, and the next leader delivers the records again.
+        if !self.shutdown.is_cancelled() {
+            self.shares.disconnect(self.id);
+        }
     }
 }

@@ -77,6 +77,9 @@ pub(crate) async fn describe(
     let strays = |count: fn(&LogDirInfo) -> usize| {
         i32::try_from(dirs.iter().map(count).sum::<usize>()).unwrap_or(i32::MAX)
     };
+    if response.stale.is_none() {
+        response.obstacles = super::obstacles::list(cx, &image);
+    }
     Ok(response
         .with_strays(strays(|dir| dir.strays))
         .with_possible_losses(strays(|dir| dir.possible_losses))

@@ -56,6 +56,7 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
     }
     let (image, version) = (cx.image(), cx.version());
     let listener = cx.peer.listener.as_str();
+    cx.listener_gaps().on_metadata_request(&image, listener);
     let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener, |broker| {
         is_still_listed(cx, &request, broker)
     });

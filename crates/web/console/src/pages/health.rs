@@ -31,10 +31,14 @@ pub(super) fn summary(health: &Health, is_complete: bool) -> (String, &'static s
             "Partitions below min ISR reject writes with acks=all.",
         ),
         _ if !health.unchecked.is_empty() => ("warn", "The state of some partitions is unknown."),
-        _ if problems.iter().any(|problem| problem.evidence().is_some()) => (
-            "warn",
-            "Partitions that still depend on these nodes may be slow or take no writes.",
-        ),
+        _ if !health.failing_replicas.is_empty()
+            || problems.iter().any(|problem| problem.evidence().is_some()) =>
+        {
+            (
+                "warn",
+                "Partitions that still depend on these nodes may be slow or take no writes.",
+            )
+        }
         _ if !is_complete => (
             if problems.is_empty() { "" } else { "warn" },
             "Your ACLs hide the quorum or some topics.",

@@ -4,8 +4,9 @@ use ottla_types::{BrokerId, LinkState};
 use ottla_wire::messages::{DescribeHealthResponse, describe_health_response::MeasuredLink};
 
 use crate::health::{Health, Impairment, Link, LinkKind, NodeStatus};
+use crate::metadata::TopicPartition;
 
-/// Adds a broker's impairments and its possible losses.
+/// Adds a broker's impairments, its failing replicas and its possible losses.
 pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealthResponse) {
     for row in &own.impairments {
         let evidence = row.evidence.to_string();
@@ -17,6 +18,13 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
             }),
             Err(error) => (health.unchecked).push(format!("broker {broker}: {error}: {evidence}")),
         }
+    }
+    for row in &own.obstacles {
+        let partition = TopicPartition::new(&*row.topic, row.partition);
+        if row.is_own_replica {
+            health.failing_replicas.insert((broker, partition.clone()));
+        }
+        health.obstacles.insert((row.reason.to_string(), partition));
     }
     if own.possible_losses > 0 {
         health.possible_losses.push(broker);
