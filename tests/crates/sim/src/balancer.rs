@@ -19,8 +19,6 @@ use crate::{
 };
 
 const ROUND_INTERVAL: Micros = 250 * MS;
-/// The replication factor of new topics. No operator asks for less.
-const REPLICAS_MIN: usize = 3;
 
 impl World {
     /// Passes the brokers' usage to the balancer, and commits what it decides, if a round is due.
@@ -150,7 +148,7 @@ impl World {
     }
 
     pub(crate) fn change_factor(&mut self, rng: &mut Rng) -> Option<()> {
-        let factor = REPLICAS_MIN + rng.index(self.nodes.len() - REPLICAS_MIN + 1);
+        let factor = self.params.replicas + rng.index(self.nodes.len() - self.params.replicas + 1);
         self.request(BalanceCommand::SetReplicationFactor {
             topic_id: self.controllers.image().topic(TOPIC)?.topic_id,
             factor: factor.try_into().ok()?,
@@ -205,7 +203,7 @@ impl World {
                 before.adding_replicas().contains(broker) || !before.isr().contains(broker)
             })
             .count();
-        if after.replicas().len() < REPLICAS_MIN
+        if after.replicas().len() < self.params.replicas
             || (removed > added && after.isr().len() < after.replicas().len())
         {
             self.violated("P-56", format!("{id} went from {before:?} to {after:?}"));

@@ -75,7 +75,9 @@ impl World {
         self.has_converged |= missing.is_none();
         let missing = missing.or_else(|| self.unfinished_compaction());
         if missing.is_none() {
-            self.finish();
+            if !self.begin_absence() {
+                self.finish();
+            }
             return;
         }
         let limit = if self.has_converged {
@@ -157,6 +159,7 @@ impl World {
     fn finish(&mut self) {
         self.done = true;
         self.check_all();
+        (0..self.nodes.len()).for_each(|node| self.check_alarms(node));
         let mut found = Vec::new();
         let logs = self.final_read();
         self.check_tiered_keys();

@@ -93,6 +93,7 @@ impl World {
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: original.default_flush_mode,
             directory_epochs: Vec::new(),

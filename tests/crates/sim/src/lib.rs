@@ -69,6 +69,7 @@ mod tests;
 mod topics;
 mod trace;
 mod transactions;
+mod unattended;
 mod voters;
 mod world;
 

@@ -39,6 +39,9 @@ impl World {
     /// Updates data loss tracking after the controller has changed a partition.
     pub(crate) fn track_data_loss(&mut self, id: PartitionId, record: &PartitionRecord) {
         self.drop_fenced_replicas(id, record);
+        if record.possible_loss() {
+            self.on_alarm(&format!("the election of {id} counts as a possible loss"));
+        }
         let leader = self
             .nodes
             .iter()

@@ -35,9 +35,12 @@ impl Mix {
         let features = Feature::ALL.iter().copied();
         let features = features.filter(|feature| rng.chance(feature.per_thousand()));
         let mut drawn = Vec::from_iter(features.map(Factor::Feature));
-        let (kinds, count) = match drawn.contains(&Feature::LoneFault.into()) {
-            true => (FaultKind::LONE, 1),
-            false => (FaultKind::ALL, rng.between(2, 8)),
+        let (kinds, count) = if drawn.contains(&Feature::LoneFault.into()) {
+            (FaultKind::LONE, 1)
+        } else if drawn.contains(&Feature::CrashesOnly.into()) {
+            (FaultKind::CRASHES, rng.between(1, 4))
+        } else {
+            (FaultKind::ALL, rng.between(2, 8))
         };
         for _ in 0..count {
             drawn.extend(rng.pick(kinds).map(Factor::Fault));
@@ -120,6 +123,26 @@ impl Mix {
                 .any(|kind| kind.damages_disk() || kind.rewinds_log())
     }
 
+    /// Returns whether fsync is on, and no fault does more than end processes or cut their power.
+    pub(crate) fn has_only_crashes(&self) -> bool {
+        self.faults().all(|kind| FaultKind::CRASHES.contains(&kind))
+            && !self.has(Feature::PageMode)
+            && !self.has(Feature::LoneFault)
+            && !self.has_recovery()
+    }
+
+    /// Returns the replication factor of all topics.
+    pub(crate) fn replicas(&self) -> usize {
+        match (
+            self.has(Feature::OneReplica),
+            self.has(Feature::TwoReplicas),
+        ) {
+            (true, _) => 1,
+            (false, true) => 2,
+            (false, false) => 3,
+        }
+    }
+
     pub(crate) fn recovers_quorum(&self) -> bool {
         self.faults().any(FaultKind::recovers_quorum)
     }
@@ -141,7 +164,14 @@ impl Mix {
         .into_iter()
         .any(|feature| self.has(feature));
         let needs_replica_checks = self.0.iter().any(|factor| factor.needs_replica_checks());
+        let needs_three_replicas = damages_disk
+            || self.has_recovery()
+            || self.has(Feature::LoneFault)
+            || self.has(FaultKind::ChangeFactor);
         let conflicts = [
+            self.has(Feature::CrashesOnly) && !self.has_only_crashes(),
+            self.replicas() < 3 && needs_three_replicas,
+            self.has(Feature::OneReplica) && (self.has(Feature::TwoReplicas) || rewinds_log),
             // The model of a recovery knows only what clients see, and has its own ways to lose records.
             self.has_recovery() && (needs_replica_checks || rewinds_log || self.loses_unflushed()),
             // These features do not exist at level 1.

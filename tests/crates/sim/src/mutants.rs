@@ -94,6 +94,8 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::JournalReusedEarly, &["S-1", "S-2"]),
     caught(Mutant::CommitsCountOutOfOrder, &["S-1", "S-2"]).with(&["power-cut"]),
     caught(Mutant::RolledSegmentNotReplayed, &["S-1", "S-2"]).with(&["power-cut-all"]),
+    caught(Mutant::DirectoryChangesAssumedInOrder, &["S-1", "S-2"]).with(&["power-cut-all"]),
+    caught(Mutant::AbsentLeaderKeepsIsr, &["P-66"]).with(&["crashes-only", "min-isr-one"]),
     caught(Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"])
         .with(&["power-cut-after-truncation"]),
     caught(Mutant::TailNotCompared, &["P-33"]).with(&["lose-log"]),

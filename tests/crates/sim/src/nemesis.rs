@@ -83,10 +83,14 @@ impl World {
             FaultKind::ControllerChange => self.controllers_change(lasts.min(3_000 * MS)),
             FaultKind::DiskFull => {
                 let left = rng.chance(400).then(|| rng.below(2) * rng.below(30_000));
+                let copy_on_write = rng.chance(300);
                 for node in self.filled_nodes(fault, node) {
                     let disk = self.disk_of(fault, node);
                     disk.fills_at_roll = left.is_none();
-                    disk.change_faults(|faults| faults.space_left = left);
+                    disk.change_faults(|faults| {
+                        faults.space_left = left;
+                        faults.copy_on_write = copy_on_write;
+                    });
                 }
             }
             FaultKind::SyncError
@@ -267,7 +271,7 @@ impl World {
         };
         let mut brokers: Vec<BrokerId> = self.nodes.iter().map(|node| node.id).collect();
         let mut replicas = Vec::new();
-        while replicas.len() < 3 && !brokers.is_empty() {
+        while replicas.len() < self.params.replicas && !brokers.is_empty() {
             replicas.push(brokers.remove(rng.index(brokers.len())));
         }
         let replicas = (!rng.chance(100)).then_some(replicas);

@@ -45,6 +45,8 @@ pub struct Params {
     /// The features and kinds of faults that are turned on.
     pub mix: Mix,
     pub(crate) brokers: usize,
+    /// The replication factor of all topics.
+    pub(crate) replicas: usize,
     /// Number of log directories of each broker.
     pub(crate) disks: usize,
     /// Interval between the checkpoints of high watermarks.
@@ -104,7 +106,8 @@ impl Params {
         let mut params = Params {
             seed,
             session_timeout: 2 * SECOND,
-            brokers: rng.index(3) + 3,
+            brokers: rng.index(3) + mix.replicas(),
+            replicas: mix.replicas(),
             disks: if has(Feature::SeveralDisks) {
                 rng.index(2) + 2
             } else {
@@ -116,7 +119,11 @@ impl Params {
             producers_max: rng.index(4) + 1,
             partitions: 1 + i32::try_from(rng.below(3)).unwrap_or(0),
             shards: rng.index(2) + 1,
-            min_isr: if has(Feature::MinIsrOne) { 1 } else { 2 },
+            min_isr: if has(Feature::MinIsrOne) {
+                1
+            } else {
+                mix.replicas().min(2)
+            },
             page: has(Feature::PageMode),
             segment_bytes: 2_048 << rng.below(if has(Feature::SizeRetention) { 3 } else { 6 }),
             lag_ms_max: rng.between(1_000, 6_000),
@@ -144,6 +151,9 @@ impl Params {
             bucket: has(Feature::Bucket).then(|| BucketParams::draw(rng, &mix)),
             mix,
         };
+        if params.mix.faults().any(FaultKind::involves_several_nodes) {
+            params.brokers = params.brokers.max(3);
+        }
         if params.mix.has(Feature::LoneFault) {
             params.fit_lone_fault(rng);
         }

@@ -245,6 +245,7 @@ impl World {
                 && let Some(topic) = self.topic_name(id)
             {
                 self.trace.reach("an operator elected a leader");
+                self.on_alarm(&format!("an operator had to elect a leader of {id}"));
                 let request = ElectLeaders {
                     kind: ElectionKind::Unclean,
                     partitions: Some(vec![(topic, id.partition)]),

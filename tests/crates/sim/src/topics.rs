@@ -28,7 +28,11 @@ impl World {
     pub(crate) fn create_topic_if_due(&mut self) {
         let in_service = self.controllers.image().live_brokers().count();
         let first = self.topics.created == 0;
-        let enough = if first { self.nodes.len() } else { 3 };
+        let enough = if first {
+            self.nodes.len()
+        } else {
+            self.params.replicas
+        };
         if self.params.mix.has_recovery() {
             return;
         }
@@ -116,7 +120,7 @@ impl World {
             name: TOPIC.to_owned(),
             topic_id: TopicId::new(id).expect("the id is not reserved"),
             partitions: Some(self.params.partitions),
-            replication_factor: Some(3),
+            replication_factor: self.params.replicas.try_into().ok(),
             assignments: BTreeMap::new(),
             configs,
             seed: self.params.seed,
@@ -146,7 +150,7 @@ impl World {
                 name: name.to_owned(),
                 topic_id,
                 partitions: Some(partitions),
-                replication_factor: Some(3),
+                replication_factor: self.params.replicas.try_into().ok(),
                 assignments: BTreeMap::new(),
                 configs: configs.unwrap_or_default(),
                 seed: self.params.seed,

@@ -26,7 +26,7 @@ impl World {
     /// Picks the node of the next active controller. Returns `None` if no voter can be elected.
     pub(crate) fn elect_voter(&mut self) -> Option<ControllerNode> {
         let successor = self.controllers.successor.take();
-        let candidates = Vec::from_iter((0..VOTERS).filter_map(|voter| {
+        let candidates = Vec::from_iter((0..self.voters()).filter_map(|voter| {
             let time = self.commit_time(voter).filter(|time| *time < HUNG)?;
             Some((
                 Some(voter) != successor,
@@ -142,6 +142,11 @@ impl World {
         self.params.mix.has(Feature::Combined) && node < VOTERS
     }
 
+    /// Returns the number of voters of a cluster with combined nodes.
+    pub(crate) fn voters(&self) -> usize {
+        VOTERS.min(self.nodes.len())
+    }
+
     fn active_voter(&self) -> Option<usize> {
         self.controllers.active.and(self.net.controller_node)
     }
@@ -154,13 +159,18 @@ impl World {
 
     /// Returns what faults add to a commit of this leader, or `None` if it reaches no majority.
     fn commit_time(&self, leader: usize) -> Option<Micros> {
+        if self.voters() == 1 {
+            return self
+                .runs(leader)
+                .then_some(self.nodes[leader].sync_delays[0]);
+        }
         let followers = self.followers(leader).filter(|_| self.runs(leader));
         let fastest = followers.map(|voter| self.follower_time(leader, voter));
         Some(fastest.min()?.max(self.nodes[leader].sync_delays[0]))
     }
 
     fn followers(&self, leader: usize) -> impl Iterator<Item = usize> {
-        (0..VOTERS).filter(move |voter| {
+        (0..self.voters()).filter(move |voter| {
             *voter != leader
                 && self.runs(*voter)
                 && (self.net).is_connected(Place::Broker(leader), Place::Broker(*voter))

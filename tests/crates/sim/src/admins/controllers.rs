@@ -47,6 +47,7 @@ impl Controllers {
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             power_cut: None,
             default_flush_mode: FlushMode::Ack,
             directory_epoch: Default::default(),

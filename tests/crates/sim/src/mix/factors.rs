@@ -85,6 +85,12 @@ catalogue! {
     Combined = "combined",
     /// The run has one long fault, during which the simulator checks progress (P-66).
     LoneFault = "lone-fault",
+    /// All topics, the internal ones too, have one replica instead of three.
+    OneReplica = "one-replica",
+    /// All topics have two replicas.
+    TwoReplicas = "two-replicas",
+    /// The only faults are kills, stops and power cuts, and at the end one node stays away for a while.
+    CrashesOnly = "crashes-only",
 }
 
 catalogue! {
@@ -239,10 +245,12 @@ impl Feature {
             Feature::Transactions | Feature::ShareGroup | Feature::Bucket => 70,
             Feature::Backups
             | Feature::LoneFault
+            | Feature::OneReplica
+            | Feature::CrashesOnly
             | Feature::SwapCrashes
             | Feature::ProducerLimit
             | Feature::ProducerMemory => 110,
-            Feature::Groups | Feature::Compaction => 180,
+            Feature::Groups | Feature::Compaction | Feature::TwoReplicas => 180,
             Feature::LateRetries | Feature::TimeRetention | Feature::Combined => 500,
             _ => 270,
         }
@@ -250,6 +258,19 @@ impl Feature {
 }
 
 impl FaultKind {
+    /// The kinds that only end processes or cut their power.
+    pub(super) const CRASHES: &[FaultKind] = &[
+        FaultKind::Kill,
+        FaultKind::KillAll,
+        FaultKind::KillOthers,
+        FaultKind::Stop,
+        FaultKind::StopAfterReset,
+        FaultKind::PowerCut,
+        FaultKind::PowerCutAll,
+        FaultKind::PowerCutInCall,
+        FaultKind::PowerCutAfterTruncation,
+    ];
+
     /// The kinds that can be the fault of [`Feature::LoneFault`].
     pub(super) const LONE: &[FaultKind] = &[
         FaultKind::Pause,
@@ -286,6 +307,19 @@ impl FaultKind {
     /// Returns whether this fault shortens a log so that only another replica may show it.
     pub(super) fn rewinds_log(self) -> bool {
         matches!(self, FaultKind::LoseLog | FaultKind::RestoreSnapshot)
+    }
+
+    /// Returns whether the fault picks two or three different nodes.
+    pub(crate) fn involves_several_nodes(self) -> bool {
+        matches!(
+            self,
+            FaultKind::CutPair
+                | FaultKind::CutOneWay
+                | FaultKind::CutThree
+                | FaultKind::BlockCalls
+                | FaultKind::SlowLinks
+                | FaultKind::StallTwo
+        )
     }
 
     pub(super) fn cuts_power(self) -> bool {

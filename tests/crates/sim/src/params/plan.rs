@@ -23,7 +23,9 @@ impl Params {
         let mut rng = Rng::new(self.seed ^ 0x6661_756c_7473);
         let kinds = Vec::from_iter(self.mix.faults());
         if self.mix.has(Feature::LoneFault) {
-            return self.lone_plan(kinds[0], &mut rng);
+            return kinds
+                .first()
+                .map_or_else(Vec::new, |kind| self.lone_plan(*kind, &mut rng));
         }
         let count = self.faults_until / (rng.between(150, 2_000) * MS);
         let more = (kinds.len() as u64..count).filter_map(|_| rng.pick(&kinds));

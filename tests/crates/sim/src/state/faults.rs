@@ -69,6 +69,8 @@ pub(crate) struct Losses {
     pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
     /// Partitions that may have lost their last eligible log, and then wait for an operator (P-15).
     pub(crate) may_need_operator: BTreeSet<PartitionId>,
+    /// Whether the final phase, in which one node stays away, has begun.
+    pub(crate) has_had_absence: bool,
     /// Partitions that an undelete brought back without a leader, with their leader epoch then.
     pub(crate) undeleted_offline: BTreeMap<PartitionId, LeaderEpoch>,
     /// By replica, the end of its committed and flushed records when it lost power, and the time of
