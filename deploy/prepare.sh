@@ -10,12 +10,14 @@ export PATH=$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin
 # is_installed PACKAGE: looks for what the Debian package provides, so it works on other distributions too.
 is_installed() {
     case $1 in
+        btrfs-progs) command -v mkfs.btrfs ;;
         build-essential) command -v c++ ;;
         chromium-driver) command -v chromedriver ;;
         iproute2) command -v ip ;;
         libclang-dev) [ -n "${LIBCLANG_PATH:-}" ] || ldconfig --print-cache | grep 'libclang[-.0-9]*\.so' ;;
         librdkafka-dev) echo '#include <librdkafka/rdkafka.h>' | cc -E - ;;
         python3-venv) python3 -c 'import ensurepip, venv' ;;
+        xfsprogs) command -v mkfs.xfs ;;
         *) command -v "$1" ;;
     esac >/dev/null 2>&1
 }

@@ -153,7 +153,7 @@ full='' summary=() failed=() is_built=''
 selected=("$@")
 packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver librdkafka-dev})
 # The tests that use these need root themselves.
-[ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap)
+[ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap ${full:+btrfs-progs xfsprogs})
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT

@@ -16,24 +16,27 @@ _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 
 
 class SmallDisk:
-    """An ext4 image on a loop device, or a tmpfs if loop devices are unavailable.
+    """An image on a loop device. By default it has ext4, or is a tmpfs if loop devices are unavailable.
 
     The kernel unmounts it and frees the loop device when the test's mount namespace is destroyed.
     """
 
-    def __init__(self, workspace: Path, name: str, mib: int) -> None:
+    def __init__(self, workspace: Path, name: str, mib: int, file_system: str | None = None) -> None:
         self.path = workspace / name
         self.path.mkdir()
         self._image = workspace / f"{name}.img"
         with self._image.open("wb") as file:
             file.truncate(mib * _MIB)
-        ext4_error = _run("mkfs.ext4", "-q", "-m", "0", str(self._image)) or self._mount()
-        self.kind = "ext4 on a loop device"
-        if ext4_error is not None:
+        mkfs = ("mkfs.ext4", "-m", "0") if file_system in (None, "ext4") else (f"mkfs.{file_system}",)
+        error = _run(*mkfs, "-q", str(self._image)) or self._mount()
+        self.kind = f"{file_system or 'ext4'} on a loop device"
+        if error is not None and file_system is not None:
+            raise Skipped(f"cannot mount {file_system}: {error}")
+        if error is not None:
             self.kind = "tmpfs"
             tmpfs_error = _run("mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", str(self.path))
             if tmpfs_error is not None:
-                raise Skipped(f"cannot mount a file system: {ext4_error}; {tmpfs_error}")
+                raise Skipped(f"cannot mount a file system: {error}; {tmpfs_error}")
         self._filler = self.path / "filler"
 
     @property
@@ -70,6 +73,23 @@ class SmallDisk:
         finally:
             os.close(directory)
 
+    def lose_unwritten(self) -> None:
+        """Remounts with only what has reached the device, as after a power loss. Kill the node first.
+
+        Unlike `cut_power`, this needs no support from the file system.
+        """
+        device = subprocess.check_output(["findmnt", "--noheadings", "--output=SOURCE", self.path], text=True)
+        counters = Path("/sys/block", Path(device.strip()).name, "stat")
+        copy = self._image.with_suffix(".copy")
+        while True:
+            before = counters.read_text()
+            subprocess.run(["cp", "--sparse=always", self._image, copy], check=True)
+            requests_in_flight = int(before.split()[8])
+            if not requests_in_flight and counters.read_text() == before:
+                break
+        copy.rename(self._image)
+        self.restore_power()
+
     def is_dead(self) -> bool:
         """Returns whether writes to the file system fail."""
         try:
@@ -79,7 +99,7 @@ class SmallDisk:
         return False
 
     def restore_power(self) -> None:
-        """Remounts the image, which replays the ext4 journal."""
+        """Remounts the image, which replays the file system's journal."""
         failed = _run("umount", str(self.path)) or self._mount()
         if failed is not None:
             raise RuntimeError(f"cannot remount {self.path} after the power loss: {failed}")

@@ -31,8 +31,10 @@ class SteadyLoad:
 
     def __init__(
         self, bootstrap: str, topic: str, partitions: int, rate: float, size: int = 100,
-        client: Mapping[str, Any] | None = None, history: History | None = None,
+        client: Mapping[str, Any] | None = None, history: History | None = None, is_keyed: bool = False,
     ) -> None:
+        #: Whether each record has a key of its own, as a compacted topic needs.
+        self._is_keyed = is_keyed
         self.acks = AckLog(Sends(history, f"load-{topic}", topic) if history else None)
         self.topic, self._partitions = topic, partitions
         self._interval = 1.0 / rate
@@ -107,7 +109,8 @@ class SteadyLoad:
         try:
             on_delivery = partial(self.acks.on_delivery, record)
             value = b"%012d" % record + self._padding
-            self._producer.produce(self.topic, value, partition=partition, on_delivery=on_delivery)
+            key = value[:12] if self._is_keyed else None
+            self._producer.produce(self.topic, value, key, partition=partition, on_delivery=on_delivery)
         except BufferError:
             self.acks.withdraw()
             return False

@@ -38,10 +38,12 @@ class OneKafka:
 
     def __enter__(self) -> "OneKafka":
         log = self._root / "log"
+        log.unlink(missing_ok=True)
         environment = {**os.environ, **QUICK_JVM, "KAFKA_HEAP_OPTS": "-Xmx256M", "KAFKA_OPTS": self._jvm_options}
         environment["KAFKA_LOG4J_CONFIG"] = str(self._home / "config/server-log4j2.properties")
         format_it = [self._home / "bin/kafka-storage.sh", "format", "-t", _CLUSTER_ID, "-c", self._properties]
-        subprocess.run(format_it, env=environment, check=True, capture_output=True, timeout=60)
+        if self._process is None:
+            subprocess.run(format_it, env=environment, check=True, capture_output=True, timeout=60)
         self._process = Process.spawn([self._home / "bin/kafka-server-start.sh", self._properties], log, environment)
         try:
             until("Kafka has started", 90, lambda: _STARTED in log.read_bytes())
@@ -49,6 +51,13 @@ class OneKafka:
             self.__exit__()
             raise
         return self
+
+    def restart(self) -> None:
+        """Stops the node cleanly, and starts it with its data."""
+        assert self._process is not None
+        self._process.signal(signal.SIGTERM)
+        self._process.wait(60)
+        self.__enter__()
 
     def __exit__(self, *_: object) -> None:
         if self._process is not None:

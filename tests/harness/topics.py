@@ -37,12 +37,13 @@ def admin(bootstrap: str) -> AdminClient:
 
 
 def create(
-    bootstrap: str, topic: str, partitions: int = 12, config: Mapping[str, str] | None = None, limit_s: float = 30
+    bootstrap: str, topic: str, partitions: int = 12, config: Mapping[str, str] | None = None, limit_s: float = 30,
+    replicas: int = 3,
 ) -> None:
-    """Creates a topic with replication factor 3 and min.insync.replicas=2, and waits for all partition leaders."""
+    """Creates a topic, by default with min.insync.replicas=2, and waits for all partition leaders."""
     settings = {"min.insync.replicas": "2", **(config or {})}
     client = admin(bootstrap)
-    request = NewTopic(topic, partitions, 3, config=settings)
+    request = NewTopic(topic, partitions, replicas, config=settings)
     client.create_topics([request], operation_timeout=limit_s)[topic].result(limit_s)
     until(f"leaders of {topic}", limit_s, lambda: _all_led(client, topic, partitions))
 

@@ -94,6 +94,21 @@ def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept
 
 
 @pytest.mark.full
+def test_records_past_retention_leave_no_stray(run: Scenario) -> None:
+    for node in (1, 2):
+        run.cluster.reconfigure(node, {"log.retention.check.interval.ms": "200"})
+    run.start(1)
+    run.produce([b"later"] * 50)
+    admin = topics.admin(run.bootstrap)
+    (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
+    deletion.result(LIMIT_S)
+    run.start(2)
+    until("a stray", LIMIT_S, lambda: any(run.cluster.data_dir(2).glob("*-stray")))
+    topics.configure(run.bootstrap, TOPIC, {"retention.ms": "1"})
+    until("its expiry", LIMIT_S, lambda: not any(run.cluster.data_dir(2).glob("*-stray")))
+
+
+@pytest.mark.full
 def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
     start_cluster: Callable[..., OttlaProcesses], binary: Path
 ) -> None:

@@ -1,5 +1,7 @@
 """Restoring a cluster: what comes back, drills, takeovers and interruptions."""
 
+import shutil
+
 import pytest
 
 from features.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
@@ -46,6 +48,21 @@ def test_the_same_nodes_come_back_from_a_directory_after_losing_their_disks(rig:
     _check(site, written, more=10)
     _check(site, written)
     assert "is not restored until" not in site.logs()
+
+
+def test_a_restore_keeps_the_logs_that_it_finds_as_strays(rig: Rig) -> None:
+    site = rig.start(BACKUP, brokers=1, controllers=1)
+    topics.create(site.cluster.bootstrap, "t", 1, replicas=1)
+    point = rig.next_point()
+    site.operator.write("t", "after-the-point")
+    site.kill()
+    shutil.rmtree(site.cluster.data_dir(101))
+    (site.cluster.data_dir(1) / "meta.properties").unlink()
+    for node in site.cluster.node_ids:
+        site.cluster.reconfigure(node, rig.restoring(point=point))
+    site.cluster.start()
+    assert site.operator.read("t") == {}
+    assert [stray["log_end_offset"] for stray in site.operator.json("stray list") if stray["topic"] == "t"] == [20]
 
 
 @on(MINIO)

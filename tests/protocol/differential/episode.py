@@ -32,6 +32,8 @@ class Systems:
     """The two nodes, and counts of what was sent to them."""
 
     addresses: tuple[Address, Address]
+    #: Stops both nodes cleanly, and starts them again.
+    restart_nodes: Callable[[], None]
     sent: Counter[tuple[str, int]] = field(default_factory=Counter)
     allowed: Counter[int] = field(default_factory=Counter)
 
@@ -42,6 +44,10 @@ class Systems:
 
     def connect(self) -> list[Client]:
         return [Client(address) for address in self.addresses]
+
+    def restart(self) -> None:
+        self.restart_nodes()
+        self.clients = self.connect()
 
     def await_metadata(self) -> None:
         """Waits until Kafka's broker has acted on all changes, which it has once it shows the next one."""

@@ -43,7 +43,13 @@ def start_kafka() -> OneKafka:
 def beside(kafka: OneKafka, binary: Path, planted: Mapping[str, str] | None = None) -> Iterator[Systems]:
     """Starts Ottla with Kafka's settings, but for those in `planted`."""
     with OttlaProcesses(binary, brokers=1, extra=SETTINGS | dict(planted or {})) as ottla:
-        systems = Systems((("127.0.0.1", ottla.nodes[1].kafka_port), kafka.address))
+
+        def restart() -> None:
+            ottla.stop(1)
+            kafka.restart()
+            ottla.restart(1)
+
+        systems = Systems((("127.0.0.1", ottla.nodes[1].kafka_port), kafka.address), restart)
         episode = Episode(systems, 0, "e-start-", 0)
         for side in (0, 1):  # Creates the internal topics.
             for kind, key in enumerate(["g", "t", "g:AAAAAAAAAAAAAAAAAAAAAg:0"]):

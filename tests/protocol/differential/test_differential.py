@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness.one_kafka import OneKafka
-from protocol.differential import groups, shares, transactions
-from protocol.differential.search import Kind, beside, search, start_kafka
+from protocol.differential import groups, shares, stories, transactions
+from protocol.differential.search import Kind, beside, run, search, start_kafka
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_4_4_home]
 
@@ -33,6 +33,15 @@ def test_every_difference_is_listed(kafka: OneKafka, binary: Path, count: int) -
     }
     # Both advertise Produce 0 to 2, and neither serves them.
     assert versions - set(systems.sent) == {("Produce", 0), ("Produce", 1), ("Produce", 2)}
+
+
+@pytest.mark.timeout(600)
+def test_features_agree_when_they_meet_across_a_restart(binary: Path) -> None:
+    with start_kafka() as kafka, beside(kafka, binary) as systems:
+        for seed in range(4):
+            differences, history = run(systems, stories.story, seed, pause_s=0.05)
+            assert not differences, "\n".join(history[-15:])
+            assert history[-1].startswith("ListOffsets"), f"the story ended early: {history[-1]}"
 
 
 @pytest.mark.parametrize(("kind", "planted", "api"), [

@@ -1,0 +1,149 @@
+"""Power cuts on real file systems, while segments roll, expire and are compacted (docs/operations/file-systems.md)."""
+
+import errno
+import itertools
+import os
+import random
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from harness import http, topics
+from harness.acks import UNKNOWN_OFFSET
+from harness.console import Console
+from harness.disks import SmallDisk
+from harness.load import SteadyLoad, number_of
+from harness.logread import LogReader
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+pytestmark = [
+    pytest.mark.full, pytest.mark.root, pytest.mark.isolated("mount"),
+    pytest.mark.parametrize("file_system", ["ext4", "xfs", "btrfs"]),
+]
+
+PARTITIONS = 2
+#: XFS needs 300 MiB.
+DISK_MIB = 400
+DAMAGED = "ottla_broker_damaged_replicas_found_total"
+TOPICS = {
+    "kept": {"segment.ms": "300"},
+    "expiring": {"segment.ms": "100", "retention.bytes": "5000", "file.delete.delay.ms": "0"},
+    "compacted": {"segment.ms": "300", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.03"},
+}
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("cuts", [4, pytest.param(100, marks=pytest.mark.long)])
+def test_power_cuts_lose_nothing_and_need_no_operator(
+    binary: Path, workspace: Path, console: Console, file_system: str, nodes: int, cuts: int
+) -> None:
+    disks = {node: SmallDisk(workspace, f"disk-{node}", DISK_MIB, file_system) for node in range(1, nodes + 1)}
+    settings = {"log.retention.check.interval.ms": "200", "log.cleaner.backoff.ms": "200"}
+    log_dirs = {node: {"log.dirs": str(disk.path / "logs")} for node, disk in disks.items()}
+    with OttlaProcesses(binary, brokers=nodes, extra=settings, only=log_dirs) as cluster, ExitStack() as stack:
+        loads = {}
+        for topic, config in TOPICS.items():
+            topics.create(cluster.bootstrap, topic, PARTITIONS, config, replicas=nodes)
+            client = {"reconnect.backoff.max.ms": 100, "log_level": 0}
+            load = SteadyLoad(cluster.bootstrap, topic, PARTITIONS, 30, client=client, is_keyed=True)
+            loads[topic] = stack.enter_context(load)
+        for _ in range(cuts):
+            sent = {load: len(load.acks) for load in loads.values()}
+            until("new records", 60, lambda: all(load.acks.acked > count for load, count in sent.items()))
+            time.sleep(random.uniform(0.3, 1))
+            cluster.kill(*disks)
+            # The records in flight are retried. A backlog of new ones would only slow the test down.
+            with loads["kept"].idle(), loads["expiring"].idle(), loads["compacted"].idle():
+                for disk in disks.values():
+                    disk.lose_unwritten()
+                    (disk.path / "logs/ottla-boot").unlink()  # A node then assumes that its machine has rebooted.
+                cluster.start()
+                command = [binary, "cluster", "health", "--wait", "-b", cluster.bootstrap]
+                health = subprocess.run(command, capture_output=True, text=True, check=False)
+                assert health.returncode == 0, health.stdout
+                for node in cluster.nodes.values():
+                    # The counter only rises, so this waits for nothing but a scrape that succeeds.
+                    until("no damaged replicas", 30, lambda node=node: http.metric(node.http, DAMAGED) == 0)
+        stack.close()
+        assert not any(load.acks.errors for load in loads.values())
+        for topic in ("kept", "compacted"):
+            records = LogReader(cluster.bootstrap, topic)
+            stored = sorted((number_of(record), (record.partition, record.offset)) for record in records)
+            places = loads[topic].acks.places()
+            assert [number for number, _ in stored] == sorted(places)
+            for number, (partition, offset) in stored:
+                # librdkafka reports no offset if it infers the delivery from the success of a later batch.
+                assert places[number] in ((partition, offset), (partition, UNKNOWN_OFFSET))
+        console.step(f"{file_system}, {nodes} nodes: {cuts} cuts, {loads['kept'].acks.acked:,} records per topic")
+
+
+def test_a_power_cut_does_only_what_the_simulated_disk_can_do(
+    workspace: Path, console: Console, file_system: str
+) -> None:
+    """Synced changes stay, and a renamed file has one name. Prints which pairs of changes were reordered."""
+    disk = SmallDisk(workspace, "disk", DISK_MIB, file_system)
+    changes: dict[str, Callable[[Path], object]] = {
+        "creation": lambda path: path.with_suffix(".new").touch(),
+        "rename": lambda path: path.rename(path.with_suffix(".new")),
+        "removal": Path.unlink,
+    }
+    reordered: Counter[str] = Counter()
+    # Btrfs treats a file differently once a sync of the whole file system has covered it.
+    for number, (first, second, is_first_old) in enumerate(itertools.product(changes, changes, [False, True])):
+        directory = disk.path / str(number)
+        directory.mkdir()
+        paths = {directory / "first": first, directory / "second": second}
+        (disk.path / "unrelated").touch()
+        if is_first_old:
+            (directory / "first").touch()
+        subprocess.run(["sync", "--file-system", disk.path], check=True)
+        for path in paths:
+            if not path.exists():
+                path.touch()
+        subprocess.run(["sync", directory], check=True)
+        for path, kind in paths.items():
+            changes[kind](path)
+        with (disk.path / "unrelated").open("ab", buffering=0) as unrelated:
+            unrelated.write(b"data")
+            os.fsync(unrelated.fileno())
+        disk.lose_unwritten()
+        kept = []
+        for path, kind in paths.items():
+            has_new_name = path.with_suffix(".new").exists()
+            assert kind == "removal" or path.exists() == (kind == "creation" or not has_new_name)
+            kept.append(has_new_name or not path.exists())
+        reordered[f"a {second} without the {first} before it"] += kept == [False, True]
+    console.step(f"{file_system} on Linux {os.uname().release} kept: {sorted(+reordered)}")
+
+
+def test_a_full_disk_refuses_a_change_only_for_lack_of_space(
+    workspace: Path, console: Console, file_system: str
+) -> None:
+    """Prints which of the changes that need no new space were refused."""
+    disk = SmallDisk(workspace, "disk", DISK_MIB, file_system)
+    path = disk.path / "file"
+    path.write_bytes(b"x" * (1 << 20))
+    refused = []
+    with path.open("r+b", buffering=0) as file:
+        for name, change in {
+            "overwrite": lambda: file.write(b"y" * (64 << 10)),
+            "truncation": lambda: file.truncate(500_001),
+            "rename": lambda: path.rename(disk.path / "renamed"),
+            "removal": lambda: (disk.path / "renamed").unlink(missing_ok=True),
+        }.items():
+            subprocess.run(["sync", "--file-system", disk.path], check=True)
+            disk.fill()
+            try:
+                change()
+                os.fsync(file.fileno())
+            except OSError as error:
+                assert error.errno == errno.ENOSPC
+                refused.append(name)
+    console.step(f"a full {file_system} on Linux {os.uname().release} refused: {refused}")

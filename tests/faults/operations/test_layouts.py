@@ -1,0 +1,127 @@
+"""Clusters away from the defaults recover by themselves, or health says what is wrong."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+
+from faults.operations.scenario import LIMIT_S
+from faults.operations.steps import Operator
+from harness import http, topics
+from harness.codec import Client
+from harness.disks import SmallDisk
+from harness.ottla import OttlaProcesses
+from harness.ports import free_block
+from harness.waiting import until
+
+Start = Callable[..., OttlaProcesses]
+MIB = 1 << 20
+
+
+def await_problem(cluster: OttlaProcesses, text: str) -> list[str]:
+    """Waits until health reports a problem with this text, and returns its partitions."""
+
+    def partitions() -> list[str] | None:
+        command = [cluster.binary, "cluster", "health", "-o", "json", "-b", cluster.bootstrap]
+        problems = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)["problems"]
+        return next((problem["partitions"] for problem in problems if text in problem["message"]), None)
+
+    return until(text, LIMIT_S, partitions)
+
+
+def produce(cluster: OttlaProcesses, value: bytes, count: int) -> None:
+    errors = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "message.max.bytes": 10**9, **topics.CLIENT})
+    for _ in range(count):
+        producer.produce("t", value, on_delivery=lambda error, _: errors.append(error))
+        producer.flush(2 * LIMIT_S)
+        assert errors == [None], errors
+        errors.clear()
+
+
+def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses, binary: Path) -> None:
+    for topic, replicas, min_isr in [("three", 3, "1"), ("two", 2, "1"), ("one", 1, "1"), ("new", 3, "2")]:
+        topics.create(cluster.bootstrap, topic, 3, {"min.insync.replicas": min_isr}, replicas=replicas)
+    written = Operator(binary, cluster).write("three", "before")
+    cluster.kill(1, 2, 3)
+    for node in (1, 2):
+        for directory in cluster.data_dir(node).glob("new-*"):
+            shutil.rmtree(directory)  # As if the crash had come before its creation.
+        cluster.start_node(node)
+    client = topics.admin(cluster.bootstrap)
+
+    def is_served(topic: str) -> bool:
+        found = topics.describe(client, topic)
+        return bool(found) and all(set(each.isr) == set(each.replicas) - {3} for each in found.values())
+
+    until("leaders", LIMIT_S, lambda: all(map(is_served, ["three", "two", "new"])))
+    (waiting,) = await_problem(cluster, "the election waits for the log of broker 3")
+    assert waiting.startswith("one-")
+    damaged = "ottla_broker_damaged_replicas_found_total"
+    until("a scrape without damaged replicas", LIMIT_S, lambda: http.metric(cluster.nodes[1].http, damaged) == 0)
+    cluster.restart(3)
+    assert Operator(binary, cluster).read("three") == written
+
+
+def test_a_log_that_cannot_be_created_fails_health_with_the_reason(start_cluster: Start) -> None:
+    cluster = start_cluster(brokers=1)
+    (cluster.data_dir(1) / "t-1").touch()
+    topics.create(cluster.bootstrap, "t", 2, replicas=1)
+    assert await_problem(cluster, "broker 1 cannot open the log") == ["t-1"]
+
+
+def test_a_broker_without_a_listener_fails_health_once_a_client_uses_it(start_cluster: Start) -> None:
+    cluster = start_cluster(brokers=2, controllers=1)
+    topics.create(cluster.bootstrap, "t", 1, replicas=2)
+    port = free_block(1)
+    listeners = f"PLAINTEXT://127.0.0.1:{cluster.nodes[1].kafka_port},CLIENTS://127.0.0.1:{port}"
+    protocols = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT"}
+    cluster.stop(1)
+    cluster.reconfigure(1, {"listeners": listeners, "advertised.listeners": listeners} | protocols)
+    cluster.restart(1)
+    subprocess.run([cluster.binary, "cluster", "health", "--wait", "-b", cluster.bootstrap], check=True)
+    with Client(("127.0.0.1", port)) as client:
+        client.call("Metadata", 12, Topics=[])
+    assert await_problem(cluster, "broker 2 lacks the listener CLIENTS") == ["t-0"]
+
+
+def test_an_internal_topic_with_too_many_replicas_fails_health(start_cluster: Start) -> None:
+    await_problem(start_cluster({"offsets.topic.replication.factor": "3"}, brokers=1), "replication.factor=3 exceeds")
+
+
+def test_delete_records_needs_no_timeout_without_followers(start_cluster: Start) -> None:
+    cluster = start_cluster(brokers=1)
+    topics.create(cluster.bootstrap, "t", 1, replicas=1)
+    produce(cluster, b"value", 2)
+    with Client(("127.0.0.1", cluster.nodes[1].kafka_port)) as client:
+        deleted = [dict(Name="t", Partitions=[dict(PartitionIndex=0, Offset=1)])]
+        client.succeed("DeleteRecords", 2, Topics=deleted, TimeoutMs=0)
+
+
+@pytest.mark.full
+@pytest.mark.alone
+def test_followers_replicate_any_record_that_the_leader_accepts(start_cluster: Start) -> None:
+    limits = dict.fromkeys(["message.max.bytes", "socket.request.max.bytes"], str(300 * MIB))
+    cluster = start_cluster(limits | {"broker.session.timeout.ms": "15000"}, brokers=2)
+    topics.create(cluster.bootstrap, "t", 1, replicas=2)
+    produce(cluster, bytes(256 * MIB - 100), 1)
+    with pytest.raises(AssertionError, match="MSG_SIZE_TOO_LARGE"):
+        produce(cluster, bytes(256 * MIB - 30), 1)
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.isolated("mount")
+@pytest.mark.parametrize(("volume_mib", "records_mib"), [(64, 25), (512, 400)])
+def test_a_small_volume_is_mostly_for_records(
+    start_cluster: Start, workspace: Path, volume_mib: int, records_mib: int
+) -> None:
+    disk = SmallDisk(workspace, "disk", volume_mib)
+    cluster = start_cluster({"log.dirs": str(disk.path / "logs")}, brokers=1)
+    topics.create(cluster.bootstrap, "t", 1, replicas=1)
+    # Batches of this size make the journal grow.
+    produce(cluster, bytes(MIB // 10), 10 * records_mib)
