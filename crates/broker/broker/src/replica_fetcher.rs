@@ -40,6 +40,7 @@ use ottla_types::{BrokerId, PartitionId};
 use crate::{
     lane::{CreditGuard, Outbound, SendQueue},
     mailbox::{FrameInput, Input, Router},
+    replica_errors::with_causes,
 };
 
 use decode::frame_header;
@@ -109,14 +110,6 @@ impl StreamErrors {
         if !self.repeated.is_ongoing(now_ms) {
             self.persistent = None;
         }
-    }
-}
-
-/// Adds the innermost cause, because the outer errors of a connection only say "transport error".
-fn with_causes(error: &dyn std::error::Error) -> String {
-    match std::iter::successors(error.source(), |cause| cause.source()).last() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
     }
 }
 

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     api::{DeleteRecordsError, NotServed, ProduceError},
     env::Env,
+    replica_errors::with_causes,
     role_log::log_role,
     settings::TopicSettings,
 };
@@ -344,7 +345,10 @@ impl Partition {
             let (topic, partition) = self.log.name();
             warn!(%topic, %partition, %error, "log operation failed");
             if self.replica.leader().is_none() {
-                self.record_error(env, format_args!("cannot change the log: {error}"));
+                self.record_error(
+                    env,
+                    format_args!("cannot change the log: {}", with_causes(error)),
+                );
             }
         }
     }
@@ -361,7 +365,10 @@ impl Partition {
         if self.disk().log_dir.failed() {
             self.disk().failed.notify_one();
         } else {
-            self.record_error(env, format_args!("cannot use the log: {error}"));
+            self.record_error(
+                env,
+                format_args!("cannot use the log: {}", with_causes(error)),
+            );
             env.link.reregister_with_damage(&[self.log.id()]);
         }
     }

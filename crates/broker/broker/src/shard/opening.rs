@@ -13,6 +13,7 @@ use crate::{
     disk::Disk,
     mailbox::{OpenedLog, RecoveredLog},
     partition::Now,
+    replica_errors::with_causes,
     settings::TopicSettings,
 };
 
@@ -190,7 +191,7 @@ impl Shard {
         if disk.log_dir.failed() {
             disk.failed.notify_one();
         }
-        let reason = format_args!("cannot open the log: {error}");
+        let reason = format!("cannot open the log: {}", with_causes(error));
         self.env
             .replica_errors
             .record(id, now.at, Offset::ZERO, reason);
