@@ -74,6 +74,8 @@ MUTANTS = (
     Mutant("MU-60", "a restored standby has no cut"),
     Mutant("MU-61", "a journal commit counts before an earlier one of its log has ended"),
     Mutant("MU-62", "a replay does not create the segment of a roll that a power loss has undone"),
+    Mutant("MU-63", "a roll records its segment as durable too early, and a replay skips it if it is missing"),
+    Mutant("MU-64", "followers lose their eligibility to a leader that is down and not yet fenced"),
 )
 
 
