@@ -14,6 +14,9 @@ _LAST_MIB = 4
 #: The `EXT4_IOC_SHUTDOWN` ioctl, and its flag to skip flushing the journal.
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 
+#: Keeps the reserves of free space at 64 and 32 MiB. By default they shrink with a small volume.
+LARGE_VOLUME_RESERVES = {"ottla.produce.free.bytes.min": str(64 << 20)}
+
 
 class SmallDisk:
     """An image on a loop device. By default it has ext4, or is a tmpfs if loop devices are unavailable.

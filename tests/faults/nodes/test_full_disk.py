@@ -22,7 +22,7 @@ from faults.nodes.verify import (
 )
 from harness import http, raw, topics
 from harness.cluster import Violation
-from harness.disks import SmallDisk
+from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.load import SteadyLoad
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
@@ -45,7 +45,7 @@ _APPLIED = "kafka_controller_kafkacontroller_lastappliedrecordoffset"
 def test_full_disk(world: World) -> None:
     """Free space in a log directory falls below the configured minimums, then is restored."""
     disk = SmallDisk(world.directory, "log", 256)
-    cluster = world.cluster(only={_VICTIM: _on(disk, world.directory)})
+    cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **LARGE_VOLUME_RESERVES}})
     world.step(f"node {_VICTIM}: log.dirs on {disk.kind}, {disk.free_bytes >> 20} MiB free")
     with cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
