@@ -11,8 +11,10 @@ from confluent_kafka import Producer
 
 from faults.operations.scenario import LIMIT_S
 from faults.operations.steps import Operator
-from harness import http, topics
+from harness import codec, http, requests, topics
+from harness.batches import batch_of
 from harness.codec import Client
+from harness.codes import Code
 from harness.disks import SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
@@ -109,8 +111,10 @@ def test_followers_replicate_any_record_that_the_leader_accepts(start_cluster: S
     cluster = start_cluster(limits | {"broker.session.timeout.ms": "15000"}, brokers=2)
     topics.create(cluster.bootstrap, "t", 1, replicas=2)
     produce(cluster, bytes(256 * MIB - 100), 1)
-    with pytest.raises(AssertionError, match="MSG_SIZE_TOO_LARGE"):
-        produce(cluster, bytes(256 * MIB - 30), 1)
+    leader = topics.describe(topics.admin(cluster.bootstrap), "t")[0].leader
+    request = requests.produce_batches("t", {0: batch_of([bytes(256 * MIB)]).encode()})
+    with Client(("127.0.0.1", cluster.nodes[leader].kafka_port)) as client:
+        assert Code.MESSAGE_TOO_LARGE in codec.errors(client.call("Produce", 7, **request))
 
 
 @pytest.mark.full
