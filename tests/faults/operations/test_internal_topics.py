@@ -14,7 +14,7 @@ from features.transactions.partition import GroupOffset, Partition
 from features.transactions.producer import Producer
 from features.transactions.protocol import V2
 from harness import topics
-from harness.disks import SmallDisk
+from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
 from harness.waiting import until
@@ -72,7 +72,8 @@ def test_the_replication_factor_rises_with_the_cluster(start_cluster: Start) -> 
 @pytest.mark.isolated("mount")
 def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
-    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path)}, brokers=1)
+    settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path)}
+    cluster = start_cluster(settings, brokers=1)
     brokers = Brokers(cluster)
     partition, producer = Partition(brokers), Producer(brokers, V2).start()
     producer.send(partition, "pending")
@@ -90,7 +91,8 @@ def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, works
 @pytest.mark.isolated("mount")
 def test_superseded_commits_give_the_reserve_back(binary: Path, start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
-    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}, brokers=1)
+    settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}
+    cluster = start_cluster(settings, brokers=1)
     Operator(binary, cluster).run("topic create orders -p 10")
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "large", "log_level": 2})
     offsets = [TopicPartition("orders", index, 1, "x" * 4000) for index in range(10)]

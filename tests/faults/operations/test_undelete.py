@@ -11,7 +11,7 @@ from features.transactions.brokers import Brokers
 from features.transactions.partition import GroupOffset, Partition
 from features.transactions.producer import Producer
 from features.transactions.protocol import V1, V2, Versions
-from harness.disks import SmallDisk
+from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -126,7 +126,8 @@ def test_the_delay_and_erasure_deadlines_end_the_undo(binary: Path, start_cluste
 @pytest.mark.isolated("mount")
 def test_a_filling_disk_purges_early(binary: Path, start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
-    cluster = start_cluster({**SETTINGS, "log.dirs": str(disk.path)}, brokers=1)
+    settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path)}
+    cluster = start_cluster(settings, brokers=1)
     site = Operator(binary, cluster)
     site.run("topic create orders")
     site.run("topic delete orders")
