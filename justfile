@@ -45,7 +45,7 @@ docs:
 ci *ARGUMENTS:
     .ci/run {{ ARGUMENTS }}
 
-# Compares Ottla with the Apache Kafka in KAFKA_HOME, and with `--baseline BINARY` if given (docs/reference/benchmarks.md).
+# Runs benchmarks beside the Apache Kafka in KAFKA_HOME or a `--baseline BINARY`; `--list` names them (docs/reference/benchmarks.md).
 bench *ARGUMENTS:
     {{ cargo }} build --release --package ottla
     tests/python.sh -m bench {{ ARGUMENTS }}

@@ -1,100 +1,108 @@
-"""Compares the throughput, latency and CPU use of Ottla and Apache Kafka with the same clients on one machine.
+"""Runs workloads on several systems in interleaved rounds, and compares the last system with the others.
 
-Each round runs all workloads on each three-node cluster, in alternating order so that machine noise affects all.
-The inactive clusters are paused, because they would use CPU even when idle. Kafka gets extra rounds to warm up.
-Its JVMs may still be compiling after those, so the table has its best round, and the median of the other systems.
+The run fails if Ottla exceeds a workload's limit. `--list` describes the workloads and their parameters.
 """
 
 import argparse
 import fnmatch
+import inspect
+import os
 import sys
-from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack
+import textwrap
+from dataclasses import replace
 from pathlib import Path
-from statistics import median
 
-from bench import librdkafka, page, systems
-from bench.measured import Measured
-from bench.turns import turns
-from bench.workloads import BROKER_SETTINGS, DURATION_S, MODES, WITH_LIBRDKAFKA, WORKLOADS, Bench
+from bench import page, report
+from bench.runner import Runner
+from bench.systems import SYSTEMS
+from bench.table import WORKLOADS
+from bench.workload import Workload
+from harness import target
 from harness.console import Console
-from harness.local import run_directory
-from harness.scenario import Skipped
+from harness.scenario import SKIPPED
 
-#: The attributes of `Measured` that the table shows.
-_MEASURES = {"per second": "records_per_s", "CPU µs each": "cpu_us_each", "p50, ms": "p50_ms", "p99, ms": "p99_ms"}
+_PARAMETERS = {name: value for workload in WORKLOADS for name, value in workload.parameters.items()}
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="bench", description=__doc__)
-    systems.add_arguments(parser)
-    parser.add_argument(
-        "--workloads", type=_workloads, default=",".join(WORKLOADS), help="names or patterns (default: %(default)s)"
-    )
-    parser.add_argument("--mode", choices=MODES, help="default: each system's own, page on Kafka and flush on Ottla")
-    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
-    parser.add_argument("--warm-up", type=int, default=3, help="Kafka's extra rounds (default: %(default)s)")
-    parser.add_argument("--mebibytes", type=int, default=512, help="MiB produced per run (default: %(default)s)")
-    parser.add_argument("--seconds", type=int, default=DURATION_S, help="of a timed run (default: %(default)s)")
-    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
-    arguments = parser.parse_args()
-    names = systems.selected(arguments)
-    try:
-        is_needed = WITH_LIBRDKAFKA.intersection(arguments.workloads)
-        rdkafka = librdkafka.compiled(run_directory("bench")) if is_needed else Path()
-    except Skipped as reason:
-        print(f"!! SKIPPED: {reason}", flush=True)
+    """Runs the selected workloads and returns the exit code."""
+    options = _parser().parse_args()
+    workloads = _select(options.workloads or ["*" if options.list else "throughput"])
+    if options.list:
+        print("\n\n".join(map(_describe, workloads)))
         return 0
+    for name in _PARAMETERS.keys() & vars(options).keys():
+        if not any(name in workload.parameters for workload in workloads):
+            sys.exit(f"no selected workload has the parameter {_option(name)}")
+    for binary in filter(None, (options.binary, options.baseline)):
+        target.require_binary(binary)
+    if any(workload.needs_namespaces for workload in workloads) and os.geteuid() == 0 and not options.unshared:
+        script = 'ip link set lo up && exec "$@" --unshared'
+        os.execvp("unshare", ["unshare", "--net", "--mount", "sh", "-c", script, "sh", *sys.orig_argv])
+    overrides = {key: value for key in ("rounds", "warm_up") if (value := getattr(options, key)) is not None}
     console = Console()
-    found: dict[str, dict[str, list[Measured]]] = defaultdict(lambda: defaultdict(list))
-    order = [(number, name) for number in range(1, arguments.rounds + 1) for name in names[:: 1 if number % 2 else -1]]
-    with ExitStack() as stack:
-        clusters = {name: stack.enter_context(systems.create(name, arguments, BROKER_SETTINGS)) for name in names}
-        take_turn = stack.enter_context(turns(clusters))
-        for number, system in [(0, "Kafka")] * arguments.warm_up * ("Kafka" in names) + order:
-            take_turn(system)
-            console.step(f"round {number} of {arguments.rounds}: {system}")
-            mode = arguments.mode or ("page" if system == "Kafka" else "flush")
-            bench = Bench(clusters[system], mode, arguments.mebibytes, arguments.binary, rdkafka, arguments.seconds)
-            for name in arguments.workloads:
-                for what, measured in WORKLOADS[name](bench):
-                    console.step(f"  {what}: {_line(measured)}")
-                    if number:
-                        found[what][system].append(measured)
-    header, rows = ("workload", "measure", *page.columns(names)), list(_rows(found, names))
-    console.table(header, rows)
-    if arguments.page:
-        how = f"median of {arguments.rounds} rounds" + " (Kafka: the best)" * ("Kafka" in names)
-        page.replace(arguments.page, "bench", how, "bench", header, rows)
-    return 0
+    runner = Runner(options, console)
+    runner.run([replace(workload, **overrides) for workload in workloads])
+    if not runner.results and not runner.errors:
+        return SKIPPED
+    violations = [text for result in runner.results for text in result.violations()]
+    if runner.results:
+        table = report.table(runner.results)
+        console.step(table.method)
+        console.table(table.header, table.rows)
+        if options.page and not runner.errors:
+            page.replace(options.page, " ".join(options.workloads) or "throughput", table)
+    console.verdict(runner.errors + violations, "bench")
+    return 1 if runner.errors or violations else 0
 
 
-def _rows(found: Mapping[str, Mapping[str, list[Measured]]], names: list[str]) -> Iterator[tuple[str, ...]]:
-    def summary(runs: Mapping[str, list[Measured]], attribute: str) -> dict[str, float]:
-        best = max if attribute == "records_per_s" else min
-        values = {system: [getattr(run, attribute) for run in runs[system]] for system in runs}
-        return {system: (best if system == "Kafka" else median)(values[system]) for system in values}
-
-    for what, runs in found.items():
-        for number, (measure, attribute) in enumerate(_MEASURES.items()):
-            # Consumers report no latency.
-            if any((values := summary(runs, attribute)).values()):
-                yield "" if number else what, measure, *page.compared(values, names)
-    *_, last = found.values()
-    yield "after the last workload", "largest node, MiB", *page.compared(summary(last, "rss_mib"), names)
-
-
-def _workloads(patterns: str) -> list[str]:
-    matches = [fnmatch.filter(WORKLOADS, pattern) for pattern in patterns.split(",")]
-    if not all(matches):
-        raise argparse.ArgumentTypeError(f"choose from {', '.join(WORKLOADS)}")
-    return [name for names in matches for name in names]
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="bench", description=__doc__, allow_abbrev=False)
+    parser.add_argument("workloads", nargs="*", help="names, their part before `/`, or patterns (default: throughput)")
+    parser.add_argument("--list", action="store_true", help="describe the workloads instead of running them")
+    target.add_binary_argument(parser, target.BENCHMARKS)
+    parser.add_argument("--systems", type=_systems, help=f"comma-separated: {', '.join(SYSTEMS)}")
+    parser.add_argument("--baseline", type=Path, help="also run the last system with this binary of Ottla")
+    parser.add_argument("--slow-disk", action="store_true", help="give Ottla's nodes 3,000 syncs/s of 2 ms each")
+    parser.add_argument("--rounds", type=int, help="measured rounds of each system")
+    parser.add_argument("--warm-up", type=int, help="unmeasured rounds of Kafka")
+    parser.add_argument("--page", type=Path, help="update the table in this Markdown file")
+    parser.add_argument("--unshared", action="store_true", help=argparse.SUPPRESS)
+    group = parser.add_argument_group("parameters of workloads")
+    for name, default in sorted(_PARAMETERS.items()):
+        group.add_argument(_option(name), type=type(default), default=argparse.SUPPRESS)
+    return parser
 
 
-def _line(run: Measured) -> str:
-    return f"{run.records_per_s:,.0f}/s, p99 {run.p99_ms:,.1f} ms, {run.cpu_us_each:,.1f} CPU µs each"
+def _systems(text: str) -> list[str]:
+    names = text.split(",")
+    if set(names) - SYSTEMS.keys():
+        raise argparse.ArgumentTypeError(f"choose from {', '.join(SYSTEMS)}")
+    return names
+
+
+def _select(patterns: list[str]) -> list[Workload]:
+    selected = []
+    for pattern in patterns:
+        matches = [it for it in WORKLOADS if fnmatch.fnmatch(it.name, pattern) or it.name.startswith(f"{pattern}/")]
+        if not matches:
+            sys.exit(f"no workload matches {pattern}: see --list")
+        selected += [workload for workload in matches if workload not in selected]
+    return selected
+
+
+def _describe(workload: Workload) -> str:
+    defaults = {"systems": ",".join(workload.systems), "rounds": workload.rounds, "warm_up": workload.warm_up}
+    options = " ".join(f"{_option(name)} {value}" for name, value in (defaults | workload.parameters).items())
+    function = getattr(workload.measure, "func", workload.measure)  # Unwraps a `partial`.
+    return f"{workload.name} {options}\n{textwrap.indent(inspect.getdoc(function), '    ')}"
+
+
+def _option(parameter: str) -> str:
+    return f"--{parameter.replace('_', '-')}"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    code = main()
+    sys.stdout.flush()
+    os._exit(code)  # Skips the interpreter's shutdown, which a client of a stopped cluster could block.

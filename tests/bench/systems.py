@@ -1,37 +1,36 @@
-"""The systems that a benchmark compares: Ottla, Apache Kafka, and another Ottla binary as a baseline."""
+"""The table of systems that a workload can run on."""
 
-import argparse
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from harness import target
-from harness.kafka import KafkaNodes, kafka_home
-from harness.local import LocalCluster
-from harness.ottla import OttlaProcesses
+#: The value of `flush.messages` with which a record is acknowledged from the page cache.
+NO_FSYNC = str(2**63 - 1)
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Adds the options that `selected` and `create` read."""
-    target.add_binary_argument(parser, target.BENCHMARKS)
-    parser.add_argument("--baseline", type=Path, help="also compare with this binary of Ottla")
-    parser.add_argument("--systems", help="any of Kafka,baseline,Ottla (default: all that are available)")
+@dataclass(frozen=True)
+class System:
+    """A kind of cluster with its server properties."""
+
+    name: str
+    #: The kind of cluster, as in `harness.target`.
+    target: str = "processes"
+    settings: Mapping[str, str] = field(default_factory=dict)
+    #: A binary of Ottla to run instead of the one under test.
+    baseline: Path | None = None
+
+    @property
+    def is_kafka(self) -> bool:
+        """Whether this is Apache Kafka."""
+        return self.target == "kafka"
 
 
-def selected(arguments: argparse.Namespace) -> list[str]:
-    """Returns the names of the systems to run, or exits if one is not available."""
-    target.require_binary(arguments.binary)
-    locations = {"Kafka": kafka_home(), "baseline": arguments.baseline, "Ottla": arguments.binary}
-    available = [name for name, location in locations.items() if location]
-    if not arguments.systems and "Kafka" not in available:
-        print("!! SKIPPED the comparison with Apache Kafka: KAFKA_HOME is not set", flush=True)
-    names = arguments.systems.split(",") if arguments.systems else available
-    if missing := set(names) - set(available):
-        raise SystemExit(f"not available: {', '.join(missing)}. Kafka needs KAFKA_HOME, and baseline needs --baseline")
-    return names
-
-
-def create(name: str, arguments: argparse.Namespace, settings: Mapping[str, str]) -> LocalCluster:
-    """Returns three nodes of a selected system, not yet started."""
-    if name == "Kafka":
-        return KafkaNodes(kafka_home(), dict(settings), heap="1g")
-    return OttlaProcesses(arguments.baseline if name == "baseline" else arguments.binary, extra=dict(settings))
+#: `kafka` and `ottla` have their default durability: Ottla waits for fsync, and Kafka does not.
+SYSTEMS = {system.name: system for system in (
+    System("kafka", "kafka"),
+    System("kafka-fsync", "kafka", {"log.flush.interval.messages": "1"}),
+    System("ottla"),
+    System("ottla-no-fsync", settings={"log.flush.interval.messages": NO_FSYNC}),
+    System("ottla-no-journal", settings={"ottla.journal.bytes": "0"}),
+    System("ottla-compose", "compose"),
+)}

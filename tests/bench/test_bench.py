@@ -6,26 +6,26 @@ import pytest
 
 
 def test_a_new_cluster_acknowledges_a_produce(run_program: Callable[..., None]) -> None:
-    run_program("bench.lifecycle", "--systems=Ottla", "--partitions=", "--rounds=1", "--rest=2")
+    run_program("bench", "startup", "--systems=ottla", "--rounds=1", "--seconds=2")
 
 
 @pytest.mark.full
 def test_transactional_ids_are_measured_across_restarts(run_program: Callable[..., None]) -> None:
-    run_program("bench.transactional_ids", "--ids=1000")
+    run_program("bench", "transactions/ids", "--ids=1000")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_moves_at_most_double_a_producers_p99(run_program: Callable[..., None]) -> None:
-    run_program("bench.balancer")
+    run_program("bench", "balancer")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
-    run_program("bench.tiering")
+    run_program("bench", "tiering")
 
 
 @pytest.mark.long
@@ -33,14 +33,14 @@ def test_tiering_meets_its_targets(run_program: Callable[..., None]) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.kafka_home
 def test_a_mirror_outruns_mirror_maker(run_program: Callable[..., None]) -> None:
-    run_program("bench.mirror")
+    run_program("bench", "mirror")
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_a_hostile_principal_is_isolated(run_program: Callable[..., None]) -> None:
-    run_program("bench.isolation")
+    run_program("bench", "isolation")
 
 
 @pytest.mark.long

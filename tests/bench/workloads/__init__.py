@@ -1,0 +1,1 @@
+"""The functions that measure a system. `bench.table` gives them their names."""
