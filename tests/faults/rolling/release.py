@@ -1,4 +1,4 @@
-"""Provides the binary of the oldest release that the current build must be able to run beside."""
+"""Provides the binary of the previous release, which the current build must be able to run beside."""
 
 import os
 import shutil
@@ -9,7 +9,7 @@ import pytest
 
 from harness.local import cache_directory
 
-VERSION = "0.2.0"
+VERSION = "0.3.0"
 _ROOT = Path(__file__).resolve().parents[3]
 
 

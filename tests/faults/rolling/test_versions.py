@@ -1,4 +1,4 @@
-"""Rolls a cluster from the first release to this build, back, and forward again, and then finalizes the upgrade.
+"""Rolls a cluster from the previous release to this build, back, and forward again, and then finalizes the upgrade.
 
 Meanwhile a producer writes a topic, and a job copies it in transactions. Neither may see an error (S-27).
 """

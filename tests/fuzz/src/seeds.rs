@@ -315,7 +315,7 @@ fn metadata() -> Vec<Seed> {
     let commands = vec![
         Command::Bootstrap {
             cluster_id: "c".to_owned(),
-            features: [("metadata.version".to_owned(), 1)].into(),
+            features: [("ottla.version".to_owned(), 2)].into(),
             formation_id: Uuid::from_u128(3),
         },
         register(1),

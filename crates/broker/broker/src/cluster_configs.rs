@@ -10,7 +10,7 @@ use ottla_config::{
     ServerConfig, TopicConfig,
 };
 use ottla_metadata::{ConfigResource, Image};
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 type Configs = BTreeMap<String, String>;
 
@@ -122,7 +122,7 @@ impl<'a> ClusterConfigs<'a> {
     /// Returns the value that would apply instead, if the broker key `name` were set to `value` for
     /// `broker` alone.
     pub fn overruling(&self, broker: BrokerId, name: &str, value: &str) -> Option<String> {
-        let key = self.shared_keys().find(|key| key.broker_name() == name)?;
+        let key = SafetyKey::all().find(|key| key.broker_name() == name)?;
         let dynamic = Configs::from([(name.to_owned(), value.to_owned())]);
         let own = key.own_value(Some(&dynamic), self.cluster_default, self.server);
         Some(self.imposed_on(broker, key, own)?.value)
@@ -131,7 +131,7 @@ impl<'a> ClusterConfigs<'a> {
     /// Returns a broker whose own dynamic value would apply everywhere, if the broker key `name` were
     /// set to `value` for all brokers.
     pub fn broker_overruling_default(&self, name: &str, value: &str) -> Option<BrokerId> {
-        let key = self.shared_keys().find(|key| key.broker_name() == name)?;
+        let key = SafetyKey::all().find(|key| key.broker_name() == name)?;
         let default = Configs::from([(name.to_owned(), value.to_owned())]);
         let wanted = key.own_value(None, Some(&default), self.server);
         self.image.broker_files().map(|(id, _)| id).find(|id| {
@@ -176,14 +176,7 @@ impl<'a> ClusterConfigs<'a> {
 
     /// Returns the defaults for which another registered broker has a safer value than this one.
     fn safer_defaults(&self) -> impl Iterator<Item = Imposed> {
-        self.shared_keys().filter_map(|key| self.safer_default(key))
-    }
-
-    /// Returns the keys for which all brokers use the safest value.
-    fn shared_keys(&self) -> impl Iterator<Item = SafetyKey> {
-        // A follower of release 0.2.0 would not flush for a leader whose own configs do not say so.
-        SafetyKey::all()
-            .filter(|key| self.image.level() >= Level::V2 || key.topic_name() != "flush.messages")
+        SafetyKey::all().filter_map(|key| self.safer_default(key))
     }
 
     fn safer_default(&self, key: SafetyKey) -> Option<Imposed> {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use ottla_metadata::{Impairment, PartitionRecord, detector::Reading};
-use ottla_types::{BrokerId, Level, PartitionId};
+use ottla_types::{BrokerId, PartitionId};
 
 use crate::{handle::BrokerHandle, replica_errors::ReplicaError};
 
@@ -73,7 +73,7 @@ impl BrokerHandle {
     pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
         let (image, own, measured) = (self.image(), self.broker_id(), self.vitals().links);
         let serves = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.in_service());
-        if image.level() < Level::V2 || !serves(&own) {
+        if !serves(&own) {
             return BTreeMap::new();
         }
         let peers = image.brokers.keys().filter(|id| **id != own && serves(id));

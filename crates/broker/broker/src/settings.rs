@@ -13,7 +13,7 @@ use ottla_metadata::{Changed, ConfigResource, Image, RemoteLog};
 use ottla_mutants::{Mutant, active};
 use ottla_records::{Codec, Compression, ProduceRules, TimestampType};
 use ottla_storage::{CompactionConfig, LogConfig};
-use ottla_types::{FlushMode, Level, WallClockMs};
+use ottla_types::{FlushMode, WallClockMs};
 
 use crate::{cluster_configs::ClusterConfigs, config::BrokerConfig};
 
@@ -53,8 +53,7 @@ impl TopicSettings {
         let is_drill = image
             .restored
             .is_some_and(|restored| restored.era.is_none());
-        let remote = (server.remote.as_ref())
-            .filter(|remote| remote.is_writable && !is_drill && image.level() >= Level::V2);
+        let remote = (server.remote.as_ref()).filter(|remote| remote.is_writable && !is_drill);
         // Coordinators read their topics from the local log.
         let is_tiered = remote.is_some()
             && config.remote_storage_enable
@@ -214,7 +213,7 @@ impl Settings {
 
 /// Compares all that [`TopicSettings::resolve`] reads from an image; see [`Settings::changed_topics`].
 fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
-    if (a.level(), a.restored, &a.internal_topics) != (b.level(), b.restored, &b.internal_topics)
+    if (a.restored, &a.internal_topics) != (b.restored, &b.internal_topics)
         || !a.broker_files().eq(b.broker_files())
     {
         return None;

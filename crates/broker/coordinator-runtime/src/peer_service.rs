@@ -90,9 +90,6 @@ impl PeerService {
             Some(Body::WriteMarkers(message)) => {
                 reply.outcomes = numbers(self.transactions.serve_markers(&message).await);
             }
-            Some(Body::Share(request)) => {
-                reply.encoded = share::serve_level_1(broker, &self.groups, &request).await;
-            }
             Some(Body::ShareCall(call)) => {
                 let served = share::serve_message(broker, &self.groups, call).await;
                 reply.body = served.map(reply::Body::Share);

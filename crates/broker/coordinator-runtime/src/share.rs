@@ -13,7 +13,7 @@ mod messages;
 mod metrics;
 mod service;
 
-pub(crate) use self::service::{serve_level_1, serve_message};
+pub(crate) use self::service::serve_message;
 pub use self::{
     exchange::{Delivery, FetchLimits, PartitionError, PartitionOutcome, ShareRequest},
     handle::ShareHandle,

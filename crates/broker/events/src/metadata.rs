@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::{
     BrokerFlag, BrokerRecord, Demotion, Image, PartitionRecord, Record, TopicImage,
 };
-use ottla_types::{BrokerId, Level, PartitionIndex};
+use ottla_types::{BrokerId, PartitionIndex};
 
 use crate::{Event, Events, Kind, Severity, Subject, event::topic_bytes};
 
@@ -153,9 +153,6 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
     }
     match (old.no_space, new.no_space) {
         (false, true) if !new.is_full() => add(Critical, "has no disk left that may lead"),
-        (false, true) if update.before.level() < Level::V2 => {
-            add(Critical, "has a full or stalled disk")
-        }
         (false, true) => add(Critical, "has a full disk"),
         (true, false) if is_same_epoch => add(Info, "can write to its disk again"),
         _ => {}

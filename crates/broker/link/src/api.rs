@@ -135,7 +135,7 @@ pub struct QuorumReplica {
     /// The controller's listener; `None` for a broker.
     pub address: Option<ControllerAddress>,
     /// The round trip from this controller to each other voter. `None` if that is unknown or outdated,
-    /// for an observer, and for release 0.2.0.
+    /// and for an observer.
     pub links: Option<BTreeMap<BrokerId, Reading>>,
     /// Whether the controller's node also has the broker role; false without `links`.
     pub has_broker: bool,

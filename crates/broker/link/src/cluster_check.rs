@@ -61,7 +61,11 @@ pub async fn check_cluster(
             verdict = Err(CommandError::ForgottenByControllers.into());
         } else {
             let level = convert::level(reply.finalized_level);
-            return Ok(supported.check(level)?);
+            verdict = supported.check(level).map_err(ClusterMismatch::from);
+            // A lower level may come from a controller that is still catching up.
+            if level >= supported.min {
+                break;
+            }
         }
         limit = ATTEMPT_TIMEOUT;
     }

@@ -261,10 +261,10 @@ async fn read_acls(
         // Operators stop the source's writers with these, and the writers then move here.
         let is_block = acl == write_block(&acl.resource_name);
         match acl.validate().and(acl.check_host()) {
-            Ok(_) if is_block => {
+            Ok(()) if is_block => {
                 notices.push(format!("the ACL {acl} is not copied: it stops all writers"))
             }
-            Ok(_) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
+            Ok(()) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
             Err(reason) => notices.push(format!("the ACL {acl} is not copied: {reason}")),
         }
     }

@@ -9,7 +9,6 @@ use tracing::{info, warn};
 use ottla_bucket::{Owner, names};
 use ottla_metadata::{Image, ObjectId, Position, RemoteCommand};
 use ottla_tasks::Backoff;
-use ottla_types::Level;
 
 use crate::context::{Context, RemoteError, is_drill};
 use heartbeats::{Heartbeats, Verdict};
@@ -163,9 +162,10 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
         return Err(RemoteError::Refused(IS_COPY.to_owned()));
     }
     let image = cx.broker.image();
-    image
-        .require_level(Level::V2)
-        .map_err(|error| RemoteError::Refused(error.to_string()))?;
+    if image.cluster_id.is_none() {
+        let reason = "the broker has no metadata yet";
+        return Err(RemoteError::Refused(reason.to_owned()));
+    }
     let (mut owner, is_first) = (
         cx.bucket.owner().await?,
         cx.broker.runs_cluster_jobs(&image),

@@ -456,7 +456,7 @@ impl Leader {
         broker != self.local && self.fitness(broker) == Fitness::Demoted
     }
 
-    /// A follower reports its demoted disk before the metadata does, and at level 1 only it does.
+    /// A follower reports its demoted disk before the metadata does.
     fn fitness(&self, broker: BrokerId) -> Fitness {
         let is_stalled = |follower: &Follower| follower.stalled;
         let registered = self.registered.get(&broker);

@@ -153,7 +153,7 @@ impl Journal {
             let same = files.pop_if(|lent| Arc::ptr_eq(&lent.owner, &file));
             let lent = same.unwrap_or_else(|| file.lend(&*dir.files));
             let written = self.buffers.with(|buffer| {
-                let block = block::encode(self.id, dir.level(), &rest[..count], buffer);
+                let block = block::encode(self.id, &rest[..count], buffer);
                 write_bytes_at(&*lent.file, block, position as u64)
             });
             dir.check_write("write journal", &dir.path, written)?;

@@ -3,7 +3,7 @@
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
 //! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
 //! The state of transaction markers follows the producers, then their idle times, then the forgotten
-//! ids. Release 0.2.0 takes those for the idle times of producers with negative ids, and skips them.
+//! ids.
 
 use bytes::{Buf, BufMut};
 

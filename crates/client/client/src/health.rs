@@ -34,7 +34,7 @@ pub struct Health {
     pub flags: BTreeMap<BrokerId, Vec<String>>,
     /// The hangs and demotions that brokers report of themselves; each broker's worst first.
     pub impairments: Vec<Impairment>,
-    /// The links between the nodes that respond. Apache Kafka and level 1 of Ottla measure none.
+    /// The links between the nodes that respond. Apache Kafka measures none.
     pub links: Vec<Link>,
     /// Why replicas fail or partitions have no leader, as lowercase clauses. Each broker reports a
     /// limited number of partitions.

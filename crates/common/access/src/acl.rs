@@ -205,11 +205,11 @@ impl Acl {
         Ok(())
     }
 
-    /// Checks the host of a new ACL. Returns whether it is a range, which version 0.2 never matches.
+    /// Checks the host of a new ACL.
     ///
     /// # Errors
     /// The host is empty, or a malformed range.
-    pub fn check_host(&self) -> Result<bool, AclError> {
+    pub fn check_host(&self) -> Result<(), AclError> {
         let is_range = self.host.contains('/');
         if self.host.is_empty() {
             return Err(AclError::EmptyHost);
@@ -217,7 +217,7 @@ impl Acl {
         if is_range && self.host.parse::<IpNet>().is_err() {
             return Err(AclError::MalformedRange);
         }
-        Ok(is_range)
+        Ok(())
     }
 
     pub(crate) fn covers_address(&self, address: IpAddr) -> bool {

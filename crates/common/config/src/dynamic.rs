@@ -6,7 +6,6 @@
 use std::{collections::BTreeMap, path::Path};
 
 use ottla_security::{ListenerSecurity, Properties, SecurityProtocol, SettingError};
-use ottla_types::Level;
 
 use crate::{
     key::{ConfigKey, Dynamic, Effect},
@@ -150,29 +149,6 @@ impl ServerConfig {
         bound
             .map(|listener| (listener.name.as_str(), listener.protocol))
             .chain(others.map(|(name, protocol)| (name.as_str(), *protocol)))
-    }
-}
-
-/// Returns the level of `ottla.version` from which every node knows a dynamic config (ADR 35).
-pub fn level_of_key(name: &str) -> Level {
-    const SINCE_V2: [&str; 12] = [
-        CORDONED_LOG_DIRS,
-        "ottla.balancer.",
-        crate::remote::RETENTION_HOLD,
-        "errors.deadletterqueue.",
-        "max.decompressed.message.bytes",
-        "remote.copy.lag.",
-        "assignor.offload.enable",
-        "streams.acceptable.recovery.lag",
-        "streams.assignor.name",
-        "streams.num.warmup.replicas",
-        "streams.rack.aware.assignment.tags",
-        "streams.task.offset.interval.ms",
-    ];
-    if SINCE_V2.iter().any(|part| name.contains(part)) {
-        Level::V2
-    } else {
-        Level::V1
     }
 }
 

@@ -65,7 +65,7 @@ pub use describe::{
     ClusterFacts, ConfigEntry, describe_broker, describe_cluster_default, describe_topic,
 };
 pub use docs::configuration_markdown;
-pub use dynamic::{CORDONED_LOG_DIRS, INHERITED_KEYS, Update, level_of_key};
+pub use dynamic::{CORDONED_LOG_DIRS, INHERITED_KEYS, Update};
 pub use error::{ConfigError, ConfigErrors};
 pub use group::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PAIRS, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,

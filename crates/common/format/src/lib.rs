@@ -16,7 +16,7 @@ pub const HEADER_BYTES: usize = 18;
 const MAGIC: &[u8; 4] = b"OTLA";
 
 /// The empty envelope whose level is the highest that any file in its directory may have. A
-/// directory without it is at level 1.
+/// directory without it has not recorded a level yet, or is at level 1.
 pub const LEVEL_FILE: &str = "ottla-level";
 
 /// The highest level of the formats below. This binary cannot read a file above it, whatever levels

@@ -15,7 +15,8 @@ impl Level {
     /// The feature's name in the metadata and in Kafka's protocol.
     pub const FEATURE: &str = "ottla.version";
 
-    /// The formats of Ottla 0.2.0.
+    /// The oldest formats, which stay readable. No cluster runs at this level, but every metadata log
+    /// starts at it.
     pub const V1: Level = Level(1);
     /// The formats of Ottla 0.3.0.
     pub const V2: Level = Level(2);
@@ -42,7 +43,7 @@ pub struct Levels {
 impl Levels {
     /// What this binary supports by default.
     pub const STABLE: Levels = Levels {
-        min: Level::V1,
+        min: Level::V2,
         max: Level::V3,
     };
     /// What it supports with `ottla.unstable.levels.enable`: one level more.
@@ -78,12 +79,26 @@ impl fmt::Display for Levels {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 #[error(
-    "ottla.version {level} is finalized, but this node supports {supported}: start it with a \
-     version of Ottla that supports level {level} (\"Upgrading\" in docs/operations/procedures.md)"
+    "ottla.version {level} is finalized, but this node supports {supported}: {} (\"Upgrading\" in \
+     docs/operations/procedures.md)",
+    self.advice()
 )]
 pub struct UnsupportedLevel {
     /// The finalized level.
     pub level: Level,
     /// The node's range.
     pub supported: Levels,
+}
+
+impl UnsupportedLevel {
+    fn advice(self) -> String {
+        match self.level {
+            Level::V1 => {
+                "first upgrade the cluster to Ottla 0.3.0, and finalize level 2 there with \
+                          `ottla cluster upgrade`"
+                    .to_owned()
+            }
+            level => format!("start it with a version of Ottla that supports level {level}"),
+        }
+    }
 }

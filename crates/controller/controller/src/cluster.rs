@@ -84,9 +84,7 @@ impl Cluster {
         if !decided.records.is_empty() {
             applied.revision += 1;
             // Spare capacity would not count against the buffer's limit.
-            let encoded =
-                Record::encode_for_brokers(&decided.records, applied.state.image().level())
-                    .into_boxed_slice();
+            let encoded = Record::encode_for_brokers(&decided.records).into_boxed_slice();
             applied.changes.push(index, encoded.into());
         }
         applied.index = index;

@@ -127,6 +127,7 @@ impl Leadership {
         };
         let steps = async {
             self.bootstrap().await?;
+            self.check_level().await?;
             let activation = Command::Activate { id: Uuid::new_v4() };
             self.quorum.propose(activation, BTreeSet::new()).await?;
             self.declare_file_configs().await
@@ -145,6 +146,19 @@ impl Leadership {
         }
     }
 
+    /// Fails this controller if the cluster's level is too low. The check at startup cannot see that
+    /// in an empty store, or in one whose finalization was never committed.
+    async fn check_level(&self) -> Result<(), ProposeError> {
+        let level = &self.cluster.level;
+        if level.get() < level.supported.min {
+            self.quorum.barrier().await?; // An entry that is not applied yet may raise it.
+        }
+        level.supported.check(level.get()).map_err(|error| {
+            self.quorum.fail(error.to_string());
+            ProposeError::Stopped(error.to_string())
+        })
+    }
+
     /// Forms the cluster if it is new.
     async fn bootstrap(&self) -> Result<(), ProposeError> {
         let is_formed = || self.cluster.read(|image, _| image.cluster_id.is_some());
@@ -161,16 +175,14 @@ impl Leadership {
             return self.restore(&restoration).await;
         }
         let level = self.formation.founding_level().await;
-        // Kafka's 4.4-IV2, or 4.3-IV0.
-        let (metadata, share) = if level >= Level::V2 { (33, 2) } else { (30, 1) };
         let features = BTreeMap::from([
             (Level::FEATURE.to_owned(), level.0),
-            ("metadata.version".to_owned(), metadata),
+            ("metadata.version".to_owned(), 33), // Kafka's 4.4-IV2.
             ("eligible.leader.replicas.version".to_owned(), 1),
             ("kraft.version".to_owned(), 1),
             ("transaction.version".to_owned(), 2),
             ("group.version".to_owned(), 1),
-            ("share.version".to_owned(), share),
+            ("share.version".to_owned(), 2),
             ("streams.version".to_owned(), 1),
         ]);
         let cluster_id = self.cluster_id.clone().unwrap_or_else(random_cluster_id);

@@ -69,7 +69,7 @@ struct Link {
     timeout: AdaptiveTimeout,
     /// Whether the last ping that has ended was answered.
     is_up: bool,
-    /// `None` for release 0.2.0, which reports nothing.
+    /// `None` until the first response.
     report: Option<(VoterReport, Instant)>,
 }
 
@@ -100,12 +100,7 @@ impl Links {
         link.gauge.begin(now);
     }
 
-    pub(crate) fn on_response(
-        &mut self,
-        voter: BrokerId,
-        report: Option<VoterReport>,
-        now: Instant,
-    ) {
+    pub(crate) fn on_response(&mut self, voter: BrokerId, report: VoterReport, now: Instant) {
         let clock = self.clock(now);
         let Some(link) = self.links.get_mut(&voter) else {
             return;
@@ -117,7 +112,7 @@ impl Links {
             // An outage and the setup of a connection say nothing about the latency.
             (link.gauge, link.is_up) = (Gauge::new(SLOT_MS), true);
         }
-        link.report = report.map(|report| (report, now));
+        link.report = Some((report, now));
     }
 
     pub(crate) fn on_failure(&mut self, voter: BrokerId) {

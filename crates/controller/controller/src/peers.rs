@@ -214,7 +214,7 @@ impl Peers {
     }
 
     /// Makes a call that waits for neither raft nor a disk. If the controller responds, returns
-    /// whether it has prolonged this one's lease, which release 0.2.0 never does.
+    /// whether it has prolonged this one's lease.
     pub(crate) async fn ping(&self, replica: ReplicaKey) -> Option<bool> {
         let mut client = self.client(replica.node_id)?;
         let request = self.envelope(replica, Vec::new());

@@ -43,6 +43,7 @@ pub(crate) use quorum::{ProposeError, Quorum, QuorumStartError, open_disk};
 pub(crate) use quorum_state::QuorumState;
 pub use quorum_state::Role;
 pub(crate) use salvage::Salvage;
+pub use salvage::check_store_level;
 pub use sequence::has_store;
 pub(crate) use service::{RaftService, other_cluster};
 pub(crate) use store::StoreError;

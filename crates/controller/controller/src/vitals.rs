@@ -12,7 +12,7 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use ottla_rpc::{
     convert::{self, Malformed},
@@ -73,7 +73,7 @@ async fn ping_and_pause(peers: &Peers, voter: BrokerId) -> BrokerId {
     voter
 }
 
-async fn ping(peers: &Peers, voter: BrokerId) -> Result<Option<VoterReport>, Status> {
+async fn ping(peers: &Peers, voter: BrokerId) -> Result<VoterReport, Status> {
     let client = peers.client(voter);
     let mut client = client.ok_or_else(|| Status::unavailable("no address"))?;
     let request = PingRequest {
@@ -81,14 +81,8 @@ async fn ping(peers: &Peers, voter: BrokerId) -> Result<Option<VoterReport>, Sta
         to_node_id: voter.get(),
         lineage: peers.lineage(),
     };
-    let reply = match client.ping(request).await {
-        Ok(reply) => reply.into_inner(),
-        // Release 0.2.0 does not know the call, but has responded.
-        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-        Err(status) => return Err(status),
-    };
-    let report = report(reply).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    Ok(Some(report))
+    let reply = client.ping(request).await?.into_inner();
+    report(reply).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 fn report(reply: PingReply) -> Result<VoterReport, Malformed> {

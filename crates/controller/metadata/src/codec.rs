@@ -8,8 +8,6 @@ mod packed;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use ottla_types::Level;
-
 use self::packed::{PackedImage, PackedRecords};
 use crate::{ClusterState, Command, Image, Outcome, Record};
 
@@ -58,12 +56,9 @@ impl Record {
         encode(&records)
     }
 
-    /// Encodes records in the smallest form that the brokers of a cluster at `level` can read.
-    pub fn encode_for_brokers(records: &[Record], level: Level) -> Vec<u8> {
-        match level >= Level::V2 {
-            true => encode_as(PACKED_VERSION, &PackedRecords::new(records)),
-            false => Record::encode_all(records),
-        }
+    /// Encodes records in the packed form.
+    pub fn encode_for_brokers(records: &[Record]) -> Vec<u8> {
+        encode_as(PACKED_VERSION, &PackedRecords::new(records))
     }
 
     /// Decodes either form.
@@ -81,12 +76,9 @@ impl Record {
 }
 
 impl Image {
-    /// Encodes the image in the smallest form that the brokers at its level can read.
+    /// Encodes the image in the packed form.
     pub fn encode_for_brokers(&self) -> Vec<u8> {
-        match self.level() >= Level::V2 {
-            true => encode_as(PACKED_VERSION, &PackedImage::new(self.clone())),
-            false => self.encode(),
-        }
+        encode_as(PACKED_VERSION, &PackedImage::new(self.clone()))
     }
 
     /// Decodes the result of [`Image::encode_for_brokers`].

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 use self::diagnosis::{Diagnosis, Subject, Symptom};
 use crate::{Demotion, Image};
@@ -46,8 +46,8 @@ pub struct DetectorSettings {
 }
 
 impl Image {
-    /// Returns the detector's limits, or `None` below level 2. With the confirmation, a probe may
-    /// hang for as long as a broker may be silent: `session`.
+    /// Returns the detector's limits, or `None` until the cluster has formed. With the confirmation,
+    /// a probe may hang for as long as a broker may be silent: `session`.
     pub fn detector_settings(&self, session: Duration) -> Option<DetectorSettings> {
         let confirmation = session / 5;
         let hang_ms = millis(session - confirmation);
@@ -57,7 +57,7 @@ impl Image {
             let floor_ms = floor_ms.unwrap_or(default);
             Thresholds { floor_ms, hang_ms }
         };
-        (self.level() >= Level::V2).then(|| DetectorSettings {
+        self.cluster_id.is_some().then(|| DetectorSettings {
             disks: thresholds("ottla.demotion.disk.latency.ms", 20),
             links: thresholds("ottla.demotion.link.latency.ms", 100),
             confirmation,

@@ -5,6 +5,7 @@
 //! * Every registered broker supports it. Registration and finalization are both commands, so
 //!   whichever comes second is refused.
 //! * No command or record above it is proposed or emitted.
+//! * `apply` keeps its decisions of level 1, because a stored log may begin at that level.
 
 use ottla_types::Level;
 

@@ -152,7 +152,7 @@ pub struct Sessions {
     /// `None` if the controller never resigns.
     node: Option<ControllerNode>,
     detector: Detector,
-    /// `None` while the cluster's level has no demotions.
+    /// `None` until the first [`Sessions::sync`].
     detector_settings: Option<DetectorSettings>,
     next_round: Instant,
 }

@@ -12,7 +12,6 @@ use tracing::error;
 use ottla_broker::{BrokerConfig, BrokerHandle};
 use ottla_config::ServerConfig;
 use ottla_controller::{STORE_DIRECTORY, has_store};
-use ottla_format::LAYOUT;
 use ottla_storage::DirOwner;
 
 use self::layout::Layout;
@@ -87,10 +86,10 @@ pub(crate) fn is_unmounted(config: &ServerConfig, dir: &Path) -> bool {
     Layout::read(&config.log_dirs).missing_mount(dir).is_some()
 }
 
-/// Records what the next start checks, once the cluster has the level for that.
+/// Records what the next start checks, once the broker has the cluster's metadata.
 pub(crate) async fn record_layout(config: Arc<ServerConfig>, broker: BrokerHandle) {
     let mut images = broker.image_changes();
-    while broker.image().level() < LAYOUT.level {
+    while broker.image().cluster_id.is_none() {
         if images.changed().await.is_err() {
             return;
         }

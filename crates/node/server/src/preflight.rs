@@ -12,7 +12,7 @@ use std::{
 
 use ottla_broker::{BrokerConfig, check_cluster};
 use ottla_config::{QuorumConfig, ServerConfig};
-use ottla_controller::{ControllerHandle, STORE_DIRECTORY, has_store};
+use ottla_controller::{ControllerHandle, STORE_DIRECTORY, check_store_level, has_store};
 use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, LogDirError, MetaError, OsFiles, check_formats};
 use ottla_types::{BrokerId, Levels};
@@ -61,6 +61,12 @@ impl Preflight {
             return Ok(found);
         }
         found.store_owner = found.check_dir(&store, "LOCK")?;
+        check_store_level(&store, found.supported_levels).map_err(|error| {
+            ExitReason::Start(format!(
+                "directory {} cannot be used: {error}; nothing was changed",
+                store.display()
+            ))
+        })?;
         // The `meta.properties` in `metadata.log.dir` matters only until the controller's store has
         // its own cluster id.
         let is_new = !has_store(&store);
@@ -266,3 +272,6 @@ fn is_locked(path: &Path) -> bool {
             )
     })
 }
+
+#[cfg(test)]
+mod tests;

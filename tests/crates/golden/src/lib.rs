@@ -38,6 +38,17 @@ pub fn check_bytes(level: Level, name: &str, bytes: &[u8]) {
     check_text(level, name, &text);
 }
 
+/// Returns the sample that [`check_bytes`] has stored, for a format that is now only read.
+///
+/// # Panics
+/// If the file is missing or malformed.
+pub fn read_bytes(level: Level, name: &str) -> Vec<u8> {
+    let text = String::from_utf8(read(level, &format!("{name}.txt"))).expect("a text file");
+    let hex = String::from_iter(text.lines().filter_map(|row| row.split(' ').next()));
+    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two hex digits");
+    (0..hex.len()).step_by(2).map(byte).collect()
+}
+
 /// Compares text with its golden file.
 ///
 /// # Panics

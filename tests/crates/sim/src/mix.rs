@@ -174,7 +174,7 @@ impl Mix {
             self.has(Feature::OneReplica) && (self.has(Feature::TwoReplicas) || rewinds_log),
             // The model of a recovery knows only what clients see, and has its own ways to lose records.
             self.has_recovery() && (needs_replica_checks || rewinds_log || self.loses_unflushed()),
-            // These features do not exist at level 1.
+            // These features are simulated only at the newest level.
             self.has(FaultKind::Upgrade) && needs_level_2,
             // No second durable copy is guaranteed, so no system survives these.
             damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),

@@ -6,7 +6,7 @@
 
 use ottla_invariants::{BatchFacts, batch_facts};
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, PartitionRecord};
-use ottla_types::{BrokerId, Level, PartitionId};
+use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
     mistakes::remove,
@@ -90,10 +90,7 @@ impl World {
     }
 
     fn may_rewind(&self) -> bool {
-        self.controllers.image().level() >= Level::V2
-            && self.has_topic()
-            && !self.has_degraded_node()
-            && !self.faults_ended
+        self.has_topic() && !self.has_degraded_node() && !self.faults_ended
     }
 
     /// Takes the committed batches that the new leader of a rewound partition lacks out of the checks.

@@ -12,7 +12,7 @@ use ottla_metadata::{
     codec::{decode, encode},
     violations_between,
 };
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 use crate::allocations::within;
 
@@ -31,7 +31,7 @@ pub fn run(input: &[u8]) {
             if let Some(records) =
                 round_trip::<Vec<Record>>(body).or_else(|| Record::decode_all(body).ok())
             {
-                let packed = Record::encode_for_brokers(&records, Level::V2);
+                let packed = Record::encode_for_brokers(&records);
                 assert_eq!(Record::decode_all(&packed).as_ref(), Ok(&records));
                 let mut image = Image::default();
                 records.iter().for_each(|record| image.apply(record));

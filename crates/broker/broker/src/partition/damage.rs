@@ -157,10 +157,10 @@ impl DamageState {
         // After a restart or a failed attempt, nothing shows how the replica came back.
         let has_just_joined = replica.leader_epoch().is_some() && !metadata.is_electable;
         let elections = metadata.elections;
-        let kind = match elections.outage {
-            _ if !refilled || !has_just_joined => Some(StrayKind::PossibleLoss),
-            Some(outage) => Some(elections.stray_kind(outage)),
-            None => metadata.may_follow_outage.then_some(StrayKind::Truncated),
+        let kind = if refilled && has_just_joined {
+            elections.outage.map(|outage| elections.stray_kind(outage))
+        } else {
+            Some(StrayKind::PossibleLoss)
         };
         let Some(log) = local.get_mut() else {
             return Ok(());

@@ -189,11 +189,6 @@ impl Divergence {
             ..log
         });
         match tail.judge(elections, leader_log) {
-            Verdict::Discard
-                if cx.metadata.may_follow_outage && from.max(tail.log.start) < tail.log.end =>
-            {
-                Verdict::SetAside(StrayKind::Truncated)
-            }
             // A damaged log contains no other.
             Verdict::Challenge { .. } if cx.log.damage().is_some() => {
                 Verdict::SetAside(StrayKind::PossibleLoss)

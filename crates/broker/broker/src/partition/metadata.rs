@@ -5,7 +5,7 @@ use ottla_replication::{
     Assignment, Fitness, LogBounds, Registered,
     tail::{Elections, Outage},
 };
-use ottla_types::{BrokerId, FlushMode, Level, Offset};
+use ottla_types::{BrokerId, FlushMode, Offset};
 
 use super::{inherit::Inheritance, remote::Remote};
 use crate::{api::LeaderHint, disk::Writer, settings::TopicSettings, view::PartitionHandle};
@@ -21,9 +21,6 @@ pub(super) struct Metadata {
     /// Eligible leader replicas: outside the ISR, but electable without data loss (KIP-966).
     pub(super) elr: Vec<BrokerId>,
     pub(super) elections: Elections,
-    /// Whether a leader has been alone in the ISR since this replica left it. Set only at level 1, at
-    /// which the controllers record no outage.
-    pub(super) may_follow_outage: bool,
     /// Whether this replica is in the ISR or the ELR, and so must keep every committed record.
     pub(super) is_electable: bool,
     /// Whether this replica may serve consumers as a follower.
@@ -55,9 +52,6 @@ impl Metadata {
         self.is_internal = image.internal_topics.contains_key(topic);
         self.elr = record.elr().to_vec();
         self.elections = elections(record, local);
-        let is_still_out = self.may_follow_outage && !record.isr().contains(&local);
-        self.may_follow_outage =
-            (record.isr().len() == 1 || is_still_out) && image.level() < Level::V2;
         self.is_electable = record.is_complete_on(local);
         self.may_serve = may_serve(image, record, local);
         self.is_demoted = is_demoted(image, record, local);

@@ -6,7 +6,7 @@ use ottla_link::Report;
 use ottla_metadata::{Image, KnownCommits, LogReport, PartitionRecord, ReportedLog};
 use ottla_replication::{Role, lineage};
 use ottla_storage::Log;
-use ottla_types::{Level, Offset};
+use ottla_types::Offset;
 
 use super::context::Context;
 use crate::{
@@ -113,14 +113,14 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
             && log.contains == contains
     });
     if !is_reported {
-        let tells_deletions = image.level() >= Level::V2 && cx.metadata.remote.get().is_none();
+        let tells_deletions = cx.metadata.remote.get().is_none();
         cx.env.link.report(Report::Log(LogReport {
             log_start_offset: Some(start).filter(|start| tells_deletions && *start > Offset::ZERO),
             id: cx.log.id(),
             last_epoch,
             log_end_offset,
             contains,
-            commits: known_commits(cx, record).filter(|_| image.level() >= Level::V2),
+            commits: known_commits(cx, record),
         }));
     }
 }

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use tracing::{info, warn};
 
 use ottla_metadata::Demotion;
-use ottla_types::{EventKind, Level, Severity};
+use ottla_types::{EventKind, Severity};
 
 use crate::{
     disk::{Disk, PROBE_INTERVAL_MS},
@@ -60,7 +60,7 @@ fn check(shared: &Shared, disk: &Disk) {
     if is_stalled && is_due_for_repair(shared, disk, waiting_ms) {
         (disk.log_dir).give_up("stalled for ottla.balancer.repair.delay.ms");
     }
-    let is_demoted = is_demoted(shared, disk, is_stalled);
+    let is_demoted = is_demoted(shared, disk);
     let was_stalled = disk.space.stalled();
     if (is_stalled, is_demoted) == (was_stalled, disk.space.is_demoted()) {
         return;
@@ -88,12 +88,8 @@ fn check(shared: &Shared, disk: &Disk) {
     shared.router.post_all(|| Input::SpaceChanged);
 }
 
-/// Level 1 has no demotions, so there a disk gives up its roles while it is stalled.
-fn is_demoted(shared: &Shared, disk: &Disk, is_stalled: bool) -> bool {
+fn is_demoted(shared: &Shared, disk: &Disk) -> bool {
     let image = shared.image.load();
-    if image.level() < Level::V2 {
-        return is_stalled;
-    }
     let names_disk = |demotion: &Demotion| demotion.directory == Some(disk.opened.directory_id);
     (image.broker(shared.config.broker_id)).is_some_and(|own| own.demotions.iter().any(names_disk))
 }

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use ottla_metadata::{BrokerRecord, Image, detector::Gauge};
-use ottla_types::{BrokerEpoch, BrokerId, Level};
+use ottla_types::{BrokerEpoch, BrokerId};
 
 use crate::{
     handle::Shared,
@@ -65,7 +65,6 @@ fn is_watched(shared: &Shared, image: &Image, peer: Peer) -> bool {
     peer.broker_id != shared.config.broker_id
         && serves(shared.config.broker_id, shared.link.broker_epoch())
         && serves(peer.broker_id, Some(peer.epoch))
-        && image.level() >= Level::V2
 }
 
 /// Pings a broker until it or this one leaves service, and returns its id.

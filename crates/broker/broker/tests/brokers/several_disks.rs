@@ -96,19 +96,3 @@ async fn logs_are_recovered_from_their_disks_and_deleted_there() {
     cluster.delete_topic(ids[0].topic_id).await;
     wait_for("the deletion", || !cluster.disks[&1].iter().any(has_log)).await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_disks_are_refused_at_level_1() {
-    let mut cluster = Cluster::start(0).await;
-    let disks = vec![
-        ("/a", MemFiles::with_seed(1)),
-        ("/b", MemFiles::with_seed(2)),
-    ];
-    cluster.disks.insert(1, disks);
-    cluster.start_broker(1).await;
-    let broker = cluster.handle(1);
-    wait_for("the refusal", || broker.refused().is_some()).await;
-    let reason = broker.refused().unwrap();
-    assert!(reason.contains("names several directories"), "{reason}");
-    assert!(cluster.controller.image().brokers.is_empty());
-}

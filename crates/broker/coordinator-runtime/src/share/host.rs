@@ -5,7 +5,6 @@ use std::{error::Error, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::Instant};
 use tracing::debug;
 
@@ -72,9 +71,7 @@ pub trait ShareHost: Send + Sync + 'static {
 }
 
 /// A request that one broker sends to another, or to itself, on behalf of a share group.
-///
-/// It and its reply are serde types only for level 1. Later levels send them as protobuf messages.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum PeerRequest {
     /// To a group coordinator: load or store share partitions.
     Sync(SyncShareState),
@@ -85,7 +82,7 @@ pub enum PeerRequest {
 }
 
 /// The response to a [`PeerRequest`] that succeeded.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub enum PeerReply {
     /// One result for each item.
     Synced(Vec<SyncResult>),

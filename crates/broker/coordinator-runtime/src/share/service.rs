@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 
 use ottla_broker::BrokerHandle;
-use ottla_metadata::codec::{decode, encode};
 use ottla_rpc::peer::{ShareCall, ShareReply, call::Body, reply};
 use ottla_tasks::Task;
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 use super::{
     handle::ShareHandle,
@@ -58,11 +56,6 @@ impl ShareHost for TokioHost {
         if broker == self.peers.broker.broker_id() {
             return serve(&self.peers.broker, &self.groups, request).boxed();
         }
-        if self.peers.broker.image().level() < Level::V2 {
-            let body = Body::Share(encode(&request).into());
-            let reply = self.peers.call_encoded(broker, body);
-            return async { decode(&reply.await?).ok() }.boxed();
-        }
         let reply = self
             .peers
             .call_message(broker, Body::ShareCall(request.into()));
@@ -84,16 +77,6 @@ pub(crate) async fn serve_message(
 ) -> Option<ShareReply> {
     let reply = serve(broker, groups, call.try_into().ok()?).await?;
     Some(reply.into())
-}
-
-/// Serves a [`PeerRequest`] in MessagePack, from a broker whose metadata is at level 1.
-pub(crate) async fn serve_level_1(
-    broker: &BrokerHandle,
-    groups: &GroupsHandle,
-    request: &[u8],
-) -> Option<Bytes> {
-    let reply = serve(broker, groups, decode(request).ok()?).await?;
-    Some(encode(&reply).into())
 }
 
 async fn serve(

@@ -2,7 +2,6 @@
 //! which partition leaders load and store it.
 
 use bytes::{Buf, BufMut, Bytes};
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
@@ -12,11 +11,11 @@ use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes, put_s
 
 /// The identity of a share partition between two offset resets: the coordinator's leader epoch
 /// and a counter within it. It is never reused, not even after the group was deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateEpoch(pub LeaderEpoch, pub i64);
 
 /// A complete snapshot of a share partition, without its locks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareState {
     pub state_epoch: StateEpoch,
     /// The epoch of the last partition leader that loaded the state. Only that leader may store.
@@ -47,7 +46,7 @@ impl ShareState {
 }
 
 /// A partition leader's call to the group coordinator. Repeating it is safe.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct SyncShareState {
     pub group_id: String,
     /// The partitions to load or store. The response has one [`SyncResult`] for each, in order.
@@ -55,7 +54,7 @@ pub struct SyncShareState {
 }
 
 /// What a partition leader asks the group coordinator to do with the state of one share partition.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum SyncItem {
     /// Fences earlier leader epochs and returns the state. A new state starts at the given offset,
     /// unless the partition was added after the group began to read its topic.
@@ -65,7 +64,7 @@ pub enum SyncItem {
 }
 
 /// The group coordinator's response to one [`SyncItem`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SyncResult {
     /// The caller owns this committed state.
     Loaded(ShareState),

@@ -123,11 +123,6 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
             // Another attempt could succeed while the other broker restarts.
             std::future::pending().await
         }
-        Ok((_, Outcome::Refused(reason @ CommandError::LevelNotFinalized(_)))) => {
-            let reason = format!("`log.dirs` names several directories, and {reason}");
-            link.inner.rejection.send_replace(Some(reason));
-            sleep(REGISTER_TIMEOUT).await;
-        }
         Ok((_, Outcome::Refused(reason))) => {
             error!(%reason, "registration rejected");
             link.inner.rejection.send_replace(Some(reason.to_string()));

@@ -5,7 +5,9 @@
 //! entry: link number u64, base offset i64, position in the segment u64, length u32, record batches
 //! ```
 //!
-//! At level 1 an entry has no base offset, and belongs to the segment in the name of its link.
+//! Blocks of level 1 are only read. Their entries have no base offset, and belong to the segment in
+//! the name of their link.
+//!
 //! Blocks share no page, so a torn write cannot damage an earlier block.
 
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::files::PAGE_BYTES;
 
 const ENVELOPE_BYTES: usize = ottla_format::HEADER_BYTES;
 const HEADER_BYTES: usize = ENVELOPE_BYTES + 12;
-const ENTRY_HEADER_BYTES_MAX: usize = 28;
+const ENTRY_HEADER_BYTES: usize = 28;
 
 /// Consecutive batches of one segment.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub(super) struct StoredEntry {
 /// Returns how many leading entries fit in `bytes_max`, and the size of their block.
 pub(super) fn fit(entries: &[&JournalEntry], bytes_max: usize) -> Option<(usize, usize)> {
     let sizes = entries.iter().scan(HEADER_BYTES, |size, entry| {
-        *size += ENTRY_HEADER_BYTES_MAX + entry.bytes;
+        *size += ENTRY_HEADER_BYTES + entry.bytes;
         Some(size.next_multiple_of(PAGE_BYTES))
     });
     (1..)
@@ -54,20 +56,12 @@ pub(super) fn fit(entries: &[&JournalEntry], bytes_max: usize) -> Option<(usize,
 }
 
 /// Encodes a block at the start of `buffer`, which must be large enough for it.
-pub(super) fn encode<'a>(
-    id: u64,
-    level: Level,
-    entries: &[&JournalEntry],
-    buffer: &'a mut [u8],
-) -> &'a [u8] {
-    let has_base_offsets = level >= JOURNAL_BLOCK_V2.level;
+pub(super) fn encode<'a>(id: u64, entries: &[&JournalEntry], buffer: &'a mut [u8]) -> &'a [u8] {
     let block = &mut buffer[..fit(entries, usize::MAX).map_or(0, |(_, size)| size)];
     let mut rest = &mut block[HEADER_BYTES..];
     for entry in entries {
         rest.put_u64(entry.segment.key.link);
-        if has_base_offsets {
-            rest.put_i64(entry.segment.key.base_offset.get());
-        }
+        rest.put_i64(entry.segment.key.base_offset.get());
         rest.put_u64(entry.position);
         rest.put_uint(entry.bytes as u64, 4);
         for batch in &entry.batches {
@@ -80,12 +74,7 @@ pub(super) fn encode<'a>(
     let mut header = &mut block[ENVELOPE_BYTES..];
     header.put_u64(id);
     header.put_uint((end - HEADER_BYTES) as u64, 4);
-    let format = if has_base_offsets {
-        JOURNAL_BLOCK_V2
-    } else {
-        JOURNAL_BLOCK
-    };
-    format.seal_in_place(&mut block[..end]);
+    JOURNAL_BLOCK_V2.seal_in_place(&mut block[..end]);
     block
 }
 
@@ -147,10 +136,22 @@ mod tests {
             batches: vec![Bytes::from_static(b"batch")],
             bytes: 5,
         };
-        for level in [Level::V1, Level::V2] {
-            let block = encode(1, level, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();
-            assert_eq!(block[64..], [0; PAGE_BYTES - 64]);
-            ottla_golden::check_bytes(level, "journal-block", &block[..64]);
-        }
+        let block = encode(1, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();
+        assert_eq!(block[64..], [0; PAGE_BYTES - 64]);
+        ottla_golden::check_bytes(Level::V2, "journal-block", &block[..64]);
+    }
+
+    #[test]
+    fn golden_block_of_level_1_stays_readable() {
+        let block = ottla_golden::read_bytes(Level::V1, "journal-block");
+        let mut entries = Vec::new();
+        decode(1, &block.into(), &mut entries);
+        let expected = StoredEntry {
+            link: 2,
+            base_offset: None,
+            position: 3,
+            batches: Bytes::from_static(b"batch"),
+        };
+        assert_eq!(entries, [expected]);
     }
 }

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_format::JOURNAL_BLOCK_V2;
 use ottla_types::Offset;
 
 use super::Journal;
@@ -26,8 +25,6 @@ pub(crate) struct Link {
     /// The sealed segments, oldest first.
     pub(super) sealed: Vec<Arc<LinkedSegment>>,
     pub(super) newest: Arc<LinkedSegment>,
-    /// False for a link from before level 2, whose entries do not name their segment.
-    pub(crate) outlasts_rolls: bool,
 }
 
 /// How journal entries name a segment.
@@ -134,7 +131,6 @@ impl Journal {
             path,
             sealed: Vec::new(),
             newest: LinkedSegment::new(key, Arc::clone(&segment.file), dir.into()),
-            outlasts_rolls: self.dir.level() >= JOURNAL_BLOCK_V2.level,
         };
         // The segment gets no entry before the caller's sync.
         link.on_dir_synced();

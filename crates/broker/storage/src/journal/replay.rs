@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use ottla_mutants::{Mutant, active};
-use ottla_types::{Level, Offset};
+use ottla_types::Offset;
 
 use super::block::{self, StoredEntry};
 use super::{Journal, Link, LinkedSegment, SegmentKey};
@@ -34,7 +34,6 @@ pub(super) struct StoredJournal {
     /// One more than the highest file number.
     file_count: usize,
     recorded: Option<JournalSize>,
-    has_level_2_entries: bool,
 }
 
 /// A file of any journal in the log directory.
@@ -76,7 +75,7 @@ impl Journal {
                 self.dir.remove_file(&dir.join(&entry.name))?;
                 continue;
             };
-            let is_complete = journal.is_some_and(|journal| journal.is_complete(self.dir.level()));
+            let is_complete = journal.is_some_and(|journal| journal.is_complete());
             if previous.is_some() && !is_complete {
                 tracing::error!(dir = %dir.display(), "a journal file is missing, shortened or unreadable");
                 let oldest = sealed.first().unwrap_or(&newest);
@@ -86,7 +85,6 @@ impl Journal {
                 path: dir.join(&entry.name),
                 sealed,
                 newest,
-                outlasts_rolls: false,
             });
         }
         Ok(links)
@@ -175,10 +173,6 @@ impl Journal {
         }
         for journal in previous.values_mut() {
             journal.entries.sort_unstable();
-            journal.has_level_2_entries = journal
-                .entries
-                .iter()
-                .any(|entry| entry.base_offset.is_some());
             tracing::info!(entries = journal.entries.len(), "replaying the journal");
         }
         Ok(Arc::clone(cached.insert(Arc::new(previous))))
@@ -204,15 +198,12 @@ impl StoredJournal {
     }
 
     /// Returns whether no file that can hold entries is missing, shortened or unreadable (S-23).
-    fn is_complete(&self, level: Level) -> bool {
+    fn is_complete(&self) -> bool {
         let has_no_gap = self.readable.len() == self.file_count;
         has_no_gap
-            && match self.recorded {
-                Some(size) => (0..size.files)
-                    .all(|number| self.readable.get(&number) == Some(&size.file_bytes)),
-                // Release 0.2.0 does not record the size. An incomplete copy may lack its level too.
-                None => level < Level::V2 && !self.has_level_2_entries,
-            }
+            && self.recorded.is_some_and(|size| {
+                (0..size.files).all(|number| self.readable.get(&number) == Some(&size.file_bytes))
+            })
     }
 
     fn entries_of(&self, link: u64) -> &[StoredEntry] {

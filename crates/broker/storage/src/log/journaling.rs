@@ -81,8 +81,8 @@ impl Journaling {
     /// Goes on with `segment`, which a roll has started.
     pub(super) fn on_rolled(&mut self, segment: &Segment) {
         match &mut self.link {
-            Some(link) if link.outlasts_rolls => link.extend_to(segment),
-            Some(_) | None => self.retire_link(),
+            Some(link) => link.extend_to(segment),
+            None => self.tail = Tail::default(),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_types::{BrokerId, Level, MonotonicMs, PartitionId, PartitionIndex};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId, PartitionIndex};
 
 use super::support::{JOURNAL, NOW, TOPIC, TestLog, batch, config, epoch, id, offset, root};
 use crate::testing::{Faults, MemFiles};
@@ -15,12 +15,7 @@ const SECRET: &str = "secret";
 
 /// Returns a log of five batches, of which the last three are durable only in the journal.
 fn journaled(config: LogConfig) -> TestLog {
-    journaled_at(Level::V2, config)
-}
-
-fn journaled_at(level: Level, config: LogConfig) -> TestLog {
     let mut rig = TestLog::new(config);
-    rig.dir.raise_level(level).unwrap();
     append_flushed(&mut rig, SECRET, 5);
     assert_eq!(rig.dir.journal_stats().writes, 3);
     rig
@@ -209,18 +204,6 @@ fn s22_a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() 
 }
 
 #[test]
-fn s27_a_link_of_level_1_ends_with_its_segment() {
-    let mut rig = journaled_at(Level::V1, config());
-    rig.dir.raise_level(Level::V2).unwrap();
-    while rig.log.segment_count() == 1 {
-        rig.commit().unwrap();
-        assert_durable(&rig);
-        rig.append("rolls", 8);
-    }
-    assert!(!rig.log.can_journal());
-}
-
-#[test]
 fn s1_a_commit_counts_only_after_the_earlier_ones() {
     let mut rig = journaled(LogConfig::default());
     let [first, second] = [(); 2].map(|()| {
@@ -346,29 +329,25 @@ fn a_missing_journal_is_reported_as_damage() {
 
 #[test]
 fn s23_a_shortened_journal_file_is_reported_as_damage() {
-    for level in [Level::V1, Level::V2] {
-        for (number, length) in [(0, 0), (0, 4096), (1, 0), (2, 4096)] {
-            let rig = journaled_at(level, LogConfig::default());
-            let path = &paths_with(&rig.files, "ottla-journal")[number];
-            rig.files.corrupt(path, |bytes| bytes.truncate(length));
-            assert!(rig.power_cut(0).recovery.damaged_below_durable, "{path:?}");
-        }
+    for (number, length) in [(0, 0), (0, 4096), (1, 0), (2, 4096)] {
+        let rig = journaled(LogConfig::default());
+        let path = &paths_with(&rig.files, "ottla-journal")[number];
+        rig.files.corrupt(path, |bytes| bytes.truncate(length));
+        assert!(rig.power_cut(0).recovery.damaged_below_durable, "{path:?}");
     }
 }
 
 #[test]
-fn s23_only_level_1_accepts_a_journal_without_a_recorded_size() {
-    for level in [Level::V1, Level::V2] {
-        let rig = journaled_at(level, LogConfig::default());
-        let files = rig.files.after_power_cut(0);
-        let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
-        for path in [recorded, paths_with(&files, "ottla-level")].concat() {
-            files.lose(&path);
-        }
-        let recovered = TestLog::open(files, LogConfig::default());
-        assert_eq!(recovered.contents(), rig.contents());
-        assert_eq!(recovered.recovery.damaged_below_durable, level == Level::V2);
+fn s23_a_journal_without_a_recorded_size_is_reported_as_damage() {
+    let rig = journaled(LogConfig::default());
+    let files = rig.files.after_power_cut(0);
+    let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
+    for path in recorded {
+        files.lose(&path);
     }
+    let recovered = TestLog::open(files, LogConfig::default());
+    assert_eq!(recovered.contents(), rig.contents());
+    assert!(recovered.recovery.damaged_below_durable);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
-use ottla_types::{Level, Offset};
+use ottla_types::Offset;
 use proptest::prelude::*;
 
 use super::support::{NOW, TestLog, batch, config, epoch, idempotent, offset};
@@ -30,7 +30,6 @@ enum Step {
         from: usize,
         count: usize,
     },
-    RaiseLevel,
     Flush,
     BeginFlush,
     FinishFlush,
@@ -68,7 +67,6 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (0usize..6, 0u64..600).prop_map(|(batches, age_ms)| Step::Journal { batches, age_ms }),
         8 => (1usize..8).prop_map(|batches| Step::BeginCommits { batches }),
         8 => (0usize..2, 1usize..12).prop_map(|(from, count)| Step::FinishCommits { from, count }),
-        8 => Just(Step::RaiseLevel),
         4 => Just(Step::Flush),
         2 => Just(Step::BeginFlush),
         2 => Just(Step::FinishFlush),
@@ -243,7 +241,6 @@ fn run(steps: Vec<Step>, config: LogConfig) {
                     rig.maintain_journal(0);
                 }
             }
-            Step::RaiseLevel => rig.dir.raise_level(Level::V2).unwrap(),
             Step::Flush => {
                 commits
                     .drain(..)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_types::{BrokerId, Level, Offset, WallClockMs};
+use ottla_types::{BrokerId, Offset, WallClockMs};
 
 use super::support::*;
 use crate::testing::{Faults, MemFiles};
@@ -15,7 +15,6 @@ const SEEDS: u64 = 12;
 /// Returns a log of five segments and 80 records, which uses the journal and has no checkpoint.
 fn journaled_log() -> TestLog {
     let mut rig = TestLog::new(config());
-    rig.dir.raise_level(Level::V2).unwrap();
     for _ in 0..40 {
         rig.append("some value", 2);
         rig.flush();

@@ -63,7 +63,7 @@ impl Admin {
     /// Checks the quorum, every broker, link and partition. It takes about 0.1 s on a healthy Ottla
     /// cluster, and about 3 s if nodes or links do not respond. Failures are part of the result.
     ///
-    /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers after 0.2.0
+    /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers
     /// report links, hangs, a full disk or a controlled shutdown.
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {

@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
-use ottla_types::{Level, Levels};
-
 use super::harness::{LIMIT, TestQuorum, create_topic, until};
 use crate::QuorumTiming;
 
 #[tokio::test]
 async fn p66_a_leader_with_a_slow_disk_hands_over() {
     let mut net = TestQuorum::new(3);
-    net.configure(|config| {
-        let (min, max) = (Level::V1, Level::V2);
-        config.supported_levels = Levels { min, max };
-    });
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
     let leader = net.active().await;

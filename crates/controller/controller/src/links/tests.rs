@@ -15,7 +15,11 @@ fn pinged(round_trips_ms: [Option<u64>; 2]) -> (Links, Instant) {
         for (voter, ms) in [2, 3].map(BrokerId).into_iter().zip(round_trips_ms) {
             links.on_ping(voter, now);
             match ms {
-                Some(ms) => links.on_response(voter, None, now + Duration::from_millis(ms)),
+                Some(ms) => links.on_response(
+                    voter,
+                    VoterReport::default(),
+                    now + Duration::from_millis(ms),
+                ),
                 None => links.on_failure(voter),
             }
         }

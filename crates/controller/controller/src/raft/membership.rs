@@ -42,7 +42,7 @@ impl Quorum {
     }
 
     /// Completes a joint-consensus membership change that a crash interrupted. Changes of one voter
-    /// take a single step, so only release 0.2.0 leaves such a configuration.
+    /// take a single step, so only a log from level 1 holds such a configuration.
     pub(crate) async fn finish_change(&self) -> Result<(), ProposeError> {
         let Some(goal) = self.state().voters.last().cloned() else {
             return Ok(());

@@ -211,7 +211,7 @@ impl Quorum {
     }
 
     /// Reports a fatal controller error, which makes the process exit.
-    pub(super) fn fail(&self, reason: String) {
+    pub(crate) fn fail(&self, reason: String) {
         self.report_failure(ControllerFailure::Other(reason));
     }
 

@@ -23,13 +23,34 @@ use super::freshness::Report;
 use super::layout;
 use super::message::decode_body;
 use super::quorum_state::QuorumState;
-use super::store::{Store, StoreError};
+use super::sequence::has_store;
+use super::store::{Store, StoreError, level};
 use super::types::{Address, LogId, Membership, Proposal, ReplicaKey, Vote};
 use crate::cluster::Cluster;
 
 /// The number of elections that the survivor may have missed. Terms only need to rise for tools
 /// and dashboards, because the two histories never exchange raft messages.
 const MISSED_TERMS_MAX: u64 = 100_000;
+
+/// Checks that the store at `path`, if there is one, is not too old. Writes nothing, and leaves a
+/// damaged store to the errors of the controller's start.
+///
+/// # Errors
+/// The store holds a cluster whose level is below `supported`.
+pub fn check_store_level(path: &Path, supported: Levels) -> Result<(), UnsupportedLevel> {
+    if !has_store(path) || level::read(path) >= supported.min {
+        return Ok(());
+    }
+    // The level file is also missing before a cluster forms, or after a crash at that moment.
+    let Ok(salvage) = Salvage::read(path, supported) else {
+        return Ok(());
+    };
+    let image = salvage.metadata.image();
+    match image.cluster_id {
+        Some(_) => supported.check(image.level()),
+        None => Ok(()),
+    }
+}
 
 pub(crate) struct Salvage {
     pub(crate) me: ReplicaKey,

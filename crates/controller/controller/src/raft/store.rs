@@ -10,7 +10,7 @@
 //!   the batch that makes the snapshot durable (C-3).
 //! * After a failed write, all further writes fail (S-6, S-11).
 
-mod level;
+pub(super) mod level;
 mod recovery;
 
 use std::{

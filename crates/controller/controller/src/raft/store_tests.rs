@@ -9,11 +9,12 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use ottla_metadata::Command;
-use ottla_types::BrokerId;
+use ottla_types::{BrokerId, Level, Levels};
 use std::collections::BTreeMap;
 
 use super::disk::Disk;
 use super::log_store::LogStore;
+use super::salvage::{Salvage, check_store_level};
 use super::state_machine::StateMachine;
 use super::store::{Store, StoreError};
 use super::types::{Entry, LogId, Proposal, ReplicaKey, TypeConfig, Vote, log_id};
@@ -40,10 +41,7 @@ struct Opened {
 
 async fn open(directory: &TempDir) -> Result<Opened, StoreError> {
     let disk = Disk::open(&directory.path().join("store"), NODE).await?;
-    let cluster = Arc::new(Cluster::new(
-        Arc::new(OnceLock::new()),
-        ottla_types::Levels::STABLE,
-    ));
+    let cluster = Arc::new(Cluster::new(Arc::new(OnceLock::new()), Levels::STABLE));
     let machine = StateMachine::open(disk.clone(), cluster.clone()).await?;
     Ok(Opened {
         log: LogStore::new(disk.clone()),
@@ -272,8 +270,43 @@ async fn an_unsupported_level_stops_the_state_machine_and_is_recorded() {
     let error = opened.apply([entry]).await.unwrap_err();
     assert!(error.to_string().contains("ottla.version 31"), "{error}");
     let file = std::fs::read(directory.path().join("store/ottla-level")).unwrap();
-    assert_eq!(ottla_format::level_of(&file), Some(ottla_types::Level(31)));
+    assert_eq!(ottla_format::level_of(&file), Some(Level(31)));
     opened.disk.close().await;
+}
+
+#[tokio::test]
+async fn s27_a_store_without_a_level_file_is_judged_by_its_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let check_after = async |entry| {
+        let mut opened = open(&directory).await.unwrap();
+        opened.log.blocking_append([entry]).await.unwrap();
+        opened.disk.close().await;
+        assert!(!path.join(ottla_format::LEVEL_FILE).exists());
+        Salvage::read(&path, Levels::STABLE).unwrap();
+        check_store_level(&path, Levels::STABLE)
+    };
+    let blank = Entry {
+        log_id: id(0),
+        payload: EntryPayload::Blank,
+    };
+    assert_eq!(check_after(blank).await, Ok(()), "no cluster has formed");
+
+    let refusal = check_after(entry(1)).await.unwrap_err();
+    assert_eq!(refusal.level, Level::V1);
+
+    let command = Command::UpdateFeatures {
+        levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
+        validate_only: false,
+    };
+    let finalization = Entry {
+        log_id: id(2),
+        payload: EntryPayload::Normal(Proposal::Apply {
+            command,
+            live: [].into(),
+        }),
+    };
+    assert_eq!(check_after(finalization).await, Ok(()));
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ottla_placement::{Goals, Move, Partition, Plan, Reason};
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 use super::{
     Balancer, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope, Survey, slots::Slots,
@@ -28,9 +28,6 @@ impl Balancer {
         now: Duration,
         preview: bool,
     ) -> Round {
-        if image.level() < Level::V2 {
-            return Round::default();
-        }
         self.observe(image, now);
         self.disk_faults.observe(image, now);
         let view = self.view(image, live, now, false);

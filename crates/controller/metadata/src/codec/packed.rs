@@ -1,4 +1,4 @@
-//! The form in which brokers get records and images from level 2 on: equal partition states appear once.
+//! The form in which brokers get records and images: equal partition states appear once.
 //!
 //! A failover changes every partition of a broker, but leaves only a few distinct states (ADR 61).
 

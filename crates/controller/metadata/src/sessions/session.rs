@@ -35,7 +35,7 @@ pub(super) struct Session {
     /// Whether this controller last fenced the broker for a silence that nobody else has confirmed.
     pub(super) is_fencing_doubtful: bool,
     pub(super) beat: Option<Beat>,
-    /// `None` for a broker of release 0.2.0.
+    /// `None` until a heartbeat has reported them.
     pub(super) vitals: Option<Vitals>,
     /// As committed.
     pub(super) demotions: Vec<Demotion>,

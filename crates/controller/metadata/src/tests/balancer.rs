@@ -457,7 +457,7 @@ fn a_partition_makes_at_most_four_optional_moves_a_day() {
 }
 
 #[test]
-fn nothing_is_stored_or_moved_before_level_2_and_old_topics_need_adoption() {
+fn topics_from_level_1_need_adoption() {
     let mut site = Site::new(3, 1);
     site.world = World::with_brokers(1);
     let topic = CreateTopic {
@@ -466,8 +466,6 @@ fn nothing_is_stored_or_moved_before_level_2_and_old_topics_need_adoption() {
     };
     site.world.create(vec![topic]);
     site.world.start(2);
-    assert!(refusal(site.flag(1, Maintenance, true)).contains("ottla cluster upgrade"));
-    site.settle(60 * MINUTE);
     finalize(&mut site.world);
     assert_eq!(site.settle(60 * MINUTE).totals.unmanaged, 4);
     assert_eq!(site.held(2), 0);

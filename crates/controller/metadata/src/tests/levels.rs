@@ -105,11 +105,7 @@ fn golden_log_yields_the_same_records() {
             };
             let name = name.split([' ', '(']).next().unwrap();
             applied.insert(name.to_owned());
-            assert_eq!(
-                Record::encode_for_brokers(&records, Level::V1),
-                Record::encode_all(&records)
-            );
-            let packed = Record::encode_for_brokers(&records, Level::V2);
+            let packed = Record::encode_for_brokers(&records);
             assert_eq!(Record::decode_all(&packed).unwrap(), records);
             if !records.is_empty() || outcome != Outcome::Done {
                 let hash = hash(&[Record::encode_all(&records), outcome.encode()].concat());
@@ -152,7 +148,7 @@ fn brokers_get_equal_partition_states_once() {
             .clone(),
     };
     let records = Vec::from_iter((0..1_000).map(record));
-    assert!(Record::encode_for_brokers(&records, Level::V2).len() < 6_000);
+    assert!(Record::encode_for_brokers(&records).len() < 6_000);
     let mut image = world.state.image().clone();
     for record in &records {
         image.apply(record);

@@ -100,7 +100,11 @@ impl World {
             endpoints: Vec::new(),
             replication_address: format!("broker-{id}:9094"),
             rack: None,
-            supported_levels: ottla_types::Levels::STABLE,
+            // These tests also cover the replay of logs from level 1.
+            supported_levels: ottla_types::Levels {
+                min: ottla_types::Level::V1,
+                ..ottla_types::Levels::STABLE
+            },
             unclean: false,
             damaged: BTreeSet::new(),
             missing: BTreeSet::new(),

@@ -6,7 +6,6 @@ use ottla_gateway::{
     translate::{Rejection, denial, error_code},
 };
 use ottla_metadata::{Command, Outcome};
-use ottla_types::Level;
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -17,7 +16,7 @@ use ottla_wire::{
 
 use super::{concrete, require_authorizer};
 use crate::{
-    controller_call::{Call, execute, item_result, merge_results},
+    controller_call::{Call, execute, merge_results},
     denied::Deny,
 };
 
@@ -67,9 +66,7 @@ fn parse(cx: &RequestContext, creation: &AclCreation) -> Result<Acl, Rejection> 
         )?,
     };
     let invalid = |error| Rejection::new(error_code::acl(error), error);
-    if acl.check_host().map_err(invalid)? {
-        item_result(cx.image().require_level(Level::V2))?;
-    }
+    acl.check_host().map_err(invalid)?;
     Ok(acl)
 }
 

@@ -11,7 +11,7 @@ use ottla_metadata::{
     BalanceCommand, BrokerFlag, Command, CommandError, Image,
     balancer::{BrokerBalance, PartitionBalance, Request, Scope, Status},
 };
-use ottla_types::{BrokerId, Level, TopicId};
+use ottla_types::{BrokerId, TopicId};
 use ottla_wire::{
     ErrorCode,
     messages::{
@@ -24,7 +24,7 @@ use ottla_wire::{
 
 use crate::{
     audit::audit,
-    controller_call::{Call, done, execute, item_result, missing_result},
+    controller_call::{Call, done, execute, missing_result},
 };
 
 pub(crate) async fn describe(
@@ -195,7 +195,6 @@ fn topic_id(image: &Image, name: &str) -> Result<TopicId, Rejection> {
 }
 
 async fn call(cx: &RequestContext, request: Request, timeout_ms: i32) -> Result<Status, Rejection> {
-    item_result(cx.image().require_level(Level::V2))?;
     let deadline = cx.controller_deadline(timeout_ms);
     let call = cx.broker().call_balancer(&request, deadline);
     let status = cx.call_controller(deadline, call).await;

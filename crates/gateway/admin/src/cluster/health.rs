@@ -6,7 +6,7 @@ use ottla_access::{Operation, Resource};
 use ottla_broker::{BrokerState, LogDirInfo};
 use ottla_gateway::{RequestContext, translate::Rejection};
 use ottla_metadata::{Impairment, detector::Reading};
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
     describe_health_response::{BrokerFlag, BrokerImpairment, ImpairedDirectory, MeasuredLink},
@@ -50,11 +50,11 @@ pub(crate) async fn describe(
         return Ok(response);
     }
     let mut response = response.with_links(broker_links(cx));
-    if request.include_voters && cx.image().level() >= Level::V2 {
+    if request.include_voters {
         add_voters(cx, &mut response).await;
     }
     let (image, dirs) = (cx.image(), broker.log_dirs());
-    // At level 1, the metadata has the same flag for a disk that has stalled.
+    // An impaired disk is reported as such, and not as a full one.
     let is_marked_full = image.broker(id).is_some_and(|own| own.is_full());
     let no_space = dirs.iter().any(|dir| !dir.failed && dir.full)
         || (is_marked_full && !dirs.iter().any(LogDirInfo::is_impaired));

@@ -9,7 +9,7 @@ use ottla_gateway::{
 };
 use ottla_metadata::{Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState};
 use ottla_mirror::{MirrorStatus, Mirrors, gap_problems};
-use ottla_types::{Level, MirrorAction, SecretBytes, WallClockMs};
+use ottla_types::{MirrorAction, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{
@@ -20,7 +20,7 @@ use ottla_wire::{
 
 use crate::{
     Admin,
-    controller_call::{done, execute_one, item_result},
+    controller_call::{done, execute_one},
     topics::delete_topics::delete_delay,
 };
 
@@ -36,7 +36,6 @@ pub(crate) async fn alter(
     // A source can give any rights to any user.
     cx.authorize_delegation().map_err(denial)?;
     let (image, name) = (cx.image(), request.name.to_string());
-    item_result(image.require_level(Level::V2))?;
     let known = image.mirrors.get(&name).map(AsRef::as_ref);
     let Ok(action) = request.action.parse() else {
         return reject(ErrorCode::InvalidRequest, "unknown action");

@@ -1,7 +1,7 @@
 //! UpdateFeatures: finalizes feature levels, all or none (KIP-584).
 //!
 //! `ottla.version` can be raised, and `transaction.version` set either way. The levels of Kafka 4.4
-//! can follow level 2 of `ottla.version`, which alone decides. The other features keep their level.
+//! can be finalized too, but have no effect. The other features keep their level.
 
 use std::collections::BTreeMap;
 
@@ -60,16 +60,6 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
         {
             levels.insert(name.to_owned(), update.max_version_level);
         }
-    }
-    let level = levels
-        .get(Level::FEATURE)
-        .map_or(cx.image().level(), |level| Level(*level));
-    if let Some(name) = RAISABLE
-        .iter()
-        .find(|feature| levels.contains_key(**feature) && level < Level::V2)
-    {
-        let reason = format!("{name}: needs level 2 of ottla.version: see `ottla cluster upgrade`");
-        return Err(Rejection::new(ErrorCode::InvalidUpdateVersion, reason));
     }
     if levels.is_empty() {
         return Ok(());

@@ -9,7 +9,7 @@ use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
 use ottla_config::{
     BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, Update, check_broker_config,
-    check_group_config, check_subscription_config, check_topic_config, dynamic_key, level_of_key,
+    check_group_config, check_subscription_config, check_topic_config, dynamic_key,
 };
 use ottla_gateway::{
     RequestContext,
@@ -32,7 +32,7 @@ use ottla_wire::{
 };
 
 use super::{resource, tiering};
-use crate::controller_call::{Call, execute, item_result, missing_result};
+use crate::controller_call::{Call, execute, missing_result};
 
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
@@ -113,7 +113,6 @@ pub(super) fn check(
     value: &str,
 ) -> Result<(), Rejection> {
     let image = cx.image();
-    item_result(image.require_level(level_of_key(key)))?;
     let scope = match resource {
         ConfigResource::ClientMetrics(_) => {
             return check_subscription_config(key, value)

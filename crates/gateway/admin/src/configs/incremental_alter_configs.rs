@@ -3,7 +3,7 @@
 use ottla_broker::ClusterConfigs;
 use ottla_config::{
     BrokerScope, Kind, Update, broker_key, check_broker_config_removal, group_key,
-    is_subscription_list, level_of_key, topic_key,
+    is_subscription_list, topic_key,
 };
 use ottla_gateway::{
     RequestContext,
@@ -23,7 +23,6 @@ use super::{
     config_changes::{alter, alteration, check, set, value},
     logger_changes, resource,
 };
-use crate::controller_call::item_result;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -68,7 +67,6 @@ fn op(
                 return reject(ErrorCode::InvalidRequest, reason);
             }
             if config.config_operation == SUBTRACT {
-                item_result(image.require_level(level_of_key(name)))?;
                 return Ok(AlterConfigOp::Subtract { base, value });
             }
             check(cx, resource, name, &value)?;

@@ -12,7 +12,6 @@ use ottla_gateway::{
     translate::{Rejection, error_code},
 };
 use ottla_metadata::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
-use ottla_types::Level;
 
 type Configs = BTreeMap<String, String>;
 
@@ -69,8 +68,6 @@ fn obstacle(image: &Image, server: &ServerConfig, topic: &str) -> Option<&'stati
         .is_some_and(|remote| remote.is_writable)
     {
         Some("needs a bucket: set ottla.remote.storage.url on every node")
-    } else if image.level() < Level::V2 {
-        Some("needs level 2 of ottla.version: see `ottla cluster upgrade`")
     } else if image.internal_topics.contains_key(topic) {
         Some("an internal topic cannot be tiered, because the brokers load it from their disks")
     } else {

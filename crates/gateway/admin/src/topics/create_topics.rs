@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
-use ottla_config::{check_topic_configs, level_of_key};
+use ottla_config::check_topic_configs;
 use ottla_gateway::{
     RequestContext,
     translate::lookup::fresh_topic_id,
@@ -208,9 +208,6 @@ fn configs(
     }
     check_topic_configs(&configs)
         .map_err(|error| Rejection::new(error_code::config(&error), error))?;
-    for key in configs.keys() {
-        crate::controller_call::item_result(cx.image().require_level(level_of_key(key)))?;
-    }
     tiering::check(cx, &topic.name, None, &configs)?;
     Ok(configs)
 }

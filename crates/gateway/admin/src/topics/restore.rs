@@ -7,7 +7,7 @@ use ottla_gateway::{
 };
 use ottla_metadata::{CommandError, Image};
 use ottla_remote::RestoredTopic;
-use ottla_types::{Level, WallClockMs};
+use ottla_types::WallClockMs;
 use ottla_wire::{
     ErrorCode,
     messages::{RestoreTopicRequest, RestoreTopicResponse, restore_topic_response::RestoredOffset},
@@ -61,7 +61,6 @@ async fn begin(
         return reject(ErrorCode::InvalidRequest, reason);
     };
     let image = cx.image();
-    item_result(image.require_level(Level::V2))?;
     if image.topic(&target).is_some() {
         return item_result(Err(CommandError::TopicAlreadyExists(target)));
     }

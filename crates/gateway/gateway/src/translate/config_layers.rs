@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_config::{GroupSettings, INHERITED_KEYS, ServerConfig};
 use ottla_metadata::{ConfigResource, Image};
-use ottla_types::{BrokerId, Level};
+use ottla_types::BrokerId;
 
 /// The dynamic per-broker configs and dynamic cluster-wide defaults.
 #[derive(Clone, Copy)]
@@ -24,9 +24,7 @@ impl<'a> DynamicLayers<'a> {
 
 /// Returns the active controller's value of a key that this broker does not set, as in Kafka.
 pub fn inherited<'a>(image: &'a Image, server: &ServerConfig, key: &str) -> Option<&'a str> {
-    let applies = INHERITED_KEYS.contains(&key)
-        && image.level() >= Level::V2
-        && server.statics().explicit(key).is_none();
+    let applies = INHERITED_KEYS.contains(&key) && server.statics().explicit(key).is_none();
     let file = image.configs_of(&ConfigResource::ControllerFile)?;
     Some(file.get(key).filter(|_| applies)?.trim())
 }

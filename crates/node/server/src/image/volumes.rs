@@ -282,7 +282,7 @@ mod tests {
             (CP, OWN, "", left(OWN)),
             (CP, OWN, CP, left(OWN)),
             (CP, "/logs", "/logs", left("/logs")),
-            // Version 0.2.0 ran in between, or a copy was interrupted.
+            // A copy was interrupted.
             (CP, "/var/lib/ottla /var/lib/kafka/data", "", left(OWN)),
             (CP, "/var/lib/ottla /var/lib/kafka/data", CP, left(OWN)),
             (

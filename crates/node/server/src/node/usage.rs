@@ -11,7 +11,7 @@ use ottla_metadata::{
     BalanceCommand, BrokerFlag, BrokerRecord, Command, ConfigResource, Image,
     balancer::{Request, Usage},
 };
-use ottla_types::{Level, PartitionId};
+use ottla_types::PartitionId;
 
 /// The interval between samples is this, plus a millisecond for each replica.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -41,7 +41,6 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
         let image = broker.image();
         let own = image.broker(broker.broker_id());
         let own = own.filter(|record| Some(record.epoch) == broker.broker_epoch());
-        let own = own.filter(|_| image.level() >= Level::V2);
         let mut is_done = match own {
             Some(own) => declare_cordon(&broker, &config, &image, own).await,
             None => true,

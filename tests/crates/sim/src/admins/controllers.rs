@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Registration};
-use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
+use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
 
 /// Number of registered brokers. Their ids start at 1.
 pub(super) const BROKERS: usize = 4;
@@ -20,6 +20,11 @@ impl Default for Controllers {
             state: ClusterState::default(),
             states: vec![Arc::default()],
         };
+        let finalization = Command::UpdateFeatures {
+            levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
+            validate_only: false,
+        };
+        controllers.state.apply(0, &finalization, &live());
         for broker_id in live() {
             controllers.add(broker_id);
         }

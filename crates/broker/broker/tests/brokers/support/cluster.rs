@@ -20,7 +20,7 @@ use ottla_metadata::{
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
 use ottla_storage::testing::MemFiles;
 use ottla_types::{
-    BrokerId, Level, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+    BrokerId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
 };
 
 use crate::support::controller::FakeController;
@@ -158,11 +158,6 @@ impl Cluster {
 
     /// Starts or restarts a broker on these log directories, without waiting for it.
     pub(crate) async fn start_on_disks(&mut self, id: i32, disks: &[(&'static str, &MemFiles)]) {
-        let levels = [(Level::FEATURE.to_owned(), Level::V2.0)].into();
-        self.controller.apply(Command::UpdateFeatures {
-            levels,
-            validate_only: false,
-        });
         if self.brokers.contains_key(&id) {
             self.stop(id).await;
         }

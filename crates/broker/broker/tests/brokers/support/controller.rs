@@ -25,7 +25,7 @@ use ottla_rpc::controller::{
     controller_server::{Controller, ControllerServer},
     execute_reply, heartbeat_reply,
 };
-use ottla_types::{BrokerEpoch, BrokerId, DemotionCause};
+use ottla_types::{BrokerEpoch, BrokerId, DemotionCause, Level};
 
 #[derive(Default)]
 struct State {
@@ -65,7 +65,7 @@ impl FakeController {
         };
         controller.apply(Command::Bootstrap {
             cluster_id: "test-cluster-0123456789".to_owned(),
-            features: BTreeMap::new(),
+            features: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
             formation_id: uuid::Uuid::new_v4(),
         });
         let service = ControllerServer::new(controller.clone());
