@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.applications import Applications
+from harness.clients.applications import Applications
 from harness.cluster import Cluster
 
 

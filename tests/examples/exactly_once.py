@@ -8,12 +8,12 @@ from contextlib import suppress
 
 from confluent_kafka import Message
 
-from examples import clients
-from examples.applications import Applications
-from features.transactions.brokers import Brokers
-from features.transactions.partition import Partition
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import Applications
 from harness.local import LocalCluster
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import Partition
 from harness.waiting import LimitExceeded, until
 
 _SLICES = 20
@@ -21,7 +21,7 @@ _SLICES = 20
 
 def run_with_crashes(
     cluster: LocalCluster, apps: Applications, start: Callable[[str], object],
-    write: Callable[[Sequence[clients.Record]], None], records: Sequence[clients.Record], output: str, count: int,
+    write: Callable[[Sequence[librdkafka.Record]], None], records: Sequence[librdkafka.Record], output: str, count: int,
     spared: int | None = None,
 ) -> list[Message]:
     """Runs an application while each broker, and then the application itself, is killed during a transaction.
@@ -62,9 +62,9 @@ def run_with_crashes(
     apps.stop("first", signal.SIGKILL)
     start("second")
     write(list(remaining))
-    apps.until("all output", lambda: len(clients.read(cluster.bootstrap, output)) >= count)
+    apps.until("all output", lambda: len(librdkafka.read(cluster.bootstrap, output)) >= count)
     apps.stop("second")
-    committed = clients.read(cluster.bootstrap, output)
+    committed = librdkafka.read(cluster.bootstrap, output)
     assert len(committed) == count
     assert "abort" in dict(partition.markers()), "the crash must have left records to abort"
     return committed

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import pytest
 
-from examples import clients
-from examples.applications import Applications
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import Applications
 from harness.cluster import Cluster
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(600)]
@@ -31,7 +31,7 @@ def test_the_log_compaction_tester_passes(cluster: Cluster, apps: Applications, 
     )
     admin = topics.admin(cluster.bootstrap)
     (topic,) = apps.until("the topic", lambda: [t for t in topics.describe_all(admin) or () if "log-cleaner" in t])
-    apps.until("a third of the records", lambda: clients.written(cluster.bootstrap, topic) > MESSAGES // 3)
+    apps.until("a third of the records", lambda: librdkafka.written(cluster.bootstrap, topic) > MESSAGES // 3)
     cluster.kill(1)
     cluster.restart(1)
 

@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
-from examples import clients
-from examples.applications import Applications
 from examples.exactly_once import run_with_crashes
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import Applications
 from harness.cluster import Cluster
+from harness.flights import inputs
 from harness.kafka import kafka_home
 from harness.ports import free_block
 
@@ -52,7 +53,7 @@ class Worker:
 
 def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) -> None:
     bootstrap, source, sink = cluster.bootstrap, apps.workspace / "source.jsonl", apps.workspace / "sink.jsonl"
-    lines = [flight.value + b"\n" for flight in clients.flights(40_000)]
+    lines = [flight.value + b"\n" for flight in inputs.flights(40_000)]
 
     def append(quarter: int) -> None:
         with source.open("ab") as file:
@@ -64,7 +65,7 @@ def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) 
 
         apps.until("the sink file", lambda: sink.exists() and sink.stat().st_size >= source.stat().st_size)
         apps.until("the source's commit", lambda: positions() == [source.stat().st_size])
-        apps.until("the sink's commit", lambda: clients.caught_up(bootstrap, "connect-sink", "lines"))
+        apps.until("the sink's commit", lambda: librdkafka.caught_up(bootstrap, "connect-sink", "lines"))
         assert sink.read_bytes().splitlines() == source.read_bytes().splitlines()
 
     topics.create(bootstrap, "lines", 1)
@@ -80,7 +81,7 @@ def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) 
     first.request("DELETE", "/connectors/deleted")
     assert_copied(first)
 
-    victim, copied = clients.leader(cluster, "lines"), sink.stat().st_size
+    victim, copied = librdkafka.leader(cluster, "lines"), sink.stat().st_size
     append(1)
     apps.until("more output", lambda: sink.stat().st_size > copied)
     cluster.kill(victim)
@@ -96,7 +97,7 @@ def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) 
     # A new worker finds the connectors and the position in the file only in the compacted topics.
     apps.stop(survivor.name)
     for topic in ("connect-configs", "connect-offsets", "connect-status"):
-        clients.compact(cluster, topic)
+        librdkafka.compact(cluster, topic)
     cluster.restart(victim)
     append(3)
     third = Worker(apps, bootstrap)
@@ -105,7 +106,7 @@ def test_a_file_is_copied_through_a_topic(cluster: Cluster, apps: Applications) 
 
 
 def test_an_exactly_once_source_writes_each_line_once(cluster: Cluster, apps: Applications) -> None:
-    source, flights = apps.workspace / "source.jsonl", clients.flights(20_000)
+    source, flights = apps.workspace / "source.jsonl", inputs.flights(20_000)
     source.touch()
     topics.create(cluster.bootstrap, "lines", 1)
 
@@ -117,7 +118,7 @@ def test_an_exactly_once_source_writes_each_line_once(cluster: Cluster, apps: Ap
                 "exactly.once.support": "required",
             })
 
-    def write(records: Sequence[clients.Record]) -> None:
+    def write(records: Sequence[librdkafka.Record]) -> None:
         with source.open("ab") as file:
             file.writelines(record.value + b"\n" for record in records)
 

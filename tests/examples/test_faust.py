@@ -6,10 +6,11 @@ from collections import Counter
 
 import pytest
 
-from examples import clients
-from examples.applications import EXAMPLES, Applications, install
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import EXAMPLES, Applications, install
 from harness.cluster import Cluster
+from harness.flights import inputs
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
@@ -18,12 +19,13 @@ CHANGELOG = "mileage-miles-changelog"
 
 def test_a_second_worker_continues_the_totals_of_the_first(cluster: Cluster, apps: Applications) -> None:
     bootstrap, packages = cluster.bootstrap, install("faust_app")
-    flights = [clients.Record(flight.key, flight.value) for flight in clients.flights(2_000) if flight.key]
+    flights = [librdkafka.Record(flight.key, flight.value) for flight in inputs.flights(2_000) if flight.key]
     topics.create(bootstrap, "flights", 3)
     expected = Counter()
 
     def totals() -> dict[str, int]:
-        return {json.loads(key): int(value) for key, value in clients.table(clients.read(bootstrap, CHANGELOG)).items()}
+        latest = librdkafka.table(librdkafka.read(bootstrap, CHANGELOG))
+        return {json.loads(key): int(value) for key, value in latest.items()}
 
     for name, half in (("first", flights[::2]), ("second", flights[1::2])):
         apps.start(
@@ -33,10 +35,10 @@ def test_a_second_worker_continues_the_totals_of_the_first(cluster: Cluster, app
         )
         # A fetch that is in flight when the restore ends can still repeat a record: docs/guide/frameworks.md.
         apps.until("the table to be restored", lambda: "Worker ready" in apps.log(name))
-        clients.produce(bootstrap, "flights", half)
+        librdkafka.produce(bootstrap, "flights", half)
         for flight in half:
             expected[flight.key.decode()] += int(json.loads(flight.value)["distance"])
-        apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, "mileage", "flights"))
+        apps.until("all input to be committed", lambda: librdkafka.caught_up(bootstrap, "mileage", "flights"))
         apps.stop(name)
         assert totals() == expected
-    assert clients.topic_config(bootstrap, CHANGELOG)["cleanup.policy"] == "compact"
+    assert librdkafka.topic_config(bootstrap, CHANGELOG)["cleanup.policy"] == "compact"

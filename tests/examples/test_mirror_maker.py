@@ -7,10 +7,11 @@ import pytest
 from confluent_kafka import Consumer, Message, Producer
 from confluent_kafka.admin import NewTopic
 
-from examples import clients
-from examples.applications import LIMIT_S, Applications
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import LIMIT_S, Applications
 from harness.cluster import Cluster
+from harness.flights import inputs
 from harness.ports import free_block
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1200)]
@@ -41,72 +42,72 @@ def kafka(apps: Applications) -> str:
     apps.start_script("kafka", "kafka-server-start.sh", config)
     admin = topics.admin(broker)
     apps.until("Kafka to start", lambda: topics.describe_all(admin) is not None)
-    new = [NewTopic("flights", PARTITIONS, config=clients.KEEP), NewTopic("planes", 1, config=clients.COMPACT)]
+    new = [NewTopic("flights", PARTITIONS, config=inputs.KEEP), NewTopic("planes", 1, config=librdkafka.COMPACT)]
     for created in admin.create_topics(new).values():
         created.result(LIMIT_S)
     return broker
 
 
 def test_migration_to_ottla_and_failover_to_kafka(cluster: Cluster, apps: Applications, kafka: str) -> None:
-    ottla, flights, planes = cluster.bootstrap, clients.flights(5 * STEP), clients.planes()
+    ottla, flights, planes = cluster.bootstrap, inputs.flights(5 * STEP), inputs.planes()
     steps = (flights[start : start + STEP] for start in range(0, len(flights), STEP))
     billed = []
 
     def mirror(flow: str, source: str, target: str) -> None:
         """Mirrors while an Ottla broker fails, until the records and the offsets of `billing` are on the target."""
-        clients.produce(source, "flights", next(steps))
+        librdkafka.produce(source, "flights", next(steps))
         billed.extend(consume(apps, source, "billing", STEP))
         apps.start_script(flow, "connect-mirror-maker.sh", apps.configure(flow, "mirror_maker/mm2.properties", {
             "kafka.bootstrap.servers": kafka, "ottla.bootstrap.servers": ottla, **ONE_REPLICA_ON_KAFKA,
             "kafka->ottla.enabled": source == kafka, "ottla->kafka.enabled": source == ottla,
         }))
-        apps.until("the first copies", lambda: clients.written(target, "flights"))
+        apps.until("the first copies", lambda: librdkafka.written(target, "flights"))
 
-        victim = clients.leader(cluster, "flights")
+        victim = librdkafka.leader(cluster, "flights")
         records = next(steps)
-        clients.produce(source, "flights", records[: STEP // 2])
+        librdkafka.produce(source, "flights", records[: STEP // 2])
         cluster.kill(victim)
-        clients.produce(source, "flights", records[STEP // 2 :])
+        librdkafka.produce(source, "flights", records[STEP // 2 :])
         billed.extend(consume(apps, source, "billing", STEP))
         for topic in ("flights", "planes"):
             expected = contents(source, topic)
-            apps.until(f"all of {topic}", lambda: clients.written(target, topic) >= len(expected))
+            apps.until(f"all of {topic}", lambda: librdkafka.written(target, topic) >= len(expected))
             assert contents(target, topic) == expected
         cluster.restart(victim)
 
         change = {"delete.retention.ms": str(86_400_000 + len(billed))}
-        clients.set_topic_config(source, "planes", change)
-        synced = (clients.COMPACT | change).items()
-        apps.until("the topic configs", lambda: synced <= clients.topic_config(target, "planes").items())
-        apps.until("the translated offsets", lambda: clients.caught_up(target, "billing", "flights"))
+        librdkafka.set_topic_config(source, "planes", change)
+        synced = (librdkafka.COMPACT | change).items()
+        apps.until("the topic configs", lambda: synced <= librdkafka.topic_config(target, "planes").items())
+        apps.until("the translated offsets", lambda: librdkafka.caught_up(target, "billing", "flights"))
 
     # Migration. The aborted records are not copied, so every record gets another offset on Ottla.
     abort_a_transaction(kafka)
-    clients.produce(kafka, "planes", [*planes, *(plane._replace(value=None) for plane in planes[:100])])
+    librdkafka.produce(kafka, "planes", [*planes, *(plane._replace(value=None) for plane in planes[:100])])
     mirror("to-ottla", kafka, ottla)
-    assert clients.written(ottla, "flights") < clients.written(kafka, "flights")
+    assert librdkafka.written(ottla, "flights") < librdkafka.written(kafka, "flights")
     apps.stop("to-ottla")
 
     # Kafka becomes the standby. It must start empty, because MirrorMaker appends to the topics that it finds.
     admin = topics.admin(kafka)
     for deleted in admin.delete_topics(["flights", "planes"]).values():
         deleted.result(LIMIT_S)
-    clients.compact(cluster, "planes")
+    librdkafka.compact(cluster, "planes")
     audited = consume(apps, ottla, "audit", STEP)
     mirror("to-kafka", ottla, kafka)
-    apps.until("the lagging group", lambda: any(done for done, _ in clients.offsets(kafka, "audit", "flights")))
+    apps.until("the lagging group", lambda: any(done for done, _ in librdkafka.offsets(kafka, "audit", "flights")))
 
     # Failover. A group without lag resumes exactly; a lagging one reads some records again and skips none.
     cluster.kill(*cluster.node_ids)
     apps.stop("to-kafka", signal.SIGKILL)
-    clients.produce(kafka, "flights", next(steps))
+    librdkafka.produce(kafka, "flights", next(steps))
     billed.extend(consume(apps, kafka, "billing", STEP))
     assert sorted(billed) == sorted(flight.value for flight in flights)
-    lag = sum(end - committed for committed, end in clients.offsets(kafka, "audit", "flights"))
+    lag = sum(end - committed for committed, end in librdkafka.offsets(kafka, "audit", "flights"))
     audited += consume(apps, kafka, "audit", lag)
     print(f"the lagging group read {len(audited) - len(flights)} records twice")
     assert set(audited) == set(billed)
-    assert clients.table(clients.read(kafka, "planes")) == {plane.key: plane.value for plane in planes[100:]}
+    assert librdkafka.table(librdkafka.read(kafka, "planes")) == {plane.key: plane.value for plane in planes[100:]}
     assert "UnsupportedVersionException" not in apps.log("to-ottla") + apps.log("to-kafka")
 
 
@@ -114,7 +115,7 @@ def consume(apps: Applications, bootstrap: str, group: str, count: int) -> list[
     """Joins a group, reads `count` flights from its committed offsets, commits and leaves."""
     config = {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
     messages: list[Message] = []
-    with closing(Consumer(clients.client_config(bootstrap) | config)) as consumer:
+    with closing(Consumer(librdkafka.client_config(bootstrap) | config)) as consumer:
 
         def complete() -> bool:
             messages.extend(consumer.consume(count - len(messages), 1))
@@ -129,12 +130,12 @@ def consume(apps: Applications, bootstrap: str, group: str, count: int) -> list[
 
 def contents(bootstrap: str, topic: str) -> list[tuple]:
     """Returns the records of a topic without their offsets."""
-    return [(m.partition(), m.timestamp(), m.key(), m.value()) for m in clients.read(bootstrap, topic)]
+    return [(m.partition(), m.timestamp(), m.key(), m.value()) for m in librdkafka.read(bootstrap, topic)]
 
 
 def abort_a_transaction(bootstrap: str) -> None:
     """Leaves an aborted record and its marker in each partition of `flights`."""
-    producer = Producer(clients.client_config(bootstrap) | {"transactional.id": "aborted"})
+    producer = Producer(librdkafka.client_config(bootstrap) | {"transactional.id": "aborted"})
     producer.init_transactions(LIMIT_S)
     producer.begin_transaction()
     for partition in range(PARTITIONS):

@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from examples import clients
-from examples.applications import EXAMPLES, Applications, install
 from examples.exactly_once import run_with_crashes
-from features.transactions.brokers import Brokers
 from harness import topics
+from harness.clients import librdkafka
+from harness.clients.applications import EXAMPLES, Applications, install
 from harness.cluster import Cluster
+from harness.flights import inputs
+from harness.protocol.brokers import Brokers
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
@@ -28,40 +29,40 @@ def packages() -> Path:
 
 def test_mileage_equals_an_offline_computation(packages: Path, cluster: Cluster, apps: Applications) -> None:
     bootstrap = cluster.bootstrap
-    flights = [clients.Record(flight.key, flight.value) for flight in clients.flights(40_000) if flight.key]
+    flights = [librdkafka.Record(flight.key, flight.value) for flight in inputs.flights(40_000) if flight.key]
 
     def process(quarter: int) -> None:
-        clients.produce(bootstrap, "flights", flights[quarter::4])
-        apps.until("all input to be committed", lambda: clients.caught_up(bootstrap, "mileage", "flights"))
+        librdkafka.produce(bootstrap, "flights", flights[quarter::4])
+        apps.until("all input to be committed", lambda: librdkafka.caught_up(bootstrap, "mileage", "flights"))
 
     topics.create(bootstrap, "flights", 3)
-    topics.create(bootstrap, "mileage", 3, clients.COMPACT)
+    topics.create(bootstrap, "mileage", 3, librdkafka.COMPACT)
     start(apps, packages, bootstrap, "first")
     process(0)
 
-    victim = clients.leader(cluster, CHANGELOG)
-    clients.produce(bootstrap, "flights", flights[1::4])
+    victim = librdkafka.leader(cluster, CHANGELOG)
+    librdkafka.produce(bootstrap, "flights", flights[1::4])
     cluster.kill(victim)
     process(2)
     apps.stop("first")
 
-    clients.compact(cluster, CHANGELOG)
+    librdkafka.compact(cluster, CHANGELOG)
     cluster.restart(victim)
     start(apps, packages, bootstrap, "second")
     process(3)
-    assert clients.table(clients.read(bootstrap, "mileage")) == mileage(flights)
+    assert librdkafka.table(librdkafka.read(bootstrap, "mileage")) == mileage(flights)
 
 
 def test_exactly_once_counts_each_flight_once(packages: Path, cluster: Cluster, apps: Applications) -> None:
     bootstrap = cluster.bootstrap
-    flights = [clients.Record(flight.key, flight.value) for flight in clients.flights(20_000) if flight.key]
+    flights = [librdkafka.Record(flight.key, flight.value) for flight in inputs.flights(20_000) if flight.key]
     for topic in ("flights", "mileage"):
         topics.create(bootstrap, topic, 3)
     launch = partial(start, apps, packages, bootstrap, guarantee="exactly-once")
-    write = partial(clients.produce, bootstrap, "flights")
+    write = partial(librdkafka.produce, bootstrap, "flights")
     spared = Brokers(cluster).coordinator("mileage", 0)
     output = run_with_crashes(cluster, apps, launch, write, flights, "mileage", len(flights), spared)
-    assert clients.table(output) == mileage(flights)
+    assert librdkafka.table(output) == mileage(flights)
 
 
 def start(apps: Applications, packages: Path, bootstrap: str, name: str, guarantee: str = "at-least-once") -> None:
@@ -70,7 +71,7 @@ def start(apps: Applications, packages: Path, bootstrap: str, name: str, guarant
     apps.start(name, sys.executable, EXAMPLES / "quix/mileage.py", *arguments, PYTHONPATH=str(packages))
 
 
-def mileage(flights: list[clients.Record]) -> dict[bytes, bytes]:
+def mileage(flights: list[librdkafka.Record]) -> dict[bytes, bytes]:
     """Returns the expected output: miles by tail number."""
     totals = Counter()
     for flight in flights:

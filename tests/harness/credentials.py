@@ -56,3 +56,19 @@ def plain_users(listener: str, *users: str) -> dict[str, str]:
             "org.apache.kafka.common.security.plain.PlainLoginModule required "
             f'username="{users[0]}" password="{users[0]}-secret" {options};'
     }
+
+
+def settings(credentials: Credentials, protocol: str = "SASL_SSL", mechanism: str = "SCRAM-SHA-512") -> dict[str, str]:
+    """Returns server properties with one protocol on both listeners, the PLAIN user alice, and plain HTTP."""
+    server = credentials.server()
+    scram = "listener.name.{}.scram-sha-512.sasl.jaas.config"
+    return server | plain_users(LISTENER, "node", "alice") | plain_users("CONTROLLER", "node", "alice") | {
+        "listener.security.protocol.map": f"{LISTENER}:{protocol},CONTROLLER:{protocol}",
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+        "sasl.mechanism.inter.broker.protocol": mechanism, "sasl.mechanism.controller.protocol": mechanism,
+        scram.format("controller"): server[scram.format(LISTENER.lower())],
+        "listener.name.controller.ssl.client.auth": "requested",
+        "listener.name.plaintext.ssl.client.auth": "requested",
+        "ottla.http.security.listener.name": "", "transaction.state.log.num.partitions": "3",
+        "offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
+    }

@@ -10,7 +10,8 @@ import select
 import signal
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness.waiting import LimitExceeded
@@ -100,3 +101,15 @@ def run_to_end(command: Sequence[str | Path], env: Mapping[str, str] | None = No
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)
         child.wait()
+
+
+@contextmanager
+def spawned(command: list[str | Path], log: Path) -> Iterator[None]:
+    """Runs a process for the duration of the block, and prints the end of its output."""
+    process = Process.spawn(command, log)
+    try:
+        yield
+    finally:
+        process.signal(signal.SIGKILL)
+        process.wait(10)
+        print(log.read_text()[-3000:])

@@ -11,6 +11,8 @@ PORTS_PER_NODE = 4
 REGISTRY = {"ottla.schema.registry.listener": "auto"}
 #: Restores the server's default, which `render` overrides.
 DEFAULT_LEADER_RETURN = {"leader.imbalance.check.interval.seconds": "5"}
+#: Lets consumers read from a replica in their rack.
+SELECTOR = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 
 
 @dataclass(frozen=True)

@@ -153,3 +153,10 @@ def violations(history: History) -> list[str]:
     kept.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(history.path, kept)
     return [f"ottla-verifier exited with code {code} on {kept}", *(f"verifier: {line}" for line in output.splitlines())]
+
+
+class OutputRead(FinalRead):
+    """Records the final read of a copy job's output."""
+
+    def identify(self, message: Message) -> str:
+        return message.value().decode()

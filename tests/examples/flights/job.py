@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from examples.flights import data
-from examples.flights.data import Flight
 from examples.flights.group import Group
 from examples.flights.producer import PacedProducer
 from examples.flights.verify import verify
@@ -17,6 +15,8 @@ from harness.acks import longest_stalls
 from harness.audit import Audit
 from harness.cluster import Violation
 from harness.console import Console
+from harness.flights import data
+from harness.flights.data import Flight
 from harness.history import History
 from harness.local import run_directory
 from harness.logread import LogReader

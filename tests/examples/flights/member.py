@@ -18,7 +18,7 @@ from pathlib import Path
 from kafka import BrokerConnection, ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 from kafka.errors import KafkaConnectionError
 
-from examples.flights.data import row_of
+from harness.flights.data import row_of
 from harness.history import Fields, History, place, polled
 
 #: File entry layout: partition, offset, row number. Partition -1 marks a new assignment.

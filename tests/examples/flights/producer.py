@@ -7,8 +7,8 @@ from functools import partial
 
 from confluent_kafka import KafkaException, Producer
 
-from examples.flights.data import Flight
 from harness.acks import AckLog
+from harness.flights.data import Flight
 from harness.history import History
 from harness.recorded import Sends
 from harness.topics import CLIENT

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from examples.flights.data import Flight, row_of
 from examples.flights.group import Group
 from harness.acks import AckLog
 from harness.audit import Audit, audit
+from harness.flights.data import Flight, row_of
 from harness.logread import LogReader, Record
 
 

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from examples import clients
-from examples.flights.data import FLIGHTS
-from examples.schemas import serdes
 from harness import scenario, target, topics
+from harness.clients import librdkafka
 from harness.cluster import Violation
 from harness.console import Console
+from harness.flights import serdes
+from harness.flights.data import FLIGHTS
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
 
@@ -41,21 +41,21 @@ def _round_trip(console: Console, cluster: OttlaProcesses, name: str, flights: l
     registry, context = SchemaRegistryClient(config), SerializationContext(topic, MessageField.VALUE)
     topics.create(cluster.bootstrap, topic, 3, {"ottla.value.payload.validation": "true"})
 
-    def records() -> Iterator[clients.Record]:
+    def records() -> Iterator[librdkafka.Record]:
         serialize, _ = serde(registry, fields[:-1])
         for flight in flights[:half]:
             del flight[fields[-1]]
-            yield clients.Record(None, serialize(flight, context))
-        cluster.kill(leader := clients.leader(cluster, "_schemas"))
+            yield librdkafka.Record(None, serialize(flight, context))
+        cluster.kill(leader := librdkafka.leader(cluster, "_schemas"))
         console.step(f"{name}: killed node {leader} after {half:,} flights; version 2 adds {fields[-1]}")
         serialize, _ = serde(registry, fields)
         for flight in flights[half:]:
-            yield clients.Record(None, serialize(flight, context))
+            yield librdkafka.Record(None, serialize(flight, context))
         cluster.restart(leader)
 
-    clients.produce(cluster.bootstrap, topic, records())
+    librdkafka.produce(cluster.bootstrap, topic, records())
     _, deserialize = serde(SchemaRegistryClient(config), fields)
-    rows = (deserialize(message.value(), context) for message in clients.read(cluster.bootstrap, topic))
+    rows = (deserialize(message.value(), context) for message in librdkafka.read(cluster.bootstrap, topic))
     found = [{key: value for key, value in row.items() if value is not None} for row in rows]
     versions = registry.get_versions(f"{topic}-value")
     console.step(f"{name}: read {len(found):,} flights of versions {versions}")

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from faults.chaos.driver import Driver
-from faults.chaos.rig import Rig
 from harness import http
+from harness.chaos.driver import Driver
+from harness.chaos.rig import Rig
 from harness.history import History
 from harness.waiting import until
 

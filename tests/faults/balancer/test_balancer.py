@@ -13,9 +13,9 @@ import pytest
 from confluent_kafka import Producer
 
 from faults.balancer.background import Background
-from faults.chaos.rig import Rig
 from faults.operations.steps import Operator
 from harness import http, recorded, topics
+from harness.chaos.rig import Rig
 from harness.console import Console
 from harness.history import History, require_verifier
 from harness.invariants import violated_invariants

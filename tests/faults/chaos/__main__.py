@@ -14,11 +14,11 @@ import sys
 from pathlib import Path
 
 from faults.chaos import episode, transactions
-from faults.chaos.fault import FAULTS
 from faults.chaos.load import MEMBERS
-from faults.chaos.rig import Rig
-from features.share import workers
 from harness import target
+from harness.chaos.fault import FAULTS
+from harness.chaos.rig import Rig
+from harness.clients import workers
 from harness.console import Console
 from harness.history import require_verifier
 from harness.local import run_directory

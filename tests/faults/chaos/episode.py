@@ -8,22 +8,22 @@ from functools import partial
 from pathlib import Path
 
 from faults.chaos import transactions
-from faults.chaos.driver import Driver
-from faults.chaos.kinds.whole import SNAPSHOT_ENTRIES
 from faults.chaos.load import GROUP, PARTITIONS, THEIRS, Load
-from faults.chaos.names import TopicChurn
 from faults.chaos.offsets import Offsets
 from faults.chaos.queue import Queue
-from faults.chaos.rig import Rig
 from faults.chaos.transactions import CopyJob
-from features.racks.layout import SELECTOR
 from harness import history as histories
 from harness import topics
+from harness.chaos.driver import Driver
+from harness.chaos.kinds.whole import SNAPSHOT_ENTRIES
+from harness.chaos.names import TopicChurn
+from harness.chaos.rig import Rig
 from harness.cluster import Violation
 from harness.history import History
 from harness.invariants import violated_invariants
 from harness.load import number_in
 from harness.logread import LogReader, read_to_eof
+from harness.properties import SELECTOR
 from harness.recorded import FinalRead
 from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until

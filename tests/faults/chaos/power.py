@@ -14,8 +14,8 @@ from pathlib import Path
 from random import Random
 
 from faults.chaos.load import SHORT_TIMEOUTS
-from faults.chaos.rig import Rig
 from harness import http, target, topics
+from harness.chaos.rig import Rig
 from harness.cluster import Violation
 from harness.console import Console
 from harness.load import SteadyLoad, number_of

@@ -5,8 +5,8 @@ import subprocess
 from collections.abc import Sequence
 
 from faults.chaos.load import PARTITIONS, SHORT_TIMEOUTS, THEIRS
-from faults.chaos.rig import Rig
-from features.share.workers import GROUP_CONFIGS, Workers
+from harness.chaos.rig import Rig
+from harness.clients.workers import GROUP_CONFIGS, Workers
 from harness.history import History
 from harness.waiting import until
 

@@ -14,15 +14,15 @@ from random import Random
 from confluent_kafka import Message
 
 from faults.chaos.load import PARTITIONS, THEIRS, Tail
-from faults.chaos.rig import Rig
 from harness import topics
+from harness.chaos.rig import Rig
+from harness.clients import java
 from harness.history import History
 from harness.kafka import kafka_home
 from harness.logread import read_to_eof
 from harness.process import Process
-from harness.recorded import FinalRead, Polls
+from harness.recorded import OutputRead, Polls
 from harness.waiting import LimitExceeded, until
-from protocol.compat import java
 
 CLIENTS = ("librdkafka", "java")
 _INSTANCES = 2
@@ -60,13 +60,6 @@ class _OutputPolls(Polls):
         value = message.value().decode()
         self.copied.add(value.partition("@")[0])
         return value
-
-
-class OutputRead(FinalRead):
-    """Records the final read of a copy job's output."""
-
-    def identify(self, message: Message) -> str:
-        return message.value().decode()
 
 
 class CopyJob:

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from faults.clients.events import PARTITIONS, Event, Kind, Role
+from harness.clients.java import compiled
 from harness.kafka import QUICK_JVM, kafka_home
-from protocol.compat.java import compiled
 
 
 class Durability(enum.Enum):

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from faults.chaos.rig import Rig, empty
+from harness.chaos.rig import Rig, empty
 from harness.waiting import until
 
 #: Longer than Kafka's broker session of 9 s, so that both systems fail over.

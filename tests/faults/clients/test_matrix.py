@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from faults.chaos.rig import Rig
 from faults.clients import page, trial
 from faults.clients.cells import Cell, Harm
 from faults.clients.events import Role
 from faults.clients.fleet import Client, Durability
 from faults.clients.kafka_nodes import KafkaProcesses
 from faults.clients.kinds import FAULTS, Effect, Fault
+from harness.chaos.rig import Rig
 from harness.properties import DEFAULT_LEADER_RETURN
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.isolated("net", "mount"), pytest.mark.timeout(900)]

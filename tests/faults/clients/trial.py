@@ -11,13 +11,13 @@ from pathlib import Path
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from faults.chaos.rig import Rig
 from faults.clients import fleet
 from faults.clients.cells import Cell, measure
 from faults.clients.events import FEED, PARTITIONS, ROUND_S, Role
 from faults.clients.fleet import LIBRARIES, Client, Library
 from faults.clients.kinds import Fault
 from harness import raw, requests, topics
+from harness.chaos.rig import Rig
 from harness.load import SteadyLoad
 from harness.waiting import LimitExceeded, until
 

@@ -10,8 +10,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from faults.chaos.rig import Rig
 from harness import raw
+from harness.chaos.rig import Rig
 from harness.codes import Code
 from harness.history import History
 from harness.waiting import LimitExceeded

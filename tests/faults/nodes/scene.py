@@ -4,9 +4,9 @@ import time
 from collections.abc import Callable, Collection
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, longest_silence
 from faults.nodes.verify import PROGRESS_LIMIT_S
 from harness import http, raw
+from harness.flow import flows, longest_silence
 from harness.load import SteadyLoad
 from harness.network import Network
 from harness.ottla import Launch

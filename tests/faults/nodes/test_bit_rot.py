@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, HEAL_LIMIT_S, verify
 from harness import http, topics
 from harness.audit import audit
+from harness.flow import flows, slowest, warm_up
 from harness.load import SteadyLoad, number_of
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, PROGRESS_LIMIT_S, create_topic, verify
 from harness import http, raw, topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.network import Network
 from harness.ottla import OttlaProcesses

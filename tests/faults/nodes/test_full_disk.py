@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import (
     CONTROLLER_LIMIT_S,
     FAILOVER_LIMIT_S,
@@ -23,6 +22,7 @@ from faults.nodes.verify import (
 from harness import http, raw, topics
 from harness.cluster import Violation
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses

@@ -9,10 +9,10 @@ from functools import partial
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import run_for, warm_up
 from faults.nodes.scene import NODES, PARTITIONS, REPLICATION_PORT, TOPIC, Scene
 from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, create_topic, verify
 from harness import demotions, topics
+from harness.flow import run_for, warm_up
 from harness.groups import verdict
 from harness.groups.events import Kind
 from harness.groups.group import Group

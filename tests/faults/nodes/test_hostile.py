@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, verify
 from harness import http, topics
+from harness.flow import flows, slowest, warm_up
+from harness.hostile import noise
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
-from protocol.hostile import noise
 
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 
@@ -61,7 +61,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
     ]
     began = time.monotonic()
     client = subprocess.Popen(
-        [sys.executable, "-m", "protocol.hostile.noise", attack, *ports], stdout=subprocess.PIPE, text=True
+        [sys.executable, "-m", "harness.hostile.noise", attack, *ports], stdout=subprocess.PIPE, text=True
     )
     try:
         while client.poll() is None:

@@ -6,7 +6,6 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import (
     CONTROLLER_LIMIT_S,
     FAILOVER_LIMIT_S,
@@ -18,6 +17,7 @@ from faults.nodes.verify import (
     verify,
 )
 from harness import http, topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim

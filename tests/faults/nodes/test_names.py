@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import await_flow
 from harness import topics
+from harness.flow import await_flow
 from harness.load import SteadyLoad
 from harness.network import Network, run
 from harness.ottla import OttlaProcesses

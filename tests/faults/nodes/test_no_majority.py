@@ -5,9 +5,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, verify
 from harness import raw, topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses

@@ -14,10 +14,10 @@ import pytest
 from confluent_kafka import ElectionType, TopicPartition
 
 from faults.nodes.cases import World
-from faults.nodes.flow import await_flow, flows, longest_silence, run_for
 from faults.nodes.scene import NODES, PARTITIONS, TOPIC, Scene
 from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, PROGRESS_TARGET_S, verify
 from harness import topics
+from harness.flow import await_flow, flows, longest_silence, run_for
 from harness.load import SteadyLoad
 from harness.waiting import until
 

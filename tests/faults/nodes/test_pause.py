@@ -10,10 +10,10 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, verify
 from harness import http, raw, requests, topics
 from harness.codec import Client, Message, errors
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.topics import CLIENT

@@ -6,9 +6,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import FAILOVER_LIMIT_S, RESTART_STALL_LIMIT_S, leaders, verify
 from harness import topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim

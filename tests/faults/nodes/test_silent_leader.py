@@ -7,12 +7,12 @@ from contextlib import ExitStack
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import await_flow, warm_up
 from faults.nodes.verify import verify
 from harness import raw, requests, topics
 from harness.batches import valid_batch
 from harness.codec import Client, errors
 from harness.codes import Code
+from harness.flow import await_flow, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until

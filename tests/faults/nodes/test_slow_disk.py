@@ -5,9 +5,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, leaders, verify
 from harness import topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.shim import Shim
 from harness.waiting import LimitExceeded, until

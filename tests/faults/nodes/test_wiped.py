@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.flow import flows, run_for, slowest, warm_up
 from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, verify
 from harness import raw, topics
+from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.quorum import directory_id, voters

@@ -10,8 +10,8 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from faults.operations.steps import Operator
-from features.console.site import Site
 from harness import http, kafka, topics
+from harness.clients.web_console import Site
 from harness.disks import SmallDisk
 from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim

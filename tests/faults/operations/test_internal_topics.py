@@ -8,15 +8,15 @@ from confluent_kafka import Consumer, TopicPartition
 
 from faults.operations.steps import Operator
 from faults.operations.test_membership import configure
-from features.registry.rest import avro, nodes
-from features.transactions.brokers import Brokers
-from features.transactions.partition import GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import topics
+from harness.clients.rest import avro, nodes
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -35,7 +35,7 @@ def use_internal_topics(cluster: OttlaProcesses) -> None:
         nodes(cluster)[1].register(subject, avro(schema))
 
 
-@pytest.mark.config(OVERRIDE)
+@pytest.mark.config("ottla.internal.topic.protection")
 def test_destructive_changes_need_the_override(binary: Path, start_cluster: Start) -> None:
     cluster = start_cluster({**SETTINGS, **REGISTRY, "num.partitions": "3"}, brokers=1)
     site = Operator(binary, cluster)

@@ -11,26 +11,11 @@ import pytest
 from faults.operations.steps import Operator
 from harness import http
 from harness.ottla import OttlaProcesses
+from harness.refusals import assert_refused, snapshot
 from harness.waiting import until
 
 CLUSTER_ID = "b3BlcmF0aW9ucy10ZXN0cw"
 SEGMENT = "00000000000000000000.log"
-
-
-def snapshot(directory: Path) -> dict[Path, tuple[int, bytes | None]]:
-    paths = [directory, *directory.rglob("*")] if directory.exists() else []
-    return {path: (path.stat().st_mtime_ns, path.read_bytes() if path.is_file() else None) for path in paths}
-
-
-def assert_refused(cluster: OttlaProcesses, node: int, reason: str, changes: dict[str, str] | None = None) -> None:
-    before = snapshot(cluster.data_dir(node))
-    process, log = cluster.start_with_changes(node, changes or {})
-    try:
-        assert process.wait(30) in (1, 3), log.read_text()
-    finally:
-        process.signal(9)
-    assert snapshot(cluster.data_dir(node)) == before
-    assert reason in log.read_text()
 
 
 def format_like_kafka(directory: Path, node: int) -> None:

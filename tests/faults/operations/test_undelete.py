@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from faults.operations.steps import Operator
-from features.transactions.brokers import Brokers
-from features.transactions.partition import GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Versions
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.ottla import OttlaProcesses
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2, Versions
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

@@ -7,18 +7,14 @@ from pathlib import Path
 import pytest
 
 from faults.operations.steps import Operator
-from faults.operations.test_refused_start import assert_refused
-from harness import http, kafka, raw, topics
+from harness import kafka, raw, topics
+from harness.levels import FINALIZED, SUPPORTED, gauge
 from harness.ottla import OttlaProcesses
+from harness.refusals import assert_refused
 from harness.waiting import until
 
 Start = Callable[..., OttlaProcesses]
 NEW, OLD = ({"ottla.unstable.levels.enable": value} for value in ("true", "false"))
-FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_supported_max"
-
-
-def gauge(cluster: OttlaProcesses, node: int, name: str) -> int:
-    return int(until(name, 30, lambda: http.metric(cluster.nodes[node].http, name)))
 
 
 def replace(cluster: OttlaProcesses, node: int, version: dict[str, str]) -> None:

@@ -14,9 +14,9 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from faults.reassign.moves import Moves, Plan, Tool
 from harness import http, kafka, topics
 from harness.acks import longest_stalls
+from harness.clients.moves import Moves, Plan, Tool
 from harness.cluster import Violation
 from harness.console import Console
 from harness.history import History, require_verifier

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from examples.applications import Applications
-from features.bucket.rig import Rig
 from harness import stores
+from harness.bucket.rig import Rig
+from harness.clients.applications import Applications
 from harness.local import run_directory
 from harness.plugins.failures import failed_since
 from harness.scenario import Skipped

@@ -7,12 +7,12 @@ from datetime import datetime
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, Site, on, until
-from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
-from features.transactions.partition import EARLIEST, GroupOffset
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import topics
+from harness.bucket.rig import BACKUP, Rig, Site, on, until
+from harness.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
+from harness.protocol.partition import EARLIEST, GroupOffset
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 from harness.store_proxy import StoreProxy
 from harness.stores import DIRECTORY, MINIO
 

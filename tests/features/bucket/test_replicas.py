@@ -5,14 +5,14 @@ import shutil
 import pytest
 
 from faults.operations.test_quorum import recover
-from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
-from features.mirror.rig import Mirror
-from features.transactions.partition import EARLIEST, batch
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import http, topics
+from harness.bucket.mirror import Mirror
+from harness.bucket.rig import BACKUP, Rig, Site, until
+from harness.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
 from harness.codes import Code
+from harness.protocol.partition import EARLIEST, batch
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 from harness.requests import init_producer
 from harness.store_proxy import Fault, StoreProxy
 

@@ -4,14 +4,14 @@ import shutil
 
 import pytest
 
-from features.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
-from features.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
-from features.registry import rest
-from features.transactions.partition import EARLIEST, GroupOffset
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import http, requests, topics
+from harness.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
+from harness.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
+from harness.clients import rest
 from harness.properties import REGISTRY
+from harness.protocol.partition import EARLIEST, GroupOffset
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 from harness.store_proxy import Fault, StoreProxy
 from harness.stores import MINIO, SERVERS
 

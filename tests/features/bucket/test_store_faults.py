@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, Site, accept_disks, until
-from features.bucket.topic import EARLIEST_LOCAL, LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
 from harness import http, waiting
+from harness.bucket.rig import BACKUP, Rig, Site, accept_disks, until
+from harness.bucket.topic import EARLIEST_LOCAL, LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
 from harness.codes import Code
 from harness.store_proxy import Fault, StoreProxy
 from harness.stores import SECRET_KEY, Directory

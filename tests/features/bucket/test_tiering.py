@@ -4,9 +4,8 @@ import time
 
 import pytest
 
-from examples import clients
-from features.bucket.rig import Rig, Site, on, until
-from features.bucket.topic import (
+from harness.bucket.rig import Rig, Site, on, until
+from harness.bucket.topic import (
     EARLIEST_LOCAL,
     EARLIEST_PENDING,
     LATEST_TIERED,
@@ -17,23 +16,19 @@ from features.bucket.topic import (
     Topic,
     await_retention,
 )
-from features.share.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, Member, Queue
-from features.transactions.partition import EARLIEST, batches
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
+from harness.clients import librdkafka
 from harness.codec import errors
 from harness.codes import Code
+from harness.protocol.partition import EARLIEST, batches
+from harness.protocol.producer import Producer
+from harness.protocol.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, Member, Queue
+from harness.protocol.versions import V2
 from harness.requests import set_config
 from harness.stores import DIRECTORY, SERVERS
 
 pytestmark = pytest.mark.full
 
 _HOUR_MS = 3_600_000
-#: The topic configs that this module tests.
-KEYS = {
-    "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
-    "remote.storage.enable",
-}
 
 
 @pytest.fixture
@@ -52,12 +47,14 @@ def _alter(topic: Topic, key: str, value: str | None) -> set[int]:
 
 
 @on(DIRECTORY, *SERVERS)
+@pytest.mark.config("remote.storage.enable")
+@pytest.mark.config("local.retention.bytes")
 def test_records_and_offsets_are_found_on_both_sides_of_the_seam(site: Site, topic: Topic) -> None:
     then = int(time.time() * 1000) - 60_000
     assert topic.offset(LATEST_TIERED) == -1
     written = topic.fill(1200, time=then) + topic.fill(1, time=then + 2000) + topic.fill(2300, time=then + 1000)
     seam = topic.settle()
-    assert [message.key().decode() for message in clients.read(site.bootstrap, topic.topic)] == written
+    assert [message.key().decode() for message in librdkafka.read(site.bootstrap, topic.topic)] == written
     assert topic.keys(start=1234, max_bytes=1) == written[1234:]
     special = (EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING)
     assert [topic.offset(timestamp) for timestamp in special] == [0, 1200, seam, seam - 1, seam]
@@ -81,7 +78,7 @@ def test_read_committed_hides_aborted_records_in_both_tiers(site: Site, topic: T
     assert topic.keys(start=1300) == committed[600:]
     assert sorted(topic.keys(committed=False)) == sorted(committed + aborted)
     site.crash()
-    assert [message.key().decode() for message in clients.read(site.bootstrap, topic.topic)] == committed
+    assert [message.key().decode() for message in librdkafka.read(site.bootstrap, topic.topic)] == committed
 
 
 def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
@@ -140,6 +137,7 @@ def test_deleted_records_stay_deleted_under_a_new_leader_and_after_a_restart(sit
     check()
 
 
+@pytest.mark.config("remote.log.copy.disable")
 def test_disabling_the_copy_keeps_the_bucket_readable(site: Site, topic: Topic) -> None:
     written = topic.fill(2500)
     seam = topic.settle()
@@ -150,6 +148,7 @@ def test_disabling_the_copy_keeps_the_bucket_readable(site: Site, topic: Topic) 
     assert topic.keys() == written
 
 
+@pytest.mark.config("remote.log.delete.on.disable")
 def test_turning_tiering_off_needs_consent_and_deletes_the_remote_part(rig: Rig, topic: Topic) -> None:
     written = topic.fill(2500)
     seam = topic.settle()
@@ -181,15 +180,15 @@ def test_compaction_erases_values_from_the_bucket(rig: Rig, site: Site) -> None:
     erased = (b"the replaced value", b"the deleted value")
 
     def write(replaced: bytes, deleted: bytes | None) -> list[str]:
-        records = [clients.Record(b"replaced", replaced), clients.Record(b"deleted", deleted)]
-        clients.produce(site.bootstrap, topic.topic, records)
+        records = [librdkafka.Record(b"replaced", replaced), librdkafka.Record(b"deleted", deleted)]
+        librdkafka.produce(site.bootstrap, topic.topic, records)
         keys = topic.fill(2500)
         topic.settle()
         return keys
 
     def is_compacted() -> bool:
-        messages = clients.read(site.bootstrap, topic.topic)
-        table = clients.table(messages)
+        messages = librdkafka.read(site.bootstrap, topic.topic)
+        table = librdkafka.table(messages)
         assert table.pop(b"replaced") == b"latest"
         assert [key.decode() for key in table] == others, "a deleted key came back, or another was lost"
         return len(messages) == len(others) + 1
@@ -222,6 +221,7 @@ def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
     assert other.keys() == kept
 
 
+@pytest.mark.config("local.retention.ms")
 def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -> None:
     topic = Topic(site, {"remote.storage.enable": "true", "local.retention.ms": "1"})
     keys = topic.fill(10, time=int(time.time() * 1000))

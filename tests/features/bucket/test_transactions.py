@@ -2,23 +2,24 @@
 
 import itertools
 import random
-import re
 import sys
 import time
 
 import pytest
 
-from examples import clients, test_streams
-from examples.applications import Applications
-from features.bucket import transfers
-from features.bucket.rig import BACKUP, INTERVAL_MS, Rig, Site, on, until
-from features.bucket.topic import PLAIN, Topic
-from features.bucket.transfers import CREDITS, DEBITS, GROUP, ORDERS, WORKERS
-from features.transactions.partition import GroupOffset
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Versions
-from harness import requests, topics
+from harness import topics
+from harness.bucket import transfers
+from harness.bucket.rig import BACKUP, INTERVAL_MS, Rig, on, until
+from harness.bucket.topic import PLAIN, Topic
+from harness.bucket.transfer_checks import check_transfers, commit_times
+from harness.bucket.transfers import CREDITS, DEBITS, ORDERS, WORKERS
+from harness.clients import librdkafka
+from harness.clients.applications import Applications
 from harness.codes import Code
+from harness.flights import flight_delays, inputs
+from harness.protocol.partition import GroupOffset
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2, Versions
 from harness.stores import MINIO, SERVERS
 
 pytestmark = pytest.mark.full
@@ -64,63 +65,34 @@ def test_transfers_are_exact_after_every_restore(rig: Rig, apps: Applications, r
         print(f"round {number}: {sum(restored)} transfers, {lost} lost; {which} point was {age:.1f} intervals old")
 
 
-def commit_times(apps: Applications, name: str) -> list[int]:
-    return [int(ms) for ms in re.findall(r"committed \d+ (\d+)\n", apps.log(name))]
-
-
-def check_transfers(site: Site) -> list[int]:
-    """Checks that debits, credits and offsets agree, and returns each worker's number of transfers."""
-
-    def is_stable(topic: str, partition: int, leader: int) -> bool:
-        wanted = (requests.list_offsets(topic, partition, IsolationLevel=level) for level in (0, 1))
-        end, stable = (requests.listed_offset(site.send(leader, "ListOffsets", 7, **it)) for it in wanted)
-        return end == stable and not end[0]
-
-    for topic in (DEBITS, CREDITS):
-        until(
-            f"the end of all transactions in {topic}",
-            lambda: all(is_stable(topic, n, it.leader) for n, it in topics.wait_in_sync(site.cluster, topic).items()),
-        )
-    offsets = clients.offsets(site.bootstrap, GROUP, ORDERS)
-    assert all(committed <= end for committed, end in offsets), offsets
-    expected = [(worker, number) for worker, (committed, _) in enumerate(offsets) for number in range(committed)]
-    total = 0
-    for topic in (DEBITS, CREDITS):
-        messages = clients.read(site.bootstrap, topic)
-        assert sorted(tuple(map(int, message.key().split())) for message in messages) == expected, topic
-        total += sum(int(message.value()) for message in messages)
-    assert total == 0
-    return [committed for committed, _ in offsets]
-
-
 @on(MINIO)
 @pytest.mark.kafka_home
 @pytest.mark.timeout(900)
 def test_an_exactly_once_streams_count_is_exact_after_a_restore(rig: Rig, apps: Applications) -> None:
-    site, flights, output = rig.start(BACKUP), itertools.cycle(clients.flights(6_000)), test_streams.OUTPUT
+    site, flights, output = rig.start(BACKUP), itertools.cycle(inputs.flights(6_000)), flight_delays.OUTPUT
 
     def feed() -> None:
-        clients.produce(site.bootstrap, "flights", itertools.islice(flights, 100))
+        librdkafka.produce(site.bootstrap, "flights", itertools.islice(flights, 100))
 
-    test_streams.create_topics(site.bootstrap, output_config=clients.KEEP)
-    test_streams.start(apps, site.bootstrap, "classic", "first", "exactly_once_v2")
-    apps.until("committed output", lambda: feed() or clients.read(site.bootstrap, output))
+    flight_delays.create_topics(site.bootstrap, output_config=inputs.KEEP)
+    flight_delays.start(apps, site.bootstrap, "classic", "first", "exactly_once_v2")
+    apps.until("committed output", lambda: feed() or librdkafka.read(site.bootstrap, output))
     points = len(rig.points())
     until("restore points under load", lambda: feed() or len(rig.points()) >= points + 4)
     site.destroy()
     apps.close()
 
     site = rig.start(rig.restoring())
-    until("the restored output", lambda: clients.read(site.bootstrap, output))
-    test_streams.start(apps, site.bootstrap, "classic", "second", "exactly_once_v2")
+    until("the restored output", lambda: librdkafka.read(site.bootstrap, output))
+    flight_delays.start(apps, site.bootstrap, "classic", "second", "exactly_once_v2")
     feed()
-    survived = [clients.Record(it.key(), it.value()) for it in clients.read(site.bootstrap, "flights")]
-    expected = test_streams.daily_delays(survived)
+    survived = [librdkafka.Record(it.key(), it.value()) for it in librdkafka.read(site.bootstrap, "flights")]
+    expected = flight_delays.daily_delays(survived)
     departures = sum(int(totals.split()[0]) for totals in expected.values())
-    apps.until("all output", lambda: len(clients.read(site.bootstrap, output)) >= departures)
+    apps.until("all output", lambda: len(librdkafka.read(site.bootstrap, output)) >= departures)
     apps.stop("second")
-    committed = clients.read(site.bootstrap, output)
-    assert (len(committed), clients.table(committed)) == (departures, expected)
+    committed = librdkafka.read(site.bootstrap, output)
+    assert (len(committed), librdkafka.table(committed)) == (departures, expected)
 
 
 @pytest.mark.parametrize("versions", [V1, V2], ids=["v1", "v2"])

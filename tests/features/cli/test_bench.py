@@ -6,7 +6,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from features.cli.world import World, contains, equal
+from features.cli.world import World
+from harness.assertions import contains, equal
 
 pytestmark = pytest.mark.targets("kafka")
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from features.cli.world import World, contains, equal
+from features.cli.world import World
+from harness.assertions import contains, equal
 
 pytestmark = pytest.mark.targets("kafka")
 

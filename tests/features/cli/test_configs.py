@@ -2,7 +2,9 @@
 
 import pytest
 
-from features.cli.world import World, contains, equal, fresh
+from features.cli.world import World
+from harness.assertions import contains, equal
+from harness.names import unique
 from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")
@@ -60,8 +62,8 @@ def test_invalid_configs_are_rejected_with_the_key(world: World) -> None:
         done = world.run("config", "set", f"topic/{topic}", pair, exit=1)
         contains(done.err, [pair.partition("=")[0]], str(done))
     world.run("config", "set", f"topic/{topic}", "retention.ms=1", "retention.ms=2", exit=2)
-    world.run("config", "set", f"topic/{fresh('none')}", "retention.ms=1", exit=3)
-    world.run("config", "describe", f"topic/{fresh('none')}", exit=3)
+    world.run("config", "set", f"topic/{unique('none')}", "retention.ms=1", exit=3)
+    world.run("config", "describe", f"topic/{unique('none')}", exit=3)
 
 
 def test_static_broker_configs_are_described(world: World) -> None:

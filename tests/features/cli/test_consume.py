@@ -8,7 +8,9 @@ import time
 
 import pytest
 
-from features.cli.world import World, contains, equal, fresh
+from features.cli.world import World
+from harness.assertions import contains, equal
+from harness.names import unique
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -18,7 +20,7 @@ def test_everything_up_to_the_end_is_read_once(world: World) -> None:
     lines = world.fill(topic, 2000)
     equal(sorted(world.lines(topic)), sorted(lines), "lines")
     equal(world.lines(world.topic("empty")), [], "an empty topic")
-    world.run("consume", fresh("none"), "--until-end", exit=3)
+    world.run("consume", unique("none"), "--until-end", exit=3)
 
 
 def test_start_position_options(world: World) -> None:
@@ -83,7 +85,7 @@ def test_consume_exits_after_the_idle_timeout(world: World) -> None:
 def test_a_broken_pipe_exits_cleanly_without_skipping_records(world: World) -> None:
     topic = world.topic("pipe", 1)
     world.fill(topic, 20_000)
-    group = fresh("pipe")
+    group = unique("pipe")
     command = (
         f"{world.binary} consume {topic} --group {group} --from-beginning | head -n 3; exit ${{PIPESTATUS[0]}}"
     )
@@ -100,7 +102,7 @@ def test_a_broken_pipe_exits_cleanly_without_skipping_records(world: World) -> N
 
 
 def test_a_group_resumes_from_its_committed_offsets(world: World) -> None:
-    topic, group = world.topic("resume", 2), fresh("resume")
+    topic, group = world.topic("resume", 2), unique("resume")
     lines = world.fill(topic, 100)
     both = ("--group", group, "--from-beginning")
     first = world.run("consume", topic, *both, "-n", 30).out.splitlines()
@@ -113,7 +115,7 @@ def test_a_group_resumes_from_its_committed_offsets(world: World) -> None:
 
 
 def test_members_share_the_partitions(world: World) -> None:
-    topic, group = world.topic("share", 4), fresh("share")
+    topic, group = world.topic("share", 4), unique("share")
     members = [world.start("consume", topic, "--group", group, "--from-beginning") for _ in range(2)]
     try:
         deadline = time.monotonic() + 20

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World, contains, equal
+from features.cli.world import World
+from harness.assertions import contains, equal
 from harness.local import LocalCluster
 
 pytestmark = pytest.mark.targets("kafka")

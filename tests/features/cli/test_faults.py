@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World, contains, equal
+from features.cli.world import World
+from harness.assertions import contains, equal
 from harness.cluster import Cluster
 from harness.topics import wait_in_sync
 from harness.waiting import until

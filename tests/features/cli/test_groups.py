@@ -5,14 +5,16 @@ import time
 
 import pytest
 
-from features.cli.world import World, contains, equal, fresh
+from features.cli.world import World
+from harness.assertions import contains, equal
+from harness.names import unique
 
 pytestmark = pytest.mark.targets("kafka")
 
 
 def _group(world: World, count: int = 10, partitions: int = 1) -> tuple[str, str]:
     """Creates a topic and an empty group that has committed all of its records."""
-    topic, group = world.topic("group", partitions), fresh("group")
+    topic, group = world.topic("group", partitions), unique("group")
     world.fill(topic, count)
     world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
     return topic, group
@@ -36,7 +38,7 @@ def test_groups_are_listed_and_described_with_their_lag(world: World) -> None:
     equal(world.run("group", "list", "--state", "empty", "--group", group).rows[0]["STATE"].lower(), "empty", "state")
     contains(world.run("group", "describe", group).out, [group, "total lag 5", topic], "describe")
     world.run("group", "list", "--group", f"{group}-none*", exit=3)
-    world.run("group", "describe", fresh("none"), exit=3)
+    world.run("group", "describe", unique("none"), exit=3)
 
 
 def test_a_partial_lag_is_not_a_total(world: World) -> None:
@@ -53,7 +55,7 @@ def test_a_partial_lag_is_not_a_total(world: World) -> None:
 
 
 def test_members_are_shown_and_removed(world: World) -> None:
-    topic, group = world.topic("member"), fresh("member")
+    topic, group = world.topic("member"), unique("member")
     running = world.start("consume", topic, "--group", group)
     try:
         deadline = time.monotonic() + 20
@@ -94,10 +96,10 @@ def test_offsets_are_reset_in_every_way(world: World) -> None:
     done = world.run(*reset, "--topic", topic, "--to-earliest")
     contains(done.err, ["nothing was changed", "--execute"], str(done))
     equal(done.rows[0]["NEW"], "0", "the table")
-    world.run(*reset, "--topic", fresh("none"), "--to-earliest", exit=3)
-    world.run("group", "reset-offsets", fresh("new"), "--all-topics", "--to-earliest", exit=3)
-    world.run("group", "reset-offsets", fresh("new"), "--topic", topic, "--shift-by", 1, exit=1)
-    started = fresh("new")
+    world.run(*reset, "--topic", unique("none"), "--to-earliest", exit=3)
+    world.run("group", "reset-offsets", unique("new"), "--all-topics", "--to-earliest", exit=3)
+    world.run("group", "reset-offsets", unique("new"), "--topic", topic, "--shift-by", 1, exit=1)
+    started = unique("new")
     world.run("group", "reset-offsets", started, "--topic", f"{topic}:0", "--to-offset", 5, "--execute")
     equal(_committed(world, started), {0: 5}, "a group that did not exist")
 
@@ -114,8 +116,8 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
     done = world.run("group", "delete-offsets", "-y", group, f"{topic}:0")
     contains(done.out, [f"{topic}-0"], str(done))
     equal(_committed(world, group).get(0), None, "partition 0 has none any more")
-    world.run("group", "delete-offsets", "-y", group, fresh("none"), exit=3)
-    missing = fresh("none")
+    world.run("group", "delete-offsets", "-y", group, unique("none"), exit=3)
+    missing = unique("none")
     report = {row["item"]: row["ok"] for row in world.json("group", "delete", "-y", group, missing, exit=4)}
     equal(report, {group: True, missing: False}, "the report")
     world.run("group", "delete", "-y", group, exit=3)

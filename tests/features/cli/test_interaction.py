@@ -8,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import LIMIT_S, World, contains, equal, fresh
-from features.security.generated import spawned
+from features.cli.world import LIMIT_S, World
+from harness.assertions import contains, equal
 from harness.cluster import Cluster
+from harness.names import unique
 from harness.ports import free_block
+from harness.process import spawned
 from harness.waiting import until
 
 
@@ -22,7 +24,7 @@ def test_a_deletion_without_a_terminal_needs_yes(world: World) -> None:
 
 
 def test_templates_patterns_properties_and_units(world: World) -> None:
-    topic = fresh("short") + "x"
+    topic = unique("short") + "x"
     world.run("topic", "create", topic, "--partitions", 1, "--config", "retention.ms=7d")
     contains(world.run("config", "describe", f"topic/{topic}").out, ["604800000"], "retention.ms")
     world.run("produce", topic, "--key", "one", "-H", "h=x", "-X", "client.id=me", stdin="a\n")

@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World, contains, equal, fresh
+from features.cli.world import World
+from harness.assertions import contains, equal
+from harness.names import unique
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -92,7 +94,7 @@ def test_rejected_records_are_counted_and_reported(world: World) -> None:
     equal((report["delivered"] + report["failed"], report["failed"] >= 1), (2, True), f"{report}")
     done = world.run("produce", topic, "--max-record-bytes", 1000, stdin="x" * 2000, exit=1)
     contains(done.err, ["line 1 of standard input", "--max-record-bytes"], "the client's own limit")
-    done = world.run("produce", fresh("none"), stdin="x\n", exit=3)
+    done = world.run("produce", unique("none"), stdin="x\n", exit=3)
     contains(done.err, ["ottla topic create"], "a topic that does not exist is not created")
 
 

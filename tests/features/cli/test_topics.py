@@ -6,14 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World, contains, equal, fresh
+from features.cli.world import World
+from harness.assertions import contains, equal
+from harness.names import unique
 from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")
 
 
 def test_topics_are_created_listed_described_grown_and_deleted(world: World) -> None:
-    one, two = fresh("life"), fresh("life")
+    one, two = unique("life"), unique("life")
     world.run("topic", "create", one, two, "-p", 3, "-r", 3, "-c", "retention.ms=3600000")
     listed = {row["topic"]: row for row in world.json("topic", "list", "--topic", f"{one[:-1]}*")}
     equal(listed[one]["partitions"], 3, "partitions")
@@ -35,13 +37,13 @@ def test_topics_are_created_listed_described_grown_and_deleted(world: World) -> 
 
 
 def test_exit_codes_reflect_per_topic_results(world: World) -> None:
-    name, missing = fresh("code"), fresh("missing")
+    name, missing = unique("code"), unique("missing")
     world.run("topic", "create", name, "--dry-run")
     world.run("topic", "describe", name, exit=3)
     world.run("topic", "create", name)
     contains(world.run("topic", "create", name, exit=1).err, ["TOPIC_ALREADY_EXISTS", "--if-not-exists"], "again")
     world.run("topic", "create", name, "--if-not-exists")
-    done = world.run("topic", "create", name, fresh("code"), exit=4)
+    done = world.run("topic", "create", name, unique("code"), exit=4)
     contains(done.out, ["created"], "the other one")
     report = {row["item"]: row for row in world.json("topic", "delete", "-y", name, missing, exit=4)}
     equal((report[name]["ok"], report[missing]["ok"]), (True, False), "the report")
@@ -49,12 +51,12 @@ def test_exit_codes_reflect_per_topic_results(world: World) -> None:
     world.run("topic", "delete", "-y", missing, "--if-exists")
     world.run("topic", "list", "--topic", f"{missing}*", exit=3)
     world.run("topic", "create", "not/a/name", exit=1)
-    world.run("topic", "create", fresh("code"), "-r", 99, exit=1)
-    world.run("topic", "create", fresh("code"), "-c", "no.such.key=1", exit=1)
+    world.run("topic", "create", unique("code"), "-r", 99, exit=1)
+    world.run("topic", "create", unique("code"), "-c", "no.such.key=1", exit=1)
 
 
 def test_topics_are_filtered_by_pattern_and_replication_state(world: World) -> None:
-    names = {fresh("filter-a"), fresh("filter-b")}
+    names = {unique("filter-a"), unique("filter-b")}
     world.run("topic", "create", *names)
     found = {row["topic"] for row in world.json("topic", "list", "--topic", "filter-?-*")}
     equal(found, names, "glob")
@@ -68,7 +70,7 @@ def test_topics_are_filtered_by_pattern_and_replication_state(world: World) -> N
 
 
 def test_replicas_can_be_assigned_explicitly(world: World) -> None:
-    name = fresh("placed")
+    name = unique("placed")
     world.run("topic", "create", name, "--replicas", "1,2,3", "--replicas", "3,1,2")
     (described,) = world.json("topic", "describe", name)
     equal([row["replicas"] for row in described["partitions"]], [[1, 2, 3], [3, 1, 2]], "replicas")
@@ -91,7 +93,7 @@ def test_describe_partition_shows_each_replica(world: World) -> None:
     text = world.run("topic", "describe-partition", topic, 1).out
     contains(text, ["leader epoch", "last known elr", "high watermark", "LOG-END-OFFSET"], "the table")
     world.run("topic", "describe-partition", topic, 7, exit=3)
-    world.run("topic", "describe-partition", fresh("none"), 0, exit=3)
+    world.run("topic", "describe-partition", unique("none"), 0, exit=3)
 
 
 def test_offsets_are_found_by_end_and_by_time(world: World) -> None:
@@ -143,7 +145,7 @@ def _verified(world: World, *plan: object) -> None:
 
 
 def test_partitions_are_moved_by_hand_and_by_plan(world: World) -> None:
-    topic = fresh("move")
+    topic = unique("move")
     world.run("topic", "create", topic, "--replicas", "1,2", "--replicas", "2,3")
     world.fill(topic, 50)
     plan = world.run("topic", "reassign", "plan", topic, "--brokers", "1,3").out

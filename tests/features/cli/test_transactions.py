@@ -7,7 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from features.cli.world import LIMIT_S, World, contains, fresh
+from features.cli.world import LIMIT_S, World
+from harness.assertions import contains
+from harness.names import unique
 from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")
@@ -37,7 +39,7 @@ def committed_lines(world: World, topic: str) -> list[str]:
 
 
 def test_produce_commits_all_lines_or_none(world: World) -> None:
-    topic, name = world.topic("atomic"), fresh("import")
+    topic, name = world.topic("atomic"), unique("import")
     malformed = '{"value":"aborted"}\n' * 3000 + "not JSON\n"
     failed = world.run("produce", topic, "--transactional-id", name, "-i", "json", stdin=malformed, exit=1)
     contains(failed.err, ["nothing was committed"], "malformed input")
@@ -47,14 +49,14 @@ def test_produce_commits_all_lines_or_none(world: World) -> None:
 
 def test_an_interrupt_aborts_the_transaction(world: World) -> None:
     topic = world.topic("interrupted")
-    with open_transaction(world, topic, fresh("import")) as producer:
+    with open_transaction(world, topic, unique("import")) as producer:
         producer.send_signal(signal.SIGINT)
         assert producer.wait(LIMIT_S) == 130
     assert committed_lines(world, topic) == []
 
 
 def test_an_open_transaction_can_be_found_and_aborted(world: World) -> None:
-    topic, name = world.topic("open"), fresh("stuck")
+    topic, name = world.topic("open"), unique("stuck")
     before = world.fill(topic, 2, "-p", 0)
     with open_transaction(world, topic, name) as producer:
         assert world.lines(topic, "--read-committed") == before
@@ -75,7 +77,7 @@ def test_an_open_transaction_can_be_found_and_aborted(world: World) -> None:
 
 @pytest.mark.full
 def test_a_group_names_the_transaction_that_blocks_it(world: World) -> None:
-    topic, name, group = world.topic("blocked", 1), fresh("stuck"), fresh("group")
+    topic, name, group = world.topic("blocked", 1), unique("stuck"), unique("group")
     world.fill(topic, 2)
     world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
     with open_transaction(world, topic, name):
@@ -89,7 +91,7 @@ def test_a_group_names_the_transaction_that_blocks_it(world: World) -> None:
 def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(world: World) -> None:
     topic = world.topic("forced")
     abort = ("transaction", "abort", "--partition", f"{topic}:0", "--start-offset")
-    with open_transaction(world, topic, fresh("stuck")):
+    with open_transaction(world, topic, unique("stuck")):
         contains(world.run(*abort, 0, exit=1).err, ["not hanging"], "without --force")
         world.run(*abort, 1, "--force", exit=3)
         world.run(*abort, 0, "--force")
@@ -100,16 +102,16 @@ def test_misuse_is_reported(world: World) -> None:
     produce = ("produce", world.topic("misuse"), "--transactional-id")
     world.run(*produce, "id", "--acks", 1, exit=2)
     world.run(*produce, "", exit=2)
-    too_long = world.run(*produce, fresh("id"), "--transaction-timeout", "24h", exit=1)
+    too_long = world.run(*produce, unique("id"), "--transaction-timeout", "24h", exit=1)
     contains(too_long.err, ["transaction.max.timeout.ms"], "timeout")
     for command in ("describe", "abort"):
-        world.run("transaction", command, fresh("unknown"), exit=3)
+        world.run("transaction", command, unique("unknown"), exit=3)
     world.run("transaction", "list", "--topic", "orders", exit=2)
 
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_the_benchmark_commits_whole_transactions(world: World, version: int) -> None:
-    topic, prefix = world.topic("bench"), fresh("bench")
+    topic, prefix = world.topic("bench"), unique("bench")
     report = world.json(
         "bench", "transactions", "--topic", topic, "--clients", 2, "--duration", "1s", "--warm-up", "0s",
         "--record-bytes", 10, "--transaction-version", version, "--transactional-id", prefix,

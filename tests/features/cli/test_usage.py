@@ -9,7 +9,8 @@ import time
 
 import pytest
 
-from features.cli.world import World, contains, equal
+from features.cli.world import World
+from harness.assertions import contains, equal
 
 pytestmark = pytest.mark.targets("kafka")
 

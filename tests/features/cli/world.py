@@ -4,11 +4,12 @@ import json
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from harness.assertions import contains
 from harness.cluster import Cluster
+from harness.names import unique
 
 LIMIT_S = 40.0
 
@@ -112,7 +113,7 @@ class World:
 
     def topic(self, prefix: str, partitions: int = 3, **config: object) -> str:
         """Creates a topic with three replicas and returns its name."""
-        name = fresh(prefix)
+        name = unique(prefix)
         pairs = [part for key, value in config.items() for part in ("--config", f"{key.replace('_', '.')}={value}")]
         self.run("topic", "create", name, "-p", partitions, "-r", 3, *pairs)
         return name
@@ -126,24 +127,3 @@ class World:
     def lines(self, topic: str, *arguments: object) -> list[str]:
         """Returns the values of all records in a topic."""
         return self.run("consume", topic, "--from-beginning", "--until-end", *arguments).out.splitlines()
-
-
-_names = iter(range(1_000_000))
-
-
-def fresh(prefix: str) -> str:
-    """Returns a unique name."""
-    return f"{prefix}-{os.getpid()}-{next(_names)}"
-
-
-def equal(actual: object, expected: object, what: str) -> None:
-    """Asserts equality, showing both values on failure."""
-    if actual != expected:
-        raise AssertionError(f"{what}: expected {expected!r}, got {actual!r}")
-
-
-def contains(text: str, parts: Iterable[str], what: str) -> None:
-    """Asserts that `text` contains every part."""
-    for part in parts:
-        if part not in text:
-            raise AssertionError(f"{what}: {part!r} is not in\n{text}")

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from features.console.browser import Browser
-from features.console.site import Site
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 from confluent_kafka import Producer
 
-from features.console.site import Page, Site
 from harness import topics
+from harness.clients.web_console import Page, Site
 from harness.ottla import OttlaProcesses
 
 

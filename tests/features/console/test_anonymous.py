@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from features.console.messages import search
-from features.console.site import Site
-from features.security.generated import spawned
 from harness import http
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
+from harness.process import spawned
 from harness.waiting import until
 
 Start = Callable[..., OttlaProcesses]

@@ -5,8 +5,8 @@ from selenium.webdriver import ActionChains, Keys
 
 from features.console import data
 from features.console.browser import Browser
-from features.console.site import Site
 from harness import topics
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 
 pytestmark = pytest.mark.full

@@ -12,9 +12,9 @@ from requests.adapters import HTTPAdapter
 from features.console import proxy
 from features.console.browser import Browser
 from features.console.messages import search
-from features.console.site import Site
-from features.security.generated import Cli, settings
-from harness.credentials import Credentials, plain_users
+from features.security.generated import Cli
+from harness.clients.web_console import Site
+from harness.credentials import Credentials, plain_users, settings
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.waiting import until

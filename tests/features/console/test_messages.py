@@ -10,8 +10,8 @@ from confluent_kafka.admin import NewTopic
 from features.console import data
 from features.console.browser import Browser
 from features.console.messages import download, fill, search, send, values
-from features.console.site import Site
 from harness import topics
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
 from harness.waiting import until

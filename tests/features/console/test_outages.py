@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from features.console import data
-from features.console.site import Site
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

@@ -7,12 +7,12 @@ from confluent_kafka import Consumer, KafkaException, ShareConsumer
 from confluent_kafka.admin import ConfigResource, NewTopic
 
 from features.console import data
-from features.console.site import Site
-from features.share import queues
-from features.transactions.brokers import Brokers
 from harness import topics
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.protocol import queues
+from harness.protocol.brokers import Brokers
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

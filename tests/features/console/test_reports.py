@@ -9,11 +9,11 @@ from confluent_kafka.admin import ConfigResource
 
 from features.console import data
 from features.console.messages import download, fill, search
-from features.console.site import Site
 from harness import topics
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
-from protocol.contract.client import Group
+from harness.protocol.classic_group import Group
 
 pytestmark = pytest.mark.full
 SETTINGS = REGISTRY | {

@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from features.console import data
-from features.console.site import Site
 from harness import topics
+from harness.clients.web_console import Site
 from harness.codec import Client, errors
 from harness.credentials import plain_users
 from harness.ottla import OttlaProcesses

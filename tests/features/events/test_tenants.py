@@ -9,8 +9,8 @@ from confluent_kafka import Consumer, TopicPartition
 
 from features.cli.world import World
 from features.events.test_failures import events, wait_for
-from features.security.access.authorized import AuthorizedNode
 from harness import http, requests
+from harness.authorized import AuthorizedNode
 from harness.cluster import Cluster
 from harness.codec import Client, errors
 from harness.plugins.failures import running

@@ -10,8 +10,8 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from features.console import data
-from features.console.site import Site
 from harness import http, topics
+from harness.clients.web_console import Site
 from harness.cluster import Cluster
 from harness.codec import Client, errors
 from harness.ottla import Launch, OttlaProcesses

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from features.console.site import Site
 from harness import http, topics
+from harness.clients.web_console import Site
 from harness.network import Network
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim

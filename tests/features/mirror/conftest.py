@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from examples.applications import Applications
-from features.bucket.rig import SETTINGS, Rig, Site
-from features.mirror.rig import KAFKA, OTTLA, Kafka, Start, ottla
+from features.mirror.rig import KAFKA, OTTLA, Kafka, Start
 from harness import stores
+from harness.bucket.mirror import ottla
+from harness.bucket.rig import SETTINGS, Rig, Site
+from harness.clients.applications import Applications
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.scenario import Skipped

@@ -7,27 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from examples import clients
-from features.bucket.rig import Rig, Site, until
-from features.bucket.topic import PLAIN, TIERED, Topic, await_retention
-from features.mirror.rig import (
-    COPY_AGAIN,
-    KAFKA,
-    OTTLA,
-    SETTINGS_LIMIT_S,
-    Mirror,
-    Start,
-    contents,
-    described,
-    of,
-    ottla,
-)
-from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, batch
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2
+from features.mirror.rig import COPY_AGAIN, KAFKA, OTTLA, SETTINGS_LIMIT_S, Start, described, of
 from harness import requests, topics, waiting
+from harness.bucket.mirror import Mirror, contents, ottla
+from harness.bucket.rig import Rig, Site, until
+from harness.bucket.topic import PLAIN, TIERED, Topic, await_retention
+from harness.clients import librdkafka
 from harness.codec import errors
 from harness.codes import Code
+from harness.protocol.partition import COMPACT, EARLIEST, GroupOffset, batch
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2
 
 pytestmark = pytest.mark.full
 
@@ -320,7 +310,7 @@ def test_a_pause_beyond_delete_retention_stops_the_mirror(source: Site, here: Si
     topic.append("a=1")
     mirror = Mirror(source, here, topic).wait()
     mirror.pause()
-    clients.produce(source.bootstrap, topic.topic, [clients.Record(b"a", None)])
+    librdkafka.produce(source.bootstrap, topic.topic, [librdkafka.Record(b"a", None)])
     topic.compact_until("the end of the tombstone", lambda: all(
         record.key != b"a" for found in topic.stored_batches() for record in found
     ))

@@ -6,43 +6,45 @@ from collections.abc import Callable
 
 import pytest
 
-from examples import clients, test_streams
-from examples.applications import Applications
-from features.bucket import transfers
-from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.test_transactions import check_transfers, commit_times
-from features.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
-from features.mirror.rig import KAFKA, Mirror, Start, consume
-from features.share.queues import create_group
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
+from features.mirror.rig import KAFKA, Start, consume
 from harness import topics, waiting
+from harness.bucket import transfers
+from harness.bucket.mirror import Mirror
+from harness.bucket.rig import BACKUP, Rig, Site, until
+from harness.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
+from harness.bucket.transfer_checks import check_transfers, commit_times
+from harness.clients import librdkafka
+from harness.clients.applications import Applications
+from harness.flights import flight_delays, inputs
+from harness.protocol.producer import Producer
+from harness.protocol.queues import create_group
+from harness.protocol.versions import V2
 from harness.store_proxy import Fault, StoreProxy
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1500)]
 
-_OUTPUT, _WORKERS = test_streams.OUTPUT, range(transfers.WORKERS)
+_OUTPUT, _WORKERS = flight_delays.OUTPUT, range(transfers.WORKERS)
 
 
 class _Count:
     """The exactly-once Streams application that counts flights. It has committed output when this returns."""
 
     def __init__(self, apps: Applications, site: Site) -> None:
-        self.apps, self.site, self.fed, self._flights = apps, site, 0, itertools.cycle(clients.flights(6_000))
-        test_streams.create_topics(site.bootstrap, output_config=clients.KEEP)
-        test_streams.start(apps, site.bootstrap, "classic", "before", "exactly_once_v2")
-        self.feed_until("committed output", lambda: clients.read(site.bootstrap, _OUTPUT))
+        self.apps, self.site, self.fed, self._flights = apps, site, 0, itertools.cycle(inputs.flights(6_000))
+        flight_delays.create_topics(site.bootstrap, output_config=inputs.KEEP)
+        flight_delays.start(apps, site.bootstrap, "classic", "before", "exactly_once_v2")
+        self.feed_until("committed output", lambda: librdkafka.read(site.bootstrap, _OUTPUT))
 
     def feed(self) -> None:
-        clients.produce(self.site.bootstrap, "flights", itertools.islice(self._flights, 50))
+        librdkafka.produce(self.site.bootstrap, "flights", itertools.islice(self._flights, 50))
         self.fed += 50
 
     def feed_until(self, what: str, condition: Callable[[], object]) -> None:
         self.apps.until(what, lambda: self.feed() or condition())
 
     def wait_for_output(self) -> None:
-        committed = len(clients.read(self.site.bootstrap, _OUTPUT))
-        self.feed_until("more output", lambda: len(clients.read(self.site.bootstrap, _OUTPUT)) > committed)
+        committed = len(librdkafka.read(self.site.bootstrap, _OUTPUT))
+        self.feed_until("more output", lambda: len(librdkafka.read(self.site.bootstrap, _OUTPUT)) > committed)
 
     def survive_kill(self, side: Site, node: int) -> None:
         """Goes on counting while a node is killed, and until it is in sync again."""
@@ -57,16 +59,16 @@ class _Count:
     def finish(self, site: Site) -> int:
         """Starts the application on `site`, checks that it counts each flight there once, and returns their number."""
         self.site, bootstrap = site, site.bootstrap
-        until("the copied output", lambda: clients.read(bootstrap, _OUTPUT))
-        test_streams.start(self.apps, bootstrap, "classic", "after", "exactly_once_v2")
+        until("the copied output", lambda: librdkafka.read(bootstrap, _OUTPUT))
+        flight_delays.start(self.apps, bootstrap, "classic", "after", "exactly_once_v2")
         self.feed()
-        flights = [clients.Record(it.key(), it.value()) for it in clients.read(bootstrap, "flights")]
-        expected = test_streams.daily_delays(flights)
+        flights = [librdkafka.Record(it.key(), it.value()) for it in librdkafka.read(bootstrap, "flights")]
+        expected = flight_delays.daily_delays(flights)
         departures = sum(int(totals.split()[0]) for totals in expected.values())
-        self.apps.until("all output", lambda: len(clients.read(bootstrap, _OUTPUT)) >= departures)
+        self.apps.until("all output", lambda: len(librdkafka.read(bootstrap, _OUTPUT)) >= departures)
         self.apps.stop("after")
-        committed = clients.read(bootstrap, _OUTPUT)
-        assert (len(committed), clients.table(committed)) == (departures, expected)
+        committed = librdkafka.read(bootstrap, _OUTPUT)
+        assert (len(committed), librdkafka.table(committed)) == (departures, expected)
         return len(flights)
 
 
@@ -86,15 +88,15 @@ def _catch_up(mirror: Mirror) -> Mirror:
 def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications) -> None:
     source, here = start(KAFKA), start()
     count, jobs = _Count(apps, source), Topic(source)
-    prices = Topic(source, clients.COMPACT | {"max.compaction.lag.ms": "200"})
+    prices = Topic(source, librdkafka.COMPACT | {"max.compaction.lag.ms": "200"})
     groups = {"classic": "classic", "consumer": "consumer", "share": create_group(source)}
     written, done = [], {kind: [] for kind in groups}
 
     def write(site: Site) -> None:
         values = [f"job-{len(written) + it}" for it in range(20)]
-        clients.produce(site.bootstrap, jobs.topic, (clients.Record(None, it.encode()) for it in values))
+        librdkafka.produce(site.bootstrap, jobs.topic, (librdkafka.Record(None, it.encode()) for it in values))
         written.extend(values)
-        clients.produce(site.bootstrap, prices.topic, [clients.Record(b"price", values[-1].encode())])
+        librdkafka.produce(site.bootstrap, prices.topic, [librdkafka.Record(b"price", values[-1].encode())])
 
     def work(site: Site, lag: int = 5) -> None:
         write(site)
@@ -114,7 +116,7 @@ def test_a_planned_move_under_load_and_failures(start: Start, apps: Applications
     _catch_up(mirror).promote()
     source.kill()
 
-    assert clients.table(clients.read(here.bootstrap, prices.topic))[b"price"] == written[-1].encode()
+    assert librdkafka.table(librdkafka.read(here.bootstrap, prices.topic))[b"price"] == written[-1].encode()
     work(here, lag=0)
     assert {kind: sorted(values) for kind, values in done.items()} == dict.fromkeys(groups, sorted(written))
     assert count.finish(here) == count.fed
@@ -176,7 +178,7 @@ def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
     source.kill()
 
     count.site = here
-    test_streams.start(apps, here.bootstrap, "classic", "moved", "exactly_once_v2")
+    flight_delays.start(apps, here.bootstrap, "classic", "moved", "exactly_once_v2")
     count.wait_for_output()
     proxy.inject(Fault.DOWN)
     count.feed_until("the outage to show", lambda: here.metric("ottla_remote_up") < 3)

@@ -5,19 +5,19 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer
 
-from examples import clients
-from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.topic import LATEST_TIERED, TIERED, Topic
-from features.mirror.rig import KAFKA, OTTLA, Mirror, Start, consume, contents, described, of
-from features.registry import rest
-from features.share.queues import ACCEPT, REJECT, RELEASE, Member, Queue
-from features.transactions.brokers import unique
-from features.transactions.partition import COMPACT, GroupOffset, batch
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2
+from features.mirror.rig import KAFKA, OTTLA, Start, consume, described, of
 from harness import kafka, requests, topics
+from harness.bucket.mirror import Mirror, contents
+from harness.bucket.rig import BACKUP, Rig, Site, until
+from harness.bucket.topic import LATEST_TIERED, TIERED, Topic
+from harness.clients import librdkafka, rest
 from harness.codes import Code
+from harness.names import unique
 from harness.properties import REGISTRY
+from harness.protocol.partition import COMPACT, GroupOffset, batch
+from harness.protocol.producer import Producer
+from harness.protocol.queues import ACCEPT, REJECT, RELEASE, Member, Queue
+from harness.protocol.versions import V1, V2
 
 pytestmark = pytest.mark.full
 
@@ -129,7 +129,7 @@ def test_an_active_group_keeps_its_offsets_and_none_is_past_the_end(source: Site
     ahead.commit(1000)
     mirror = Mirror(source, here, topic)
     copy, config = mirror.check(topic), {"group.id": active.group, "enable.auto.commit": False}
-    with closing(Consumer(clients.client_config(here.bootstrap) | config)) as consumer:
+    with closing(Consumer(librdkafka.client_config(here.bootstrap) | config)) as consumer:
         consumer.subscribe([topic.topic])
         assert (message := until("a record", lambda: consumer.poll(0.2))).offset() == 2
         consumer.commit(message, asynchronous=False)
@@ -155,7 +155,7 @@ def test_a_promotion_waits_for_a_group_that_has_joined_too_early(source: Site, h
     (group := GroupOffset(topic)).commit(2)
     mirror = Mirror(source, here, topic).wait()
     config = {"group.id": group.group, "enable.auto.commit": False}
-    with closing(Consumer(clients.client_config(here.bootstrap) | config)) as consumer:
+    with closing(Consumer(librdkafka.client_config(here.bootstrap) | config)) as consumer:
         consumer.subscribe([topic.topic])
         until("a record", lambda: consumer.poll(0.2))
         group.commit(7)
@@ -215,7 +215,7 @@ def test_the_registry_serves_the_sources_schemas(source: Site, start: Start) -> 
     if isinstance(source.cluster, kafka.KafkaNodes):
         source.operator.run(f"topic create {rest.TOPIC} -p 1 -c cleanup.policy=compact")
         stored = rest.stored("SCHEMA", "orders-value", version=1, id=(number := 7), deleted=False, **schema)
-        clients.produce(source.bootstrap, rest.TOPIC, [stored])
+        librdkafka.produce(source.bootstrap, rest.TOPIC, [stored])
     else:
         source = start(extra=REGISTRY, brokers=1)
         number = rest.nodes(source.cluster)[1].register("orders-value", schema)
@@ -332,7 +332,7 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
     topic.at(here).configure({"delete.retention.ms": "86400000"})
     mirror.pause()
     if missed == "tombstone":
-        clients.produce(source.bootstrap, topic.topic, [clients.Record(b"a", None)])
+        librdkafka.produce(source.bootstrap, topic.topic, [librdkafka.Record(b"a", None)])
     else:
         producer.abort()
     topic.wait_stable()

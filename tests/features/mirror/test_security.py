@@ -6,16 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from features.bucket.rig import Site, until
-from features.bucket.topic import Topic
-from features.mirror.rig import KAFKA, OTTLA, SETTINGS_LIMIT_S, Mirror, ottla
-from features.security.access.authorized import AuthorizedNode
-from features.transactions.partition import GroupOffset
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
+from features.mirror.rig import KAFKA, OTTLA, SETTINGS_LIMIT_S
 from harness import requests
+from harness.authorized import AuthorizedNode
+from harness.bucket.mirror import Mirror, ottla
+from harness.bucket.rig import Site, until
+from harness.bucket.topic import Topic
 from harness.codec import errors
 from harness.plugins.failures import running
+from harness.protocol.partition import GroupOffset
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 from harness.security import jaas
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home]

@@ -5,12 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from features.bucket.rig import BACKUP, Rig, Site, until
-from features.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
-from features.mirror.rig import Mirror, Start
-from features.transactions.partition import COMPACT, GroupOffset
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
+from features.mirror.rig import Start
+from harness.bucket.mirror import Mirror
+from harness.bucket.rig import BACKUP, Rig, Site, until
+from harness.bucket.topic import EARLIEST_LOCAL, TIERED, Topic
+from harness.protocol.partition import COMPACT, GroupOffset
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 
 pytestmark = pytest.mark.full
 

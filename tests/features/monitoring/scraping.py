@@ -1,42 +1,17 @@
-"""Reads metric pages, and creates the records and offsets that they report."""
+"""Creates the records, offsets and quotas that the metrics report."""
 
-import json
-import re
 import time
 from collections.abc import Iterable
 
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import http, requests, topics
+from harness import requests, topics
 from harness.codec import Client
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 FAST = {"ottla.metrics.sample.interval.ms": "200", "offsets.topic.num.partitions": "6"}
-_LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
-
-
-def lines(cluster: OttlaProcesses, node: int, path: str = "/metrics") -> list[str]:
-    """Returns the samples on one node's page."""
-    response = http.get(cluster.nodes[node].http, path, 10)
-    assert response and response[0] == 200, response
-    return [line for line in response[1].split("\n") if line and not line.startswith("#")]
-
-
-def values(cluster: OttlaProcesses, name: str, **labels: str) -> list[float]:
-    """Returns the sorted values of the matching series on all running nodes."""
-    return sorted(
-        float(line.rpartition(" ")[2])
-        for node in cluster.node_ids if cluster.is_running(node) and not cluster.is_paused(node)
-        for line in lines(cluster, node) if line.startswith((name + "{", name + " "))
-        if labels.items() <= {key: json.loads(f'"{text}"') for key, text in _LABEL.findall(line)}.items()
-    )
-
-
-def expect(cluster: OttlaProcesses, name: str, expected: list[object], **labels: str) -> None:
-    """Waits until `values` returns `expected`."""
-    until(f"{name}{labels} = {expected}", 30, lambda: values(cluster, name, **labels) == expected, poll_s=0.2)
 
 
 def produce(cluster: OttlaProcesses, topic: str, ages_s: Iterable[float], partitions: int = 1) -> None:

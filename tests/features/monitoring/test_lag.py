@@ -5,12 +5,13 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from features.monitoring.scraping import FAST, commit, expect, produce, values
-from features.share.queues import Queue
-from features.transactions.brokers import Brokers
-from features.transactions.partition import Partition
+from features.monitoring.scraping import FAST, commit, produce
 from harness import topics
+from harness.metrics import expect, values
 from harness.ottla import OttlaProcesses
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import Partition
+from harness.protocol.queues import Queue
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

@@ -4,8 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from features.monitoring.scraping import connect, expect, set_quota, values
+from features.monitoring.scraping import connect, set_quota
 from harness import requests, topics
+from harness.metrics import expect, values
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

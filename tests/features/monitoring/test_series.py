@@ -6,8 +6,9 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from features.console.messages import send
-from features.monitoring.scraping import FAST, commit, expect, lines, produce, values
+from features.monitoring.scraping import FAST, commit, produce
 from harness import http, raw, topics
+from harness.metrics import expect, lines, values
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

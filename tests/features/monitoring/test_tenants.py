@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import http, requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Client
 from harness.plugins.failures import running
+from harness.protocol.streams_group import join_request
 from harness.requests import Kind, Op, acl
 from harness.waiting import until
-from protocol.contract.streams import join_request
 
 pytestmark = pytest.mark.full
 

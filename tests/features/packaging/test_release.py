@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from features.scripts.rig import NAMES as SCRIPTS
 from harness import containers, raw
+from harness.clients.scripts import NAMES as SCRIPTS
 from harness.containers import DEPLOY
 from harness.local import cache_directory
 from harness.ottla import OttlaProcesses

@@ -15,9 +15,9 @@ from testcontainers.core.wait_strategies import LogMessageWaitStrategy
 
 from features.packaging.projects import LIMIT_S, run
 from harness import raw
+from harness.clients.librdkafka import round_trip
 from harness.codes import Code
 from harness.ports import free_block
-from protocol.listeners.server import round_trip
 
 pytestmark = [pytest.mark.full, pytest.mark.docker, pytest.mark.timeout(1200)]
 

@@ -6,7 +6,6 @@ from harness import http
 from harness.codec import Client
 from harness.ottla import OttlaProcesses
 
-SELECTOR = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 RACKS = {node: {"broker.rack": rack} for node, rack in enumerate("abc", 1)}
 
 

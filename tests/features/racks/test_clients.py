@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from features.racks.layout import RACKS, SELECTOR, metric, reassign
+from features.racks.layout import RACKS, metric, reassign
 from harness import topics
 from harness.groups import verdict
 from harness.groups.group import Group
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
+from harness.properties import SELECTOR
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

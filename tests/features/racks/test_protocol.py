@@ -7,14 +7,15 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import NewTopic
 
-from features.console.site import Site
-from features.racks.layout import RACKS, SELECTOR, connect, metric
+from features.racks.layout import RACKS, connect, metric
 from harness import requests, topics
 from harness.batches import valid_batch
+from harness.clients.web_console import Site
 from harness.codec import Client, Message, errors
 from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
+from harness.properties import SELECTOR
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from features.transactions.brokers import GROUP, Brokers
 from harness import topics
 from harness.groups import java, verdict
 from harness.groups.events import Kind
 from harness.groups.group import CONSUMER_PROTOCOL, Group, server_timeouts
 from harness.load import SteadyLoad
 from harness.local import LocalCluster
+from harness.protocol.brokers import GROUP, Brokers
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.isolated(), pytest.mark.targets()]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from features.registry.rest import Rest, nodes
-from features.transactions.brokers import unique
+from harness.clients.rest import Rest, nodes
+from harness.names import unique
 from harness.ottla import OttlaProcesses
 
 

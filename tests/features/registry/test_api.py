@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from features.registry.rest import Rest, avro, record
+from harness.clients.rest import Rest, avro, record
 from harness.properties import REGISTRY
 
 SETTINGS = REGISTRY

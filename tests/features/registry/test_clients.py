@@ -9,9 +9,9 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient, SchemaRegistryError
 from confluent_kafka.schema_registry.common import schema_registry_client as types
 
-from examples.clients import client_config
-from features.registry.rest import record
 from harness import topics
+from harness.clients.librdkafka import client_config
+from harness.clients.rest import record
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 
-from features.registry.rest import Rest, avro, record
 from features.security.generated import Cli
 from harness import http
+from harness.clients.rest import Rest, avro, record
 from harness.credentials import Credentials
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY

@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import NewTopic
 
-from examples import clients
-from features.registry.rest import TOPIC, RegistryError, Rest, avro, nodes, record, stored
-from features.transactions.brokers import Brokers
-from features.transactions.partition import COMPACT, Partition, batch
 from harness import http, topics
+from harness.clients import librdkafka
+from harness.clients.rest import TOPIC, RegistryError, Rest, avro, nodes, record, stored
 from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import COMPACT, Partition, batch
 from harness.requests import only_partition
 from harness.waiting import until
 
@@ -65,12 +65,12 @@ def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses
             progress()
             conflicts = "ottla_schema_registry_write_conflicts_total"
             assert sum(http.metric(node.http, conflicts) for node in cluster.nodes.values()) > 0
-            clients.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+            librdkafka.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
             for _ in range(3):
-                cluster.kill(leader := clients.leader(cluster, TOPIC))
+                cluster.kill(leader := librdkafka.leader(cluster, TOPIC))
                 progress()
                 cluster.restart(leader)
-            cluster.pause(leader := clients.leader(cluster, TOPIC))
+            cluster.pause(leader := librdkafka.leader(cluster, TOPIC))
             others = [rest for node, rest in rests.items() if node != leader]
             until("a write beside the paused leader", 60, lambda: _attempt(others[0], "PUT /config", {}) == {})
             cluster.resume(leader)
@@ -79,7 +79,7 @@ def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses
             done.set()
     for writer in writers:
         writer.result()
-    values = [json.loads(m.value()) for m in clients.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
+    values = [json.loads(m.value()) for m in librdkafka.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
     by_id = {value["id"]: value for value in values}
     assert len(values) == len(by_id) == len({(value["subject"], value["version"]) for value in values})
     assert [found for found in answered if by_id[found["id"]] != found | {"deleted": False}] == []
@@ -94,10 +94,10 @@ def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProces
     assert [writer.register(name, avro(name)) for name in ("int", "long")] == [1, 2]
     assert idle("GET /subjects") == ["int", "long"]
     writer.purge("long")
-    clients.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+    librdkafka.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
 
     def schema_keys() -> list[bytes]:
-        return [m.key() for m in clients.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
+        return [m.key() for m in librdkafka.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
 
     until("tombstone expiry", 60, lambda: schema_keys() == [stored("SCHEMA", "int", version=1).key], 0.3)
     assert idle("GET /subjects?deleted=true") == ["int"]
@@ -110,9 +110,9 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
     unprotected = {"cleanup.policy": "delete", "ottla.internal.topic.protection": "false"}
     topics.create(cluster.bootstrap, "copy", 1, unprotected)
     assert rest.error(register, avro("int"), "cleanup.policy") == 50001
-    clients.set_topic_config(cluster.bootstrap, "copy", clients.COMPACT)
-    clients.produce(cluster.bootstrap, "copy", [
-        clients.Record(b'{"keytype":"NOOP","magic":0}', None), clients.Record(b"not json", b""),
+    librdkafka.set_topic_config(cluster.bootstrap, "copy", librdkafka.COMPACT)
+    librdkafka.produce(cluster.bootstrap, "copy", [
+        librdkafka.Record(b'{"keytype":"NOOP","magic":0}', None), librdkafka.Record(b"not json", b""),
         stored("SCHEMA", "a", version=3, id=41, **record(n="int")),
         stored("SCHEMA", "b", version=1, id=42, **avro("long")), stored("DELETE_SUBJECT", "b", version=1),
         stored("SCHEMA", "c", version=1, id=42, **avro("bytes")),
@@ -127,12 +127,13 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
         assert rest.error(register, record(doc=str(number)), "Another registry") == 42205
         rest("PUT /mode?force=true", {"mode": "READWRITE"})
         assert nodes(cluster)[2].register("new", record(doc=str(number))) == number
-        clients.produce(cluster.bootstrap, "copy", [stored("NOOP", None)])
+        librdkafka.produce(cluster.bootstrap, "copy", [stored("NOOP", None)])
 
 
 def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) -> None:
     brokers, rest = Brokers(cluster), nodes(cluster)[1]
-    brokers.admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[3]], config=clients.COMPACT)])[TOPIC].result()
+    request = NewTopic(TOPIC, 1, replica_assignment=[[3]], config=librdkafka.COMPACT)
+    brokers.admin.create_topics([request])[TOPIC].result()
     partition = Partition(brokers, {"confluent.value.schema.validation": "true"}, (1,))
     number = rest.register(f"{partition.topic}-value", avro("null"))
     known = rest(f"GET /schemas/ids/{number}")
@@ -149,7 +150,7 @@ def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) 
 def test_x20_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
     nodes(cluster)[1].register("own", record(doc="x" * 100_000))
     foreign = stored("SCHEMA", "foreign", version=1, id=9, **record(doc="y" * 50_000))
-    clients.produce(cluster.bootstrap, TOPIC, [foreign])
+    librdkafka.produce(cluster.bootstrap, TOPIC, [foreign])
     for node, rest in nodes(cluster).items():
         assert rest("GET /subjects") == ["foreign", "own"]
         names = [f'ottla_budget_{name}{{resource="registry_stored_bytes"}}' for name in ("largest_share", "used")]

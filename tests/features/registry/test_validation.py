@@ -8,21 +8,19 @@ from collections.abc import Sequence
 import pytest
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from examples import clients
-from features.registry.rest import Rest, record
-from features.transactions.brokers import Brokers
-from features.transactions.partition import Partition
+from harness.clients import librdkafka
+from harness.clients.rest import Rest, record
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import Partition
 
 pytestmark = pytest.mark.full
 SETTINGS = REGISTRY
 _PARTS = ("key", "value")
-_ID, _PAYLOAD, _STRATEGY = _KEYS = (
+_ID, _PAYLOAD, _STRATEGY = (
     "confluent.{}.schema.validation", "ottla.{}.payload.validation", "confluent.{}.subject.name.strategy",
 )
-#: The topic configs that this module tests.
-KEYS = {key.format(part) for key in _KEYS for part in _PARTS}
 _INVALID_RECORD = 87
 _SCHEMA, _GOOD, _TRUNCATED = record("air.Flight", origin="string"), b"\x06EWR", b"\x06EW"
 
@@ -52,6 +50,10 @@ def _errors(partition: Partition, batch: bytes) -> dict[int, str]:
 
 @pytest.mark.quick
 @pytest.mark.parametrize("part", _PARTS)
+@pytest.mark.config("confluent.key.schema.validation")
+@pytest.mark.config("confluent.value.schema.validation")
+@pytest.mark.config("ottla.key.payload.validation")
+@pytest.mark.config("ottla.value.payload.validation")
 def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
     partition = Partition(brokers, {_ID.format(part): "true"}, replicas=(2, 3, 1))
     assert "not registered" in _errors(partition, _batch(part, [_framed(1)]))[0]
@@ -59,7 +61,7 @@ def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
     own, other = rest.register(f"{partition.topic}-{part}", _SCHEMA), rest.register("other", record())
     items = [_framed(own), None, _framed(own, _TRUNCATED), _framed(other), b"text", b""]
     assert list(_errors(partition, _batch(part, items))) == [3, 4, 5]
-    clients.set_topic_config(brokers.cluster.bootstrap, partition.topic, {_PAYLOAD.format(part): "true"})
+    librdkafka.set_topic_config(brokers.cluster.bootstrap, partition.topic, {_PAYLOAD.format(part): "true"})
     for codec in range(5):
         errors = _errors(partition, _batch(part, items, codec))
         assert list(errors) == [2, 3, 4, 5]
@@ -70,6 +72,8 @@ def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
 
 
 @pytest.mark.parametrize(("part", "strategy"), [("key", "Record"), ("value", "TopicRecord")])
+@pytest.mark.config("confluent.key.subject.name.strategy")
+@pytest.mark.config("confluent.value.subject.name.strategy")
 def test_subject_name_strategies(brokers: Brokers, rest: Rest, part: str, strategy: str) -> None:
     name = f"io.confluent.kafka.serializers.subject.{strategy}NameStrategy"
     partition = Partition(brokers, {_ID.format(part): "true", _STRATEGY.format(part): name})

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from features.scripts.rig import Scripts, link
-from features.security.access.authorized import AuthorizedNode
+from harness.authorized import AuthorizedNode
+from harness.clients.scripts import Scripts, link
 from harness.plugins.failures import running
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from features.scripts.rig import LIMIT_S, Scripts
+from harness.clients.java import Jvm
+from harness.clients.scripts import LIMIT_S, Scripts
 from harness.kafka import kafka_home
 from harness.waiting import until
-from protocol.compat.java import Jvm
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home]
 
@@ -44,8 +44,8 @@ _ONLY_KAFKA = (
 
 
 @pytest.fixture(scope="module")
-def jvm(scripts: Scripts) -> Iterator[Jvm]:
-    with closing(Jvm(kafka_home(), scripts.bootstrap)) as jvm:
+def jvm() -> Iterator[Jvm]:
+    with closing(Jvm(kafka_home())) as jvm:
         yield jvm
 
 

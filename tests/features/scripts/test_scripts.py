@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from features.scripts.rig import LIMIT_S, NAMES, Scripts, link
-from features.security.generated import spawned
+from harness.clients.scripts import LIMIT_S, NAMES, Scripts, link
 from harness.cluster import Cluster
 from harness.ports import free_block
+from harness.process import spawned
 from harness.waiting import until
 
 

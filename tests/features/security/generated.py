@@ -1,17 +1,12 @@
 """Helpers for clusters that are secured with the output of `ottla dev-credentials`."""
 
 import json
-import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
-
-from harness.credentials import LISTENER, Credentials, plain_users
-from harness.process import Process
 
 
 @dataclass(frozen=True)
@@ -47,31 +42,3 @@ class Cli:
         return self.using(
             {"sasl.jaas.config": "", "sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": secret}
         )
-
-
-def settings(credentials: Credentials, protocol: str = "SASL_SSL", mechanism: str = "SCRAM-SHA-512") -> dict[str, str]:
-    """Returns server properties with one protocol on both listeners, the PLAIN user alice, and plain HTTP."""
-    server = credentials.server()
-    scram = "listener.name.{}.scram-sha-512.sasl.jaas.config"
-    return server | plain_users(LISTENER, "node", "alice") | plain_users("CONTROLLER", "node", "alice") | {
-        "listener.security.protocol.map": f"{LISTENER}:{protocol},CONTROLLER:{protocol}",
-        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-        "sasl.mechanism.inter.broker.protocol": mechanism, "sasl.mechanism.controller.protocol": mechanism,
-        scram.format("controller"): server[scram.format(LISTENER.lower())],
-        "listener.name.controller.ssl.client.auth": "requested",
-        "listener.name.plaintext.ssl.client.auth": "requested",
-        "ottla.http.security.listener.name": "", "transaction.state.log.num.partitions": "3",
-        "offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
-    }
-
-
-@contextmanager
-def spawned(command: list[str | Path], log: Path) -> Iterator[None]:
-    """Runs a process for the duration of the block, and prints the end of its output."""
-    process = Process.spawn(command, log)
-    try:
-        yield
-    finally:
-        process.signal(signal.SIGKILL)
-        process.wait(10)
-        print(log.read_text()[-3000:])

@@ -11,13 +11,14 @@ import pytest
 import requests
 
 from features.security import grpc
-from features.security.generated import Cli, settings, spawned
+from features.security.generated import Cli
 from features.security.identity_provider import AUDIENCE, IdentityProvider
 from harness import containers, http
 from harness.codec import Client
-from harness.credentials import Credentials
+from harness.credentials import Credentials, settings
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
+from harness.process import spawned
 from harness.security import jaas
 from harness.waiting import until
 

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from features.security.generated import Cli, spawned
+from features.security.generated import Cli
 from harness.credentials import Credentials, plain_users
 from harness.ports import free_block
+from harness.process import spawned
 from harness.waiting import until
 
 _SESSION_MS = 2000

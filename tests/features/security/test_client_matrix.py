@@ -15,9 +15,9 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from features.security.listeners import MECHANISMS, PASSWORD, SecuredNode
+from harness.clients.java import Jvm
 from harness.kafka import kafka_home
 from harness.security import jaas
-from protocol.compat.java import Jvm
 
 pytestmark = pytest.mark.full
 
@@ -79,7 +79,7 @@ def jvm(secured_node: SecuredNode) -> Iterator[Jvm]:
     url = (secured_node.pki.directory / "token").as_uri()
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("JAVA_TOOL_OPTIONS", f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")
-        program = Jvm(kafka_home(), secured_node.listeners.address("PLAINTEXT"))
+        program = Jvm(kafka_home())
         yield program
         program.close()
 

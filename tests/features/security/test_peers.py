@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from features.security import grpc
-from features.security.generated import Cli, settings, spawned
+from features.security.generated import Cli
 from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness import http
-from harness.credentials import Credentials
+from harness.credentials import Credentials, settings
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
+from harness.process import spawned
 from harness.security import Pki, for_listener, jaas
 from harness.waiting import until
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from features.transactions.brokers import Brokers
-from features.transactions.partition import Partition
 from harness.local import LocalCluster
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import Partition
 
 
 @pytest.fixture(scope="module")

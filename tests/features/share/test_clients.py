@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, Message, Producer
 
-from features.share import queues
-from features.share.queues import Queue, create_group
-from features.share.workers import GROUP_CONFIGS, Workers
-from features.transactions.brokers import LIMIT_S, Brokers
-from features.transactions.partition import Partition
 from harness import raw, topics
+from harness.clients.workers import GROUP_CONFIGS, Workers
 from harness.history import History
 from harness.kafka import kafka_home, tool
 from harness.logread import read_to_eof
+from harness.protocol import queues
+from harness.protocol.brokers import LIMIT_S, Brokers
+from harness.protocol.partition import Partition
+from harness.protocol.queues import Queue, create_group
 from harness.recorded import FinalRead, Sends, violations
 from harness.waiting import until
 

@@ -5,14 +5,14 @@ import time
 import pytest
 from confluent_kafka.admin import NewPartitions
 
-from features.share import queues
-from features.share.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW, Error, Member, Queue
-from features.transactions.brokers import LIMIT_S, Brokers
-from features.transactions.partition import COMPACT, Partition, batches
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import requests
 from harness.codec import errors
+from harness.protocol import queues
+from harness.protocol.brokers import LIMIT_S, Brokers
+from harness.protocol.partition import COMPACT, Partition, batches
+from harness.protocol.producer import Producer
+from harness.protocol.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW, Error, Member, Queue
+from harness.protocol.versions import V2
 
 SETTINGS = queues.SETTINGS
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from features.share import queues
-from features.share.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue
-from features.transactions.brokers import GROUP, LIMIT_S, Brokers
-from features.transactions.partition import COMPACT, Partition
 from harness import http, topics
 from harness.codec import errors
 from harness.ottla import OttlaProcesses
+from harness.protocol import queues
+from harness.protocol.brokers import GROUP, LIMIT_S, Brokers
+from harness.protocol.partition import COMPACT, Partition
+from harness.protocol.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue
 from harness.waiting import until
 
 SETTINGS = queues.SETTINGS

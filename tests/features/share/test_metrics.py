@@ -2,11 +2,11 @@
 
 import pytest
 
-from features.share import queues
-from features.share.queues import Member, Queue
-from features.transactions.brokers import Brokers
-from features.transactions.partition import Partition
 from harness import http
+from harness.protocol import queues
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import Partition
+from harness.protocol.queues import Member, Queue
 
 SETTINGS = queues.SETTINGS
 pytestmark = pytest.mark.full

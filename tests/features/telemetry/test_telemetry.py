@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from features.console.site import Site
-from features.monitoring.scraping import lines, values
-from features.security.access.authorized import AuthorizedNode
 from harness import kafka, requests, topics
+from harness.authorized import AuthorizedNode
+from harness.clients.web_console import Site
 from harness.codec import Client, errors, unsigned_varint
+from harness.metrics import lines, values
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.requests import CLUSTER, Kind, Op, acl

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from features.transactions.brokers import SETTINGS, Brokers
-from features.transactions.partition import GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Versions
 from harness.local import LocalCluster
 from harness.plugins.failures import running
+from harness.protocol.brokers import SETTINGS, Brokers
+from harness.protocol.partition import GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2, Versions
 from harness.target import create
 
 

@@ -6,13 +6,14 @@ from typing import Any
 
 import pytest
 
-from features.transactions.brokers import LIMIT_S, SETTINGS, Brokers, unique
-from features.transactions.partition import GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Versions
 from harness.codec import Message
 from harness.codes import Code
 from harness.local import LocalCluster
+from harness.names import unique
+from harness.protocol.brokers import LIMIT_S, SETTINGS, Brokers
+from harness.protocol.partition import GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2, Versions
 from harness.waiting import until
 
 pytestmark = pytest.mark.targets("kafka")

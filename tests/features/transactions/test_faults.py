@@ -6,15 +6,15 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from faults.reassign.moves import Moves
-from features.transactions.brokers import GROUP, LIMIT_S, SETTINGS, TRANSACTION, Brokers
-from features.transactions.partition import COMPACT, EARLIEST, GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2, Versions
 from harness import topics
+from harness.clients.moves import Moves
 from harness.codec import Client
 from harness.codes import Code
 from harness.local import LocalCluster
+from harness.protocol.brokers import GROUP, LIMIT_S, SETTINGS, TRANSACTION, Brokers
+from harness.protocol.partition import COMPACT, EARLIEST, GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2, Versions
 from harness.waiting import until
 
 pytestmark = pytest.mark.full

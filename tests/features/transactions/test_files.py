@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from features.transactions.brokers import SETTINGS, Brokers
-from features.transactions.partition import COMPACT, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V2
 from harness import invariants
 from harness.local import LocalCluster
+from harness.protocol.brokers import SETTINGS, Brokers
+from harness.protocol.partition import COMPACT, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V2
 
 
 @pytest.mark.full

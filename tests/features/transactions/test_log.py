@@ -3,12 +3,12 @@
 
 import pytest
 
-from features.transactions.brokers import LIMIT_S, Brokers
-from features.transactions.partition import EARLIEST, Partition, batch, batches
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2
 from harness.codec import Client
 from harness.codes import Code
+from harness.protocol.brokers import LIMIT_S, Brokers
+from harness.protocol.partition import EARLIEST, Partition, batch, batches
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2
 from harness.requests import only_partition
 from harness.waiting import until
 

@@ -2,12 +2,13 @@
 
 import pytest
 
-from features.transactions.brokers import Brokers, unique
-from features.transactions.partition import GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1
 from harness.codes import Code
-from protocol.contract.client import Group
+from harness.names import unique
+from harness.protocol.brokers import Brokers
+from harness.protocol.classic_group import Group
+from harness.protocol.partition import GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1
 
 pytestmark = pytest.mark.targets("kafka")
 

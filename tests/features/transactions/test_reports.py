@@ -5,12 +5,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from faults.reassign.moves import Moves
-from features.transactions.brokers import LIMIT_S, Brokers
-from features.transactions.partition import COMPACT, GroupOffset, Partition
-from features.transactions.producer import Producer
-from features.transactions.protocol import V1, V2
+from harness.clients.moves import Moves
 from harness.codes import Code
+from harness.protocol.brokers import LIMIT_S, Brokers
+from harness.protocol.partition import COMPACT, GroupOffset, Partition
+from harness.protocol.producer import Producer
+from harness.protocol.versions import V1, V2
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from harness.clients.java import compiled
 from harness.groups.events import Event, Kind, Writer
 from harness.kafka import QUICK_JVM, kafka_home
-from protocol.compat.java import compiled
 
 
 def classes() -> Path:

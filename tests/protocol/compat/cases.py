@@ -1,8 +1,7 @@
-"""The `world` fixture's class and assertion helpers for the compatibility tests."""
+"""The `world` fixture's class for the compatibility tests."""
 
 import shutil
-import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -10,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from harness import topics
+from harness.clients.java import Jvm
+from harness.clients.program import Program
 from harness.cluster import Cluster
 from harness.kafka import KafkaNodes
 from harness.waiting import until
 from protocol.compat import api_versions
-from protocol.compat.java import Jvm
-from protocol.compat.program import Program
+from protocol.compat.java_checks import SOURCES
 
 
 @dataclass
@@ -52,7 +52,7 @@ class World:
             pytest.skip("javac is missing (apt-get install openjdk-17-jdk-headless)")
         if self._jvm is None:
             try:
-                self._jvm = Jvm(self.kafka_home, self.bootstrap)
+                self._jvm = Jvm(self.kafka_home, [SOURCES], ["compat.Main", self.bootstrap])
             except AssertionError as error:  # Cache the compile error so that later tests fail quickly.
                 self._jvm = error
         if isinstance(self._jvm, AssertionError):
@@ -81,21 +81,3 @@ class World:
         for program in [*self._programs.values(), self._jvm]:
             if isinstance(program, Program):
                 program.close()
-
-
-def fresh(prefix: str) -> str:
-    """Returns a unique name with the given prefix."""
-    return f"{prefix}-{uuid.uuid4().hex[:8]}"
-
-
-def equal(actual: object, expected: object, label: str) -> None:
-    """Asserts equality, showing both values on failure."""
-    if actual != expected:
-        raise AssertionError(f"{label}: expected {expected!r}, got {actual!r}")
-
-
-def contains(text: str, parts: Iterable[str], label: str) -> None:
-    """Asserts that `text` contains each of `parts`."""
-    for part in parts:
-        if part not in text:
-            raise AssertionError(f"{label}: {part!r} is not in\n{text}")

@@ -30,7 +30,9 @@ def main() -> int:
     elif kafka_home() is None:
         parser.error("KAFKA_HOME is not set")
     found = _Recorder()
-    code = pytest.main([str(Path(__file__).parent), "--full", *rest, "--numprocesses=0"], plugins=[found])
+    suite = Path(__file__).parent
+    selection = [str(suite), f"--ignore={suite}/test_page.py", "--full"]
+    code = pytest.main([*selection, *rest, "--numprocesses=0"], plugins=[found])
     if code not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         return code
     if arguments.check:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from protocol.compat.cases import World
-from protocol.compat.java import checks
+from protocol.compat.java_checks import checks
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka"), pytest.mark.kafka_home]
 

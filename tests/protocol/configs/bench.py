@@ -11,9 +11,9 @@ from confluent_kafka.admin import NewTopic
 from harness import http, topics
 from harness.cluster import Violation
 from harness.configs import BROKER, DELETE, SET, TOPIC, ConfigRequests, Resource
+from harness.names import unique
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
-from protocol.compat.cases import fresh
 
 _KEYS = Path(__file__).parents[3] / "crates/common/config/src/keys"
 _FLUSHES = "kafka_log_logflushstats_logflush_total"
@@ -70,7 +70,7 @@ class Bench:
         self, configs: Mapping[str, str], partitions: int = 1, replicas: int | Sequence[int] = 1
     ) -> str:
         """Creates a topic with these effective configs. `replicas` is a replication factor or a list of brokers."""
-        name = fresh("cfg")
+        name = unique("cfg")
         if self.way == "by default":
             self.set_default({_broker_key(key): value for key, value in configs.items()})
         initial = configs if self.way == "at creation" else {}

@@ -18,10 +18,10 @@ from harness.configs import (
 )
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
+from harness.protocol.classic_group import Group
+from harness.protocol.consumer_group import Member
 from harness.waiting import until
 from protocol.configs.bench import rows
-from protocol.contract.client import Group
-from protocol.contract.members import Member
 
 _ONE, _ALL, _LISTENER = (BROKER, "1"), (BROKER, ""), "listener.name.plaintext."
 _INVALID_CONFIG, _INVALID_REQUEST = 40, 42

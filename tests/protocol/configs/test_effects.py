@@ -1,16 +1,12 @@
 """Observes the effect of each topic config in files, responses, offsets and metrics."""
 
 import random
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from faults.operations import test_internal_topics as internal
-from features.bucket import test_tiering as tiering
-from features.registry import test_validation as validation
-from features.security.access import test_replication_throttle as throttling
-from features.share import test_faults as sharing
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
 from protocol.configs.bench import Bench, Record, check, now_ms, rows
@@ -39,11 +35,8 @@ def bench(request: pytest.FixtureRequest, shared_cluster: OttlaProcesses) -> Ite
 @pytest.mark.quick
 def test_every_config_with_an_effect_is_tested_and_listed() -> None:
     used = {row[0] for row in rows("topic") if row[7] == "used"}
-    marks = [mark for name, test in globals().items() if name.startswith("test_") for mark in test.pytestmark]
-    marks += throttling.test_a_reassignment_copies_at_the_throttled_rate.pytestmark
-    marks += internal.test_destructive_changes_need_the_override.pytestmark
-    marks += sharing.test_a_dead_letter_waits_for_a_suitable_topic.pytestmark
-    assert used - validation.KEYS - tiering.KEYS <= {mark.args[0] for mark in marks if mark.name == "config"}
+    sources = "".join(path.read_text() for path in Path(__file__).parents[2].rglob("test_*.py"))
+    assert used <= set(re.findall(r'^@pytest\.mark\.config\("(.*)"\)$', sources, re.MULTILINE))
     readme = Path(__file__).with_name("README.md").read_text()
     assert [key for key in used if f"| `{key}` |" not in readme] == []
 

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Message, errors
 from harness.plugins.failures import running
+from harness.protocol.classic_group import subscription
+from harness.protocol.consumer_group import JOIN, Member, indexes
 from harness.requests import Kind, Op, acl
 from harness.waiting import until
-from protocol.contract.client import subscription
-from protocol.contract.members import JOIN, Member, indexes
 
 pytestmark = pytest.mark.targets("kafka")
 

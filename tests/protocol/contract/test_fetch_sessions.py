@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.batches import batch_of
 from harness.codec import errors
 from harness.codes import Code

@@ -7,8 +7,8 @@ import pytest
 from harness import topics
 from harness.cluster import Cluster
 from harness.codec import Message
+from harness.protocol.classic_group import Group, subscription
 from harness.waiting import until
-from protocol.contract.client import Group, subscription
 
 pytestmark = pytest.mark.targets("kafka")
 

@@ -8,10 +8,10 @@ import pytest
 from kafka.protocol import admin, commit, list_offsets, offset_for_leader_epoch
 from kafka.protocol.parser import KafkaProtocol
 
-from features.security.access.authorized import AuthorizedNode
-from features.transactions.partition import batch
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.plugins.failures import running
+from harness.protocol.partition import batch
 from harness.waiting import until
 
 #: The first version in Kafka 4.3 of each API that Ottla serves from version 0.

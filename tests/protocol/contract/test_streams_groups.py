@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import errors
 from harness.plugins.failures import running
+from harness.protocol.streams_group import Application, Member, tasks
 from harness.requests import DENIED, INVALID_REQUEST, Kind, Op, acl
 from harness.waiting import until
-from protocol.contract.streams import Application, Member, tasks
 
 pytestmark = pytest.mark.targets("kafka")
 

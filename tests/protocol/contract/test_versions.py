@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
+from harness.authorized import AuthorizedNode
 from harness.plugins.failures import running
 
 pytestmark = [pytest.mark.targets("kafka"), pytest.mark.full]

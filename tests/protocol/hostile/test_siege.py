@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness import http, raw, topics
+from harness.hostile import attacker
 from harness.ottla import OttlaProcesses
-from protocol.hostile import attacker
 
 pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(900)]
 
@@ -119,7 +119,7 @@ def _attack(cluster: OttlaProcesses, name: str, seconds: float) -> subprocess.Po
         ports.append(f"{node.host}:{node.kafka_port}")
         if name in attacker.EVERY_PORT:
             ports += [f"{node.host}:{port}" for port in (node.controller_port, node.http[1])]
-    command = [sys.executable, "-m", "protocol.hostile.attacker", name, str(seconds), *ports]
+    command = [sys.executable, "-m", "harness.hostile.attacker", name, str(seconds), *ports]
     return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 
 

@@ -9,20 +9,20 @@ from pathlib import Path
 
 import pytest
 
-from features.console.site import Site
-from features.security.access.authorized import AuthorizedNode
-from features.share import queues
-from features.transactions.brokers import GROUP, LIMIT_S, Brokers
-from features.transactions.partition import Partition
 from harness import kafka, requests, topics
+from harness.authorized import AuthorizedNode
 from harness.batches import batch_of
+from harness.clients.web_console import Site
 from harness.codec import Client, errors
 from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
+from harness.protocol import queues
+from harness.protocol.brokers import GROUP, LIMIT_S, Brokers
+from harness.protocol.partition import Partition
+from harness.protocol.streams_group import join_request
 from harness.requests import DENIED, Kind, Op, acl
 from harness.waiting import until
-from protocol.contract.streams import join_request
 
 pytestmark = pytest.mark.full
 

@@ -2,14 +2,9 @@
 
 import re
 import signal
-import uuid
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import Consumer, Producer
-from confluent_kafka.admin import NewTopic
-
-from harness import topics
 from harness.process import Process
 from harness.waiting import until
 
@@ -51,21 +46,3 @@ class Server:
 
 
 Start = Callable[[str, str], Server]
-
-
-def round_trip(bootstrap: str, brokers: int = 1) -> None:
-    """Writes a record that all brokers must replicate, and reads it in a consumer group."""
-    topic, admin = uuid.uuid4().hex, topics.admin(bootstrap)
-    until(f"{brokers} brokers", 30, lambda: len(admin.list_topics(timeout=20).brokers) == brokers)
-    admin.create_topics([NewTopic(topic, 1, brokers, config={"min.insync.replicas": str(brokers)})])[topic].result(30)
-    client = {"bootstrap.servers": bootstrap, "log_level": 2, **topics.CLIENT}
-    producer = Producer(client)
-    producer.produce(topic, b"record")
-    assert producer.flush(30) == 0
-    consumer = Consumer({**client, "group.id": topic, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50})
-    try:
-        consumer.subscribe([topic])
-        message = consumer.poll(30)
-        assert message is not None and message.value() == b"record"
-    finally:
-        consumer.close()

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access import test_matrix
-from features.security.access.authorized import AuthorizedNode
 from harness import http, kafka, raw, requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Address, Client, errors
 from harness.configs import DELETE, SET
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
+from harness.protocol import permissions
 from harness.requests import CLUSTER, DENIED, Kind, Op, acl
 from harness.security import Pki
 from harness.waiting import until
@@ -33,13 +33,13 @@ def controller(cluster: OttlaProcesses, node: int) -> Address:
 def test_a_controller_serves_every_api_that_it_advertises(start_cluster: Callable[..., OttlaProcesses]) -> None:
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     cluster = start_cluster(settings | {"super.users": "User:ANONYMOUS"}, brokers=1, controllers=1)
-    raw.call(("127.0.0.1", cluster.nodes[1].kafka_port), "CreateTopics", 7, **requests.create_topic(test_matrix.TOPIC))
+    raw.call(("127.0.0.1", cluster.nodes[1].kafka_port), "CreateTopics", 7, **requests.create_topic(permissions.TOPIC))
     with Client(controller(cluster, 101)) as client:
         served = client.served()
-        rows = [(row.api, row.request) for row in test_matrix.ROWS if row.api in served]
+        rows = [(row.api, row.request) for row in permissions.ROWS if row.api in served]
         rows += [("DescribeConfigs", dict(Resources=[dict(ResourceType=kind, ResourceName="101")])) for kind in (4, 8)]
         rows += [("IncrementalAlterConfigs", requests.set_config(*it)) for it in (
-            (2, test_matrix.TOPIC, "remote.storage.enable", "true"), (2, test_matrix.TOPIC, "retention.ms", "5000"),
+            (2, permissions.TOPIC, "remote.storage.enable", "true"), (2, permissions.TOPIC, "retention.ms", "5000"),
             (4, "", "cordoned.log.dirs", "*"), (4, "1", "cordoned.log.dirs", "*"), (4, "", "log.retention.ms", "5000"),
             (4, "1", "listener.name.plaintext.ssl.keystore.type", "PEM"), (8, "101", "root", "INFO"),
             (4, "", "ottla.remote.storage.url", "file:///none"), (4, "", "min.insync.replicas", "1"),
@@ -47,7 +47,7 @@ def test_a_controller_serves_every_api_that_it_advertises(start_cluster: Callabl
         for api, request in rows:
             for version in served[api]:
                 client.call(api, version, **request)
-        assert served.keys() - {api for api, _ in rows} <= test_matrix.OPEN.keys()
+        assert served.keys() - {api for api, _ in rows} <= permissions.OPEN.keys()
         client.succeed("IncrementalAlterConfigs", 1, **requests.set_config(4, "1", "cordoned.log.dirs", None))
         assert errors(client.call("DescribeCluster", 1, EndpointType=1)) == {MISMATCHED_ENDPOINT_TYPE}
         with pytest.raises(ConnectionError):

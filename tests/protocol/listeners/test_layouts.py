@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from protocol.listeners.server import Start, round_trip
+from harness.clients.librdkafka import round_trip
+from protocol.listeners.server import Start
 
 pytestmark = pytest.mark.isolated("net", "mount", "uts")
 

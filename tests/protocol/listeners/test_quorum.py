@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 from harness import kafka
+from harness.clients.librdkafka import round_trip
 from harness.ports import free_block
 from harness.waiting import until
-from protocol.listeners.server import Server, Start, round_trip
+from protocol.listeners.server import Server, Start
 
 
 class Settings:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode, SetQuota
 from harness import requests
+from harness.authorized import AuthorizedNode, SetQuota
 from harness.plugins.failures import running
 from harness.requests import Kind, Op, acl
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Client, Message, errors
 from harness.ottla import OttlaProcesses
 from harness.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_TOPIC, Kind, Op, acl

@@ -7,11 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
-from features.security.generated import settings
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Client, Message, errors
-from harness.credentials import Credentials
+from harness.credentials import Credentials, settings
 from harness.requests import Kind, Op
 
 _TAG, _TOPIC_AUTHORIZATION_FAILED = 20_309, requests.DENIED[Kind.TOPIC]

@@ -7,12 +7,12 @@ from itertools import islice
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import Client, errors
+from harness.hostile import tenant
 from harness.requests import INVALID_REQUEST
 from harness.waiting import until
-from protocol.hostile import tenant
 
 _BROKER, _GROUP = 4, 32
 

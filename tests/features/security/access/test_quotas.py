@@ -5,8 +5,8 @@ import time
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from features.security.access.authorized import AuthorizedNode, SetQuota
 from harness import requests
+from harness.authorized import AuthorizedNode, SetQuota
 from harness.codec import errors
 from harness.requests import INVALID_REQUEST
 from harness.waiting import until

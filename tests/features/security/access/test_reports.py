@@ -2,8 +2,8 @@
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode, SetQuota
 from harness import requests
+from harness.authorized import AuthorizedNode, SetQuota
 from harness.codec import errors
 from harness.requests import DENIED, Kind, Op, acl
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from features.security.access.authorized import AuthorizedNode
-from features.share.queues import CONSENT, COPY_RECORD, DEAD_LETTERS
 from harness import requests
+from harness.authorized import AuthorizedNode
 from harness.codec import errors
+from harness.protocol.queues import CONSENT, COPY_RECORD, DEAD_LETTERS
 from harness.requests import DENIED, Kind, Op, acl
 from harness.waiting import until
 

@@ -12,8 +12,10 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.admin.records_to_delete import RecordsToDelete
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from protocol.compat.aiokafka_client import assigned, consumer, read, send
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -35,11 +37,11 @@ def _code(response: Any) -> int:
 
 @pytest.mark.quick
 async def test_topics_are_created_described_expanded_and_deleted(world: World) -> None:
-    topic = fresh("aioadmin")
+    topic = unique("aioadmin")
     async with _admin(world) as admin:
         equal(_code(await admin.create_topics([NewTopic(topic, 2, 3)])), 0, "creating")
         equal(_code(await admin.create_topics([NewTopic(topic, 2, 3)])), 36, "creating twice")
-        equal(_code(await admin.create_topics([NewTopic(fresh("bad"), 2, 9)])), 38, "replication factor 9")
+        equal(_code(await admin.create_topics([NewTopic(unique("bad"), 2, 9)])), 38, "replication factor 9")
         found = topics.describe(topics.admin(world.bootstrap), topic)
         equal(len(found or {}), 2, "partitions")
         await admin.create_partitions({topic: NewPartitions(5)})
@@ -50,7 +52,7 @@ async def test_topics_are_created_described_expanded_and_deleted(world: World) -
 
 
 async def test_the_cluster_and_configs_are_described(world: World) -> None:
-    topic = fresh("aioadmin")
+    topic = unique("aioadmin")
     topics.create(world.bootstrap, topic, 1, {"retention.ms": "86400123"})
     async with _admin(world) as admin:
         cluster = await admin.describe_cluster()
@@ -61,7 +63,7 @@ async def test_the_cluster_and_configs_are_described(world: World) -> None:
 
 @pytest.mark.needs("AlterConfigs")
 async def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
-    topic = fresh("aioadmin")
+    topic = unique("aioadmin")
     topics.create(world.bootstrap, topic, 1, {"retention.ms": "86400123"})
     async with _admin(world) as admin:
         changed = ConfigResource(ConfigResourceType.TOPIC, topic, configs={"max.message.bytes": "2000123"})
@@ -76,7 +78,7 @@ async def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
 
 
 async def test_groups_are_listed_described_and_deleted(world: World) -> None:
-    topic, group = fresh("aioadmin"), fresh("g")
+    topic, group = unique("aioadmin"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     await send(world, topic, [b"x"] * 5)
     async with _admin(world) as admin:
@@ -97,7 +99,7 @@ async def test_groups_are_listed_described_and_deleted(world: World) -> None:
 
 @pytest.mark.needs("DeleteRecords")
 async def test_records_are_deleted(world: World) -> None:
-    topic = fresh("aioadmin")
+    topic = unique("aioadmin")
     topics.create(world.bootstrap, topic, 1)
     await send(world, topic, [b"x"] * 10)
     partition = TopicPartition(topic, 0)

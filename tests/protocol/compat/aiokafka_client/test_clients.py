@@ -12,8 +12,10 @@ from aiokafka.errors import MessageSizeTooLargeError, OffsetOutOfRangeError
 from aiokafka.structs import OffsetAndMetadata
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from protocol.compat.aiokafka_client import assigned, consumer, producer, read, send, until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -21,7 +23,7 @@ _TIME = 1_700_000_000_000
 
 
 def _topic(world: World, partitions: int, config: dict[str, str] | None = None) -> str:
-    topic = fresh("aio")
+    topic = unique("aio")
     topics.create(world.bootstrap, topic, partitions, config)
     return topic
 
@@ -90,7 +92,7 @@ async def test_seeks_and_looks_up_offsets(world: World) -> None:
     async with producer(world) as client:
         for n in range(10):
             await client.send_and_wait(topic, b"%d" % n, partition=0, timestamp_ms=_TIME + n * 1000)
-    async with assigned(world, topic, group_id=fresh("g")) as client:
+    async with assigned(world, topic, group_id=unique("g")) as client:
         equal((await client.beginning_offsets([partition]))[partition], 0, "beginning")
         equal((await client.end_offsets([partition]))[partition], 10, "end")
         equal((await client.offsets_for_times({partition: _TIME + 3500}))[partition].offset, 4, "by time")
@@ -131,7 +133,7 @@ async def test_pauses_resumes_and_reads_committed(world: World) -> None:
 
 
 async def test_a_group_commits_and_resumes(world: World) -> None:
-    topic, group = _topic(world, 1), fresh("g")
+    topic, group = _topic(world, 1), unique("g")
     partition = TopicPartition(topic, 0)
     await send(world, topic, [b"%d" % n for n in range(20)])
     async with consumer(world, topic, group_id=group) as client:
@@ -146,7 +148,7 @@ async def test_a_group_commits_and_resumes(world: World) -> None:
 
 
 async def _check_rebalance(world: World, assignor: Any) -> None:
-    topic, group, events = _topic(world, 4), fresh("g"), []
+    topic, group, events = _topic(world, 4), unique("g"), []
     config = {"group_id": group, "partition_assignment_strategy": [assignor]}
 
     class Listener(ConsumerRebalanceListener):  # type: ignore[misc]
@@ -179,7 +181,7 @@ async def test_sticky_assignor(world: World) -> None:
 
 
 async def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:
-    topic, group = _topic(world, 4), fresh("g")
+    topic, group = _topic(world, 4), unique("g")
     config = {"group_id": group, "session_timeout_ms": 20_000}
     async with consumer(world, topic, group_instance_id="one", **config) as stays:
         async with consumer(world, topic, group_instance_id="two", **config) as leaves:
@@ -192,9 +194,9 @@ async def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None
 
 
 async def test_a_pattern_subscription_finds_new_topics(world: World) -> None:
-    prefix = fresh("pattern")
+    prefix = unique("pattern")
     topics.create(world.bootstrap, f"{prefix}-a", 1)
-    async with consumer(world, group_id=fresh("g"), metadata_max_age_ms=300) as client:
+    async with consumer(world, group_id=unique("g"), metadata_max_age_ms=300) as client:
         client.subscribe(pattern=f"^{prefix}-.*")
         await send(world, f"{prefix}-a", [b"a"])
         equal((await read(client, 1))[0].value, b"a", "from the first topic")

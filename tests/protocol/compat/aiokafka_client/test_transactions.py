@@ -5,14 +5,15 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import ProducerFenced
 
 from harness import topics
+from harness.names import unique
 from protocol.compat.aiokafka_client import assigned, consumer, producer, read, send
-from protocol.compat.cases import World, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 
 def _topic(world: World) -> str:
-    topics.create(world.bootstrap, name := fresh("aio"), 3)
+    topics.create(world.bootstrap, name := unique("aio"), 3)
     return name
 
 
@@ -37,7 +38,7 @@ async def test_only_committed_records_are_read(world: World) -> None:
 
 
 async def test_offsets_commit_with_the_transaction(world: World) -> None:
-    topic, group = _topic(world), fresh("group")
+    topic, group = _topic(world), unique("group")
     await send(world, topic, [b"input"] * 2)
     async with producer(world, transactional_id=topic) as client, consumer(world, topic, group_id=group) as member:
         await read(member, 2)

@@ -10,6 +10,7 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness import topics
+from harness.assertions import equal
 from harness.configs import (
     APPEND,
     BROKER,
@@ -32,9 +33,10 @@ from harness.configs import (
 )
 from harness.kafka import KafkaNodes, kafka_4_4_home
 from harness.local import LocalCluster
+from harness.names import unique
 from harness.one_kafka import OneKafka
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -57,7 +59,7 @@ def _wait_for_value(requests: ConfigRequests, resource: Resource, key: str, expe
 
 @pytest.mark.quick
 def test_alter_configs_replaces_all_topic_configs(world: World) -> None:
-    topic = (TOPIC, fresh("replace"))
+    topic = (TOPIC, unique("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     with _requests(world) as requests:
         default = requests.value(topic, "retention.ms")
@@ -73,7 +75,7 @@ def test_alter_configs_replaces_all_topic_configs(world: World) -> None:
 
 
 def test_alter_configs_replaces_a_value_just_set_through_another_broker(world: World) -> None:
-    topic = (TOPIC, fresh("replace"))
+    topic = (TOPIC, unique("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     one, other = world.cluster.broker_ids[:2]
     with _requests(world, one) as near, _requests(world, other) as far:
@@ -106,7 +108,7 @@ def test_alter_configs_replaces_all_broker_and_default_configs(world: World) -> 
 
 
 def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
-    topic = (TOPIC, fresh("replace"))
+    topic = (TOPIC, unique("replace"))
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
     cases: list[tuple[Resource, list[tuple[str, str | None]], int]] = [
@@ -117,7 +119,7 @@ def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
         (topic, [("segment.ms", "x")], _INVALID_CONFIG),
         (topic, [("retention.ms", "7"), ("segment.ms", "0")], _INVALID_CONFIG),
         (topic, [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "8")], _INVALID_CONFIG),
-        ((TOPIC, fresh("nobody")), [("segment.ms", "1")], _UNKNOWN_TOPIC),
+        ((TOPIC, unique("nobody")), [("segment.ms", "1")], _UNKNOWN_TOPIC),
         ((TOPIC, "no topic"), [("segment.ms", "1")], _INVALID_TOPIC),
         ((TOPIC, ""), [("segment.ms", "1")], _INVALID_REQUEST),
         ((BROKER, own), [("node.id", "5")], _INVALID_REQUEST),
@@ -132,13 +134,13 @@ def test_alter_configs_returns_kafka_error_codes(world: World) -> None:
         for resource, configs, code in cases:
             equal(requests.alter([(resource, configs)]), [code], f"{resource} {configs}")
         good = (topic, [("retention.ms", "5000")])
-        bad = ((TOPIC, fresh("nobody")), [("retention.ms", "5000")])
+        bad = ((TOPIC, unique("nobody")), [("retention.ms", "5000")])
         equal(requests.alter([bad, good]), [_UNKNOWN_TOPIC, 0], "resources succeed and fail independently")
         _wait_for_value(requests, topic, "retention.ms", ("5000", DYNAMIC_TOPIC))
 
 
 def test_incremental_alter_configs_edits_lists(world: World) -> None:
-    topic = (TOPIC, fresh("lists"))
+    topic = (TOPIC, unique("lists"))
     topics.create(world.bootstrap, topic[1], 1)
     key = "leader.replication.throttled.replicas"
     steps = [
@@ -154,7 +156,7 @@ def test_incremental_alter_configs_edits_lists(world: World) -> None:
 
 
 def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> None:
-    topic = (TOPIC, fresh("incremental"))
+    topic = (TOPIC, unique("incremental"))
     topics.create(world.bootstrap, topic[1], 1)
     own, other = (str(broker) for broker in world.cluster.broker_ids[:2])
     broker = (BROKER, own)
@@ -171,7 +173,7 @@ def test_incremental_alter_configs_returns_kafka_error_codes(world: World) -> No
         (topic, [("retention.ms", SET, "7"), ("retention.ms", DELETE, None)], _INVALID_REQUEST),
         (topic, [("retention.ms", SET, "7"), ("segment.ms", SET, "0")], _INVALID_CONFIG),
         (topic, [], 0),
-        ((TOPIC, fresh("nobody")), [], _UNKNOWN_TOPIC),
+        ((TOPIC, unique("nobody")), [], _UNKNOWN_TOPIC),
         ((TOPIC, "no topic"), [("segment.ms", SET, "1")], _INVALID_TOPIC),
         ((TOPIC, ""), [("segment.ms", SET, "1")], _INVALID_REQUEST),
         (broker, [("node.id", SET, "5")], _INVALID_REQUEST),
@@ -207,7 +209,7 @@ def test_an_unknown_broker_key_is_stored_as_sensitive(world: World) -> None:
 
 
 def test_config_resources_are_listed_by_type(world: World) -> None:
-    topic = (TOPIC, fresh("listed"))
+    topic = (TOPIC, unique("listed"))
     topics.create(world.bootstrap, topic[1], 1)
     brokers = {str(broker) for broker in world.cluster.broker_ids}
     with _requests(world) as requests:
@@ -225,11 +227,11 @@ def test_config_resources_are_listed_by_type(world: World) -> None:
 
 
 def test_describe_configs_returns_kafka_error_codes(world: World) -> None:
-    topic = (TOPIC, fresh("described"))
+    topic = (TOPIC, unique("described"))
     topics.create(world.bootstrap, topic[1], 1)
     other = str(world.cluster.broker_ids[1])
     codes = [
-        ((TOPIC, fresh("nobody")), _UNKNOWN_TOPIC), ((TOPIC, "no topic"), _INVALID_TOPIC),
+        ((TOPIC, unique("nobody")), _UNKNOWN_TOPIC), ((TOPIC, "no topic"), _INVALID_TOPIC),
         ((TOPIC, ""), _INVALID_TOPIC),
         ((BROKER, other), _INVALID_REQUEST), ((BROKER, "x"), _INVALID_REQUEST), ((BROKER, ""), 0),
         ((BROKER_LOGGER, other), _INVALID_REQUEST), ((BROKER_LOGGER, ""), _INVALID_REQUEST),
@@ -295,7 +297,7 @@ def test_debug_level_enables_debug_log_lines(world: World) -> None:
 def test_every_config_key_is_described_as_in_kafka(world: World) -> None:
     if isinstance(world.cluster, KafkaNodes):
         pytest.skip("the target is Kafka itself")
-    topic = (TOPIC, fresh("compared"))
+    topic = (TOPIC, unique("compared"))
     broker = (BROKER, str(world.cluster.broker_ids[0]))
     _create_alone(world.bootstrap, topic[1])
     with _requests(world) as requests:

@@ -9,10 +9,12 @@ from confluent_kafka import TopicCollection
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import raw, requests, topics
+from harness.assertions import equal
 from harness.batches import valid_batch
 from harness.codec import Message
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -75,7 +77,7 @@ def _led_topic(world: World) -> tuple[str, uuid.UUID, int, int]:
 
     It has one replica, because a follower could serve fetches.
     """
-    name = fresh("hint")
+    name = unique("hint")
     admin = topics.admin(world.bootstrap)  # Must outlive its futures.
     admin.create_topics([NewTopic(name, 1, 1)])[name].result(20)
     until(f"a leader of {name}", 20, lambda: _is_led(admin, name))

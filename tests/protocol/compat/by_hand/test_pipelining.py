@@ -5,9 +5,11 @@ import time
 import pytest
 
 from harness import raw, requests, topics
+from harness.assertions import equal
 from harness.codec import Client
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -16,7 +18,7 @@ _POLL_MS = 6_000
 
 
 def test_list_offsets_succeeds_after_a_long_poll(world: World) -> None:
-    topic = fresh("behind")
+    topic = unique("behind")
     topics.create(world.bootstrap, topic, 1)
     host, port = world.bootstrap.split(",")[_leader(world, topic)].rsplit(":", 1)
     address = host, int(port)

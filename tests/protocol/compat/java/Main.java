@@ -1,60 +1,14 @@
 package compat;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.io.BufferedReader;
-import java.io.InputStreamReader;
-import java.io.PrintStream;
-import java.io.PrintWriter;
-import java.io.StringWriter;
-import java.lang.reflect.InvocationTargetException;
-import java.nio.charset.StandardCharsets;
-import java.util.ArrayList;
-import java.util.List;
+import harness.Host;
 
-/** Reads JSON requests from stdin, one per line, and runs the named check or Kafka tool for each. */
+/** Serves the checks of this package, by the name CLASS.METHOD, and Kafka's tools. */
 public final class Main {
-    private static final ObjectMapper JSON = new ObjectMapper();
-
     public static void main(String[] args) throws Exception {
-        PrintStream responses = System.out;
-        System.setOut(System.err);
         World world = new World(args[0]);
-        BufferedReader requests = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        for (String line = requests.readLine(); line != null; line = requests.readLine()) {
-            JsonNode request = JSON.readTree(line);
-            ObjectNode response = request.has("tool") ? tool(request) : check(world, request.get("check").asText());
-            responses.println(JSON.writeValueAsString(response));
-            responses.flush();
-        }
-        Runtime.getRuntime().halt(0);
-    }
-
-    private static ObjectNode check(World world, String name) {
-        ObjectNode response = JSON.createObjectNode();
-        response.putNull("error");
-        try {
+        Host.serve(name -> {
             String[] parts = name.split("\\.");
             Class.forName("compat." + parts[0]).getDeclaredMethod(parts[1], World.class).invoke(null, world);
-        } catch (Throwable thrown) {
-            Throwable cause = thrown instanceof InvocationTargetException ? thrown.getCause() : thrown;
-            StringWriter trace = new StringWriter();
-            cause.printStackTrace(new PrintWriter(trace));
-            response.put("error", trace.toString());
-        }
-        return response;
-    }
-
-    private static ObjectNode tool(JsonNode request) throws Exception {
-        List<String> arguments = new ArrayList<>();
-        request.get("arguments").forEach(argument -> arguments.add(argument.asText()));
-        long limitMs = (long) (request.get("limit_s").asDouble() * 1000);
-        Tool.Output output =
-            Tool.run(request.get("tool").asText(), arguments, request.get("stdin").asText(), limitMs);
-        ObjectNode response = JSON.createObjectNode();
-        response.put("exit", output.exit()).put("out", output.out()).put("err", output.err());
-        response.put("seconds", output.seconds());
-        return response;
+        });
     }
 }

@@ -22,12 +22,6 @@ def fresh(prefix: str = "kp") -> str:
     return f"{prefix}{VERSION}-{uuid.uuid4().hex[:8]}"
 
 
-def equal(actual: object, expected: object, label: str) -> None:
-    """Asserts equality, showing both values on failure."""
-    if actual != expected:
-        raise AssertionError(f"{label}: expected {expected!r}, got {actual!r}")
-
-
 @contextmanager
 def admin_client(servers: str) -> Iterator[Any]:
     """Yields an admin client and closes it afterwards."""

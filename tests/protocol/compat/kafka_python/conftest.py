@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.clients.program import Program, python_program
 from protocol.compat.cases import World
-from protocol.compat.program import Program, python_program
 
 #: Extra import path by major version. tests/python.sh installs 2.x in the virtual environment and 3.x beside it.
 _PACKAGES = {2: None, 3: Path(sys.prefix) / "kafka-python-3"}

@@ -14,8 +14,9 @@ from kafka.errors import (
     UnknownTopicOrPartitionError,
 )
 
+from harness.assertions import equal
 from harness.waiting import until
-from protocol.compat.kafka_python.common import VERSION, admin_client, consumer, equal, fresh, new_topic, read, send
+from protocol.compat.kafka_python.common import VERSION, admin_client, consumer, fresh, new_topic, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

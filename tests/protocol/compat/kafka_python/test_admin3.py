@@ -8,8 +8,9 @@ from kafka import TopicPartition
 from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError
 from kafka.structs import OffsetAndMetadata
 
+from harness.assertions import equal
 from harness.waiting import until
-from protocol.compat.kafka_python.common import admin_client, consumer, equal, fresh, new_topic, read, send
+from protocol.compat.kafka_python.common import admin_client, consumer, fresh, new_topic, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

@@ -4,7 +4,8 @@ import pytest
 from kafka import TopicPartition
 from kafka.errors import OffsetOutOfRangeError
 
-from protocol.compat.kafka_python.common import assigned, consumer, equal, new_topic, producer, read, send
+from harness.assertions import equal
+from protocol.compat.kafka_python.common import assigned, consumer, new_topic, producer, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

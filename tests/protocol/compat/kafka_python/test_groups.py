@@ -11,8 +11,9 @@ from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 from kafka.structs import OffsetAndMetadata
 
+from harness.assertions import equal
 from harness.waiting import until
-from protocol.compat.kafka_python.common import POLL_MS, consumer, equal, fresh, new_topic, producer, read, send
+from protocol.compat.kafka_python.common import POLL_MS, consumer, fresh, new_topic, producer, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

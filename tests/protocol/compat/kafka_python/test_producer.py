@@ -3,7 +3,8 @@
 import pytest
 from kafka.errors import KafkaError, MessageSizeTooLargeError
 
-from protocol.compat.kafka_python.common import assigned, equal, fresh, new_topic, producer, read, send
+from harness.assertions import equal
+from protocol.compat.kafka_python.common import assigned, fresh, new_topic, producer, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

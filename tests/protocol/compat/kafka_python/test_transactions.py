@@ -7,17 +7,8 @@ from kafka import TopicPartition
 from kafka.errors import KafkaError
 from kafka.structs import OffsetAndMetadata
 
-from protocol.compat.kafka_python.common import (
-    VERSION,
-    assigned,
-    consumer,
-    equal,
-    fresh,
-    new_topic,
-    producer,
-    read,
-    send,
-)
+from harness.assertions import equal
+from protocol.compat.kafka_python.common import VERSION, assigned, consumer, fresh, new_topic, producer, read, send
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 

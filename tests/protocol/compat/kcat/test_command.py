@@ -5,8 +5,10 @@ import json
 import pytest
 
 from harness import topics
+from harness.assertions import contains, equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, contains, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.kcat import kcat
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -14,7 +16,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_produces_consumes_and_queries(world: World) -> None:
-    topic = fresh("kcat")
+    topic = unique("kcat")
     topics.create(world.bootstrap, topic, 2)
     lines = "".join(f"k{n}:value {n}\n" for n in range(50))
     kcat(world, "-P", "-t", topic, "-p", "0", "-K", ":", "-z", "gzip", "-X", "acks=all", stdin=lines)
@@ -30,7 +32,7 @@ def test_produces_consumes_and_queries(world: World) -> None:
 
 
 def test_every_codec_with_headers(world: World) -> None:
-    topic = fresh("kcat")
+    topic = unique("kcat")
     topics.create(world.bootstrap, topic, 1)
     codecs = ("none", "gzip", "snappy", "lz4", "zstd")
     for codec in codecs:
@@ -43,7 +45,7 @@ def test_every_codec_with_headers(world: World) -> None:
 
 
 def test_nulls_are_kept(world: World) -> None:
-    topic = fresh("kcat")
+    topic = unique("kcat")
     topics.create(world.bootstrap, topic, 1)
     kcat(world, "-P", "-t", topic, "-p", "0", "-Z", "-K", ":", stdin="gone:\nkept:value\n")
     shown = kcat(world, "-C", "-t", topic, "-e", "-q", "-Z", "-f", "%k=%s(%S)\\n")
@@ -51,7 +53,7 @@ def test_nulls_are_kept(world: World) -> None:
 
 
 def test_consumes_a_time_range(world: World) -> None:
-    topic = fresh("kcat")
+    topic = unique("kcat")
     topics.create(world.bootstrap, topic, 1)
     kcat(world, "-P", "-t", topic, "-p", "0", stdin="a\nb\n")
     stamps = [int(t) for t in kcat(world, "-C", "-t", topic, "-e", "-q", "-f", "%T\\n").split()]
@@ -69,7 +71,7 @@ def _produced_after(world: World, topic: str, time_ms: int) -> bool:
 
 
 def test_balanced_consumer_commits(world: World) -> None:
-    topic, group = fresh("kcat"), fresh("g")
+    topic, group = unique("kcat"), unique("g")
     topics.create(world.bootstrap, topic, 2)
     lines = "".join(f"{n}\n" for n in range(20))
     for partition in ("0", "1"):
@@ -82,7 +84,7 @@ def test_balanced_consumer_commits(world: World) -> None:
 
 
 def test_an_unknown_partition_is_reported(world: World) -> None:
-    topic = fresh("kcat")
+    topic = unique("kcat")
     topics.create(world.bootstrap, topic, 1)
     result = kcat(world, "-C", "-t", topic, "-p", "7", "-e", fails=True)
     contains(result, ["partition 7 does not exist"], "the error")

@@ -5,8 +5,9 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
+from harness.assertions import equal
 from harness.waiting import until
-from protocol.compat.cases import World, equal
+from protocol.compat.cases import World
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 

@@ -23,8 +23,10 @@ from confluent_kafka.admin import (
 )
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import consume, failure, group_consumer, produce
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -32,7 +34,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_topics_and_configs(world: World) -> None:
-    admin, topic = topics.admin(world.bootstrap), fresh("admin")
+    admin, topic = topics.admin(world.bootstrap), unique("admin")
     topics.create(world.bootstrap, topic, 2, {"retention.ms": "86400000"})
     again = admin.create_topics([NewTopic(topic, 1, 1)])[topic]
     equal(failure(again), "TOPIC_ALREADY_EXISTS", "creating twice")
@@ -60,20 +62,20 @@ def _config(admin: Any, resource: ConfigResource) -> dict[str, ConfigEntry]:
 def test_invalid_topic_requests_are_rejected(world: World) -> None:
     admin = topics.admin(world.bootstrap)
     cases = {
-        "INVALID_REPLICATION_FACTOR": NewTopic(fresh("bad"), 1, 9),
-        "INVALID_PARTITIONS": NewTopic(fresh("bad"), 0, 1),
-        "INVALID_CONFIG": NewTopic(fresh("bad"), 1, 1, config={"retention.ms": "soon"}),
+        "INVALID_REPLICATION_FACTOR": NewTopic(unique("bad"), 1, 9),
+        "INVALID_PARTITIONS": NewTopic(unique("bad"), 0, 1),
+        "INVALID_CONFIG": NewTopic(unique("bad"), 1, 1, config={"retention.ms": "soon"}),
         "TOPIC_EXCEPTION": NewTopic("no/slashes", 1, 1),
-        "INVALID_REPLICA_ASSIGNMENT": NewTopic(fresh("bad"), 1, replica_assignment=[[1, 1]]),
+        "INVALID_REPLICA_ASSIGNMENT": NewTopic(unique("bad"), 1, replica_assignment=[[1, 1]]),
     }
     for expected, request in cases.items():
         equal(failure(admin.create_topics([request])[request.topic]), expected, f"creating {request.topic}")
-    unknown = fresh("unknown")
+    unknown = unique("unknown")
     equal(failure(admin.delete_topics([unknown])[unknown]), "UNKNOWN_TOPIC_OR_PART", "deleting an unknown topic")
 
 
 def test_manual_replica_assignment_and_validate_only(world: World) -> None:
-    admin, topic, checked = topics.admin(world.bootstrap), fresh("assigned"), fresh("checked")
+    admin, topic, checked = topics.admin(world.bootstrap), unique("assigned"), unique("checked")
     admin.create_topics([NewTopic(topic, 2, replica_assignment=[[3, 1], [2, 3]])])[topic].result(30)
     found = until("the topic", 10, lambda: topics.describe(admin, topic))
     equal([found[n].replicas for n in range(2)], [(3, 1), (2, 3)], "replicas")
@@ -91,14 +93,14 @@ def _with(admin: Any, topic: str, partitions: int) -> Any:
 
 
 def test_topics_and_the_cluster_are_described(world: World) -> None:
-    admin, topic = topics.admin(world.bootstrap), fresh("described")
+    admin, topic = topics.admin(world.bootstrap), unique("described")
     topics.create(world.bootstrap, topic, 3)
     collection = TopicCollection([topic])
     described = admin.describe_topics(collection, include_authorized_operations=True)[topic].result(30)
     equal((described.name, described.is_internal, len(described.partitions)), (topic, False, 3), "the topic")
     equal(len({n.id for n in described.partitions[0].isr}), 3, "the isr of partition 0")
     equal(len(described.authorized_operations) > 0, True, "authorized operations")
-    absent = fresh("absent")
+    absent = unique("absent")
     future = admin.describe_topics(TopicCollection([absent]))[absent]
     equal(failure(future), "UNKNOWN_TOPIC_OR_PART", "an unknown topic")
     cluster = admin.describe_cluster(request_timeout=10).result()
@@ -116,7 +118,7 @@ def test_broker_configs_are_described(world: World) -> None:
 
 @pytest.mark.needs("AlterConfigs")
 def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
-    admin, topic = topics.admin(world.bootstrap), fresh("legacy")
+    admin, topic = topics.admin(world.bootstrap), unique("legacy")
     topics.create(world.bootstrap, topic, 1, {"retention.ms": "86400000"})
     replaced = ConfigResource(ResourceType.TOPIC, topic, set_config={"max.message.bytes": "2000000"})
     admin.alter_configs([replaced])[replaced].result(30)
@@ -126,7 +128,7 @@ def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
 
 
 def test_groups_are_listed_described_and_deleted(world: World) -> None:
-    admin, topic, group = topics.admin(world.bootstrap), fresh("groups"), fresh("g")
+    admin, topic, group = topics.admin(world.bootstrap), unique("groups"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 5)
     consumer = group_consumer(world, group, **{"client.id": "someone"})
@@ -148,7 +150,7 @@ def test_groups_are_listed_described_and_deleted(world: World) -> None:
 
 
 def test_group_offsets_are_listed_and_altered(world: World) -> None:
-    admin, topic, group = topics.admin(world.bootstrap), fresh("offsets"), fresh("g")
+    admin, topic, group = topics.admin(world.bootstrap), unique("offsets"), unique("g")
     topics.create(world.bootstrap, topic, 2)
     wanted = [TopicPartition(topic, n, 10 + n) for n in range(2)]
     # The coordinator may not know the new topic yet.
@@ -164,12 +166,12 @@ def _altered(admin: Any, group: str, wanted: list[TopicPartition]) -> bool:
 
 @pytest.mark.needs("DeleteRecords")
 def test_records_are_deleted(world: World) -> None:
-    admin, topic = topics.admin(world.bootstrap), fresh("deleted")
+    admin, topic = topics.admin(world.bootstrap), unique("deleted")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)
     wanted = TopicPartition(topic, 0, 4)
     equal(admin.delete_records([wanted])[wanted].result(30).low_watermark, 4, "the low watermark")
-    consumer = group_consumer(world, fresh("g"))
+    consumer = group_consumer(world, unique("g"))
     equal(consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=10), (4, 10), "watermarks")
     consumer.close()
     beyond = TopicPartition(topic, 0, 99)
@@ -178,7 +180,7 @@ def test_records_are_deleted(world: World) -> None:
 
 @pytest.mark.needs("ElectLeaders")
 def test_preferred_leaders_are_elected(world: World) -> None:
-    admin, topic = topics.admin(world.bootstrap), fresh("elect")
+    admin, topic = topics.admin(world.bootstrap), unique("elect")
     topics.create(world.bootstrap, topic, 1)
     found = admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(30)
     equal([error.name() for error in found.values() if error], ["ELECTION_NOT_NEEDED"], "election result")

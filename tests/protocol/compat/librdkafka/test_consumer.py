@@ -4,8 +4,10 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, IsolationLevel, KafkaException, Producer, TopicPartition
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import assigned_consumer, consume, failure, group_consumer, produce, values
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -13,13 +15,13 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_offsets_by_time(world: World) -> None:
-    topic = fresh("times")
+    topic = unique("times")
     topics.create(world.bootstrap, topic, 1)
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all", "linger.ms": 0})
     for n in range(10):
         producer.produce(topic, b"v", partition=0, timestamp=1_700_000_000_000 + n * 1000)
         producer.flush(10)
-    consumer = group_consumer(world, fresh("g"))
+    consumer = group_consumer(world, unique("g"))
 
     def at(timestamp: int) -> int:
         return int(consumer.offsets_for_times([TopicPartition(topic, 0, timestamp)], timeout=10)[0].offset)
@@ -31,7 +33,7 @@ def test_offsets_by_time(world: World) -> None:
 
 
 def test_assign_seek_and_position(world: World) -> None:
-    topic, partition = fresh("seek"), 0
+    topic, partition = unique("seek"), 0
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"%d" % n for n in range(20)])
     consumer = assigned_consumer(world, topic, OFFSET_BEGINNING)
@@ -53,7 +55,7 @@ def _at_end(world: World, consumer: object, topic: str) -> bool:
 
 
 def test_an_out_of_range_offset_resets_or_raises(world: World) -> None:
-    topic = fresh("range")
+    topic = unique("range")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"0", b"1"])
     resetting = assigned_consumer(world, topic, 99)
@@ -65,14 +67,14 @@ def test_an_out_of_range_offset_resets_or_raises(world: World) -> None:
 
 
 def test_pauses_and_resumes(world: World) -> None:
-    topic = fresh("pause")
+    topic = unique("pause")
     topics.create(world.bootstrap, topic, 2)
     producer = Producer({"bootstrap.servers": world.bootstrap})
     for n in range(20):
         producer.produce(topic, b"%d" % (n % 2), partition=n % 2)
     equal(producer.flush(30), 0, "undelivered messages")
     both = [TopicPartition(topic, n, 0) for n in range(2)]
-    consumer = group_consumer(world, fresh("g"))
+    consumer = group_consumer(world, unique("g"))
     consumer.assign(both)
     consumer.pause(both[:1])
     equal(set(values(consume(consumer, 10))), {b"1"}, "while partition 0 is paused")
@@ -82,7 +84,7 @@ def test_pauses_and_resumes(world: World) -> None:
 
 
 def test_read_committed_reads_all_acknowledged_records(world: World) -> None:
-    topic = fresh("committed")
+    topic = unique("committed")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"%d" % n for n in range(50)], **{"enable.idempotence": True})
     for level in ("read_committed", "read_uncommitted"):
@@ -92,7 +94,7 @@ def test_read_committed_reads_all_acknowledged_records(world: World) -> None:
 
 
 def test_custom_fetch_sizes_and_wait_times(world: World) -> None:
-    topic = fresh("sizes")
+    topic = unique("sizes")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x" * 1000] * 300, **{"batch.num.messages": 5})
     small = {"fetch.max.bytes": 20_000, "max.partition.fetch.bytes": 10_000, "message.max.bytes": 20_000}
@@ -104,7 +106,7 @@ def test_custom_fetch_sizes_and_wait_times(world: World) -> None:
 
 
 def test_partition_eof_is_reported(world: World) -> None:
-    topic = fresh("eof")
+    topic = unique("eof")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 3)
     consumer = assigned_consumer(world, topic, **{"enable.partition.eof": True})
@@ -117,8 +119,8 @@ def test_partition_eof_is_reported(world: World) -> None:
 
 
 def test_an_unknown_topic_is_reported_and_not_created(world: World) -> None:
-    topic = fresh("absent")
-    consumer = group_consumer(world, fresh("g"), **{"topic.metadata.propagation.max.ms": 500})
+    topic = unique("absent")
+    consumer = group_consumer(world, unique("g"), **{"topic.metadata.propagation.max.ms": 500})
     consumer.subscribe([topic])
     equal(failure(lambda: consume(consumer, 1, 20)), "UNKNOWN_TOPIC_OR_PART", "subscribing to an unknown topic")
     consumer.close()
@@ -126,9 +128,9 @@ def test_an_unknown_topic_is_reported_and_not_created(world: World) -> None:
 
 
 def test_a_pattern_subscription_finds_new_topics(world: World) -> None:
-    prefix = fresh("pattern")
+    prefix = unique("pattern")
     topics.create(world.bootstrap, f"{prefix}-a", 1)
-    consumer = group_consumer(world, fresh("g"), **{"topic.metadata.refresh.interval.ms": 500})
+    consumer = group_consumer(world, unique("g"), **{"topic.metadata.refresh.interval.ms": 500})
     consumer.subscribe([f"^{prefix}-.*"])
     produce(world, f"{prefix}-a", [b"a"])
     equal(values(consume(consumer, 1)), [b"a"], "from the first topic")
@@ -142,7 +144,7 @@ def test_a_pattern_subscription_finds_new_topics(world: World) -> None:
 def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     from confluent_kafka.admin import OffsetSpec
 
-    topic = fresh("specs")
+    topic = unique("specs")
     topics.create(world.bootstrap, topic, 1)
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all"})
     for timestamp in (3000, 9000, 5000):

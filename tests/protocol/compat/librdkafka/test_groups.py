@@ -7,8 +7,10 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import consume, failure, group_consumer, produce, values
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -16,7 +18,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_a_group_resumes_where_it_committed(world: World) -> None:
-    topic, group = fresh("resume"), fresh("g")
+    topic, group = unique("resume"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [str(n).encode() for n in range(20)])
     first = group_consumer(world, group)
@@ -32,7 +34,7 @@ def test_a_group_resumes_where_it_committed(world: World) -> None:
 
 
 def test_two_members_share_the_partitions(world: World) -> None:
-    topic, group = fresh("share"), fresh("g")
+    topic, group = unique("share"), unique("g")
     topics.create(world.bootstrap, topic, 4)
     members = [group_consumer(world, group, **{"session.timeout.ms": 10_000}) for _ in range(2)]
     for member in members:
@@ -62,7 +64,7 @@ def _balanced(members: list[Consumer], sizes: list[int]) -> None:
 
 
 def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
-    topic = fresh("assignors")
+    topic = unique("assignors")
     topics.create(world.bootstrap, topic, 6)
     for strategy in ("range", "roundrobin", "cooperative-sticky"):
         events: list[str] = []
@@ -70,7 +72,7 @@ def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
         def record_as(word: str, events: list[str] = events) -> Any:
             return lambda _, partitions: events.append(f"{word} {len(partitions)}")
 
-        group = fresh("g")
+        group = unique("g")
         members = [group_consumer(world, group, **{"partition.assignment.strategy": strategy}) for _ in range(2)]
         members[0].subscribe([topic], on_assign=record_as("assigned"), on_revoke=record_as("revoked"))
         _balanced(members[:1], [6])
@@ -88,7 +90,7 @@ def test_every_assignor_and_its_rebalance_callbacks(world: World) -> None:
 
 
 def test_a_static_member_rejoins_without_a_rebalance(world: World) -> None:
-    topic, group = fresh("static"), fresh("g")
+    topic, group = unique("static"), unique("g")
     topics.create(world.bootstrap, topic, 4)
     events: list[str] = []
     settings = {"session.timeout.ms": 20_000}
@@ -128,7 +130,7 @@ def _describe(admin: AdminClient, group: str) -> Any:
 
 
 def test_commits_sync_async_stored_and_with_metadata(world: World) -> None:
-    topic, group = fresh("commits"), fresh("g")
+    topic, group = unique("commits"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 20)
     events: list[Any] = []
@@ -152,7 +154,7 @@ def test_commits_sync_async_stored_and_with_metadata(world: World) -> None:
 
 
 def test_automatic_commits_happen_periodically_and_on_close(world: World) -> None:
-    topic, group = fresh("auto"), fresh("g")
+    topic, group = unique("auto"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)
     observer = group_consumer(world, group)
@@ -171,7 +173,7 @@ def test_automatic_commits_happen_periodically_and_on_close(world: World) -> Non
 
 
 def test_a_non_member_cannot_commit_to_an_active_group(world: World) -> None:
-    topic, group = fresh("living"), fresh("g")
+    topic, group = unique("living"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     member = group_consumer(world, group)
     member.subscribe([topic])
@@ -187,7 +189,7 @@ def test_a_non_member_cannot_commit_to_an_active_group(world: World) -> None:
 
 
 def test_a_slow_member_is_evicted_and_rejoins(world: World) -> None:
-    topic, group = fresh("slow"), fresh("g")
+    topic, group = unique("slow"), unique("g")
     topics.create(world.bootstrap, topic, 2)
     settings = {"max.poll.interval.ms": 6000, "session.timeout.ms": 6000}
     slow, quick = (group_consumer(world, group, **settings) for _ in range(2))

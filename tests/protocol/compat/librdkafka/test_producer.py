@@ -4,8 +4,10 @@ import pytest
 from confluent_kafka import KafkaException, Producer, TopicPartition
 
 from harness import topics
+from harness.assertions import equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import CODECS, assigned_consumer, consume, failure, group_consumer, produce, values
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -13,7 +15,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_every_codec_round_trips(world: World) -> None:
-    topic = fresh("codecs")
+    topic = unique("codecs")
     topics.create(world.bootstrap, topic, 1)
     for codec in CODECS:
         produce(world, topic, [f"{codec}-{n}".encode() * 20 for n in range(100)], **{"compression.type": codec})
@@ -27,11 +29,11 @@ def test_every_codec_round_trips(world: World) -> None:
 
 
 def test_acks_0_1_and_idempotence(world: World) -> None:
-    topic = fresh("acks")
+    topic = unique("acks")
     topics.create(world.bootstrap, topic, 1)
     for config in ({"acks": "0"}, {"acks": "1"}, {"enable.idempotence": True}):
         produce(world, topic, [b"x"] * 50, **config)
-    consumer = group_consumer(world, fresh("g"))
+    consumer = group_consumer(world, unique("g"))
     partition = TopicPartition(topic, 0)
     # Records sent with acks=0 may still be in flight after the flush.
     until("150 records", 10, lambda: consumer.get_watermark_offsets(partition, timeout=10) == (0, 150))
@@ -39,7 +41,7 @@ def test_acks_0_1_and_idempotence(world: World) -> None:
 
 
 def test_null_keys_null_values_headers_and_timestamps(world: World) -> None:
-    topic = fresh("shapes")
+    topic = unique("shapes")
     topics.create(world.bootstrap, topic, 1)
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all"})
     headers = [("a", b"1"), ("a", b"2"), ("none", None), ("empty", b"")]
@@ -57,7 +59,7 @@ def test_null_keys_null_values_headers_and_timestamps(world: World) -> None:
 
 
 def test_log_append_time_is_set_by_the_broker(world: World) -> None:
-    topic = fresh("appendtime")
+    topic = unique("appendtime")
     topics.create(world.bootstrap, topic, 1, {"message.timestamp.type": "LogAppendTime"})
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all"})
     producer.produce(topic, b"x", partition=0, timestamp=1)
@@ -69,7 +71,7 @@ def test_log_append_time_is_set_by_the_broker(world: World) -> None:
 
 
 def test_the_murmur2_partitioner_matches_java(world: World) -> None:
-    topic = fresh("partitioner")
+    topic = unique("partitioner")
     topics.create(world.bootstrap, topic, 7)
     chosen: dict[str, list[int]] = {}
     for partitioner in ("murmur2", "consistent", "fnv1a"):
@@ -85,14 +87,14 @@ def test_the_murmur2_partitioner_matches_java(world: World) -> None:
 
 
 def test_an_oversized_record_is_rejected(world: World) -> None:
-    topic = fresh("large")
+    topic = unique("large")
     topics.create(world.bootstrap, topic, 1, {"max.message.bytes": "1000"})
     equal(failure(lambda: produce(world, topic, [b"x" * 5000])), "MSG_SIZE_TOO_LARGE", "an oversized record")
     produce(world, topic, [b"x" * 100])
 
 
 def test_big_records_round_trip(world: World) -> None:
-    topic, sizes = fresh("big"), (900_000, 4_000_000, 1, 4_000_000)
+    topic, sizes = unique("big"), (900_000, 4_000_000, 1, 4_000_000)
     topics.create(world.bootstrap, topic, 1, {"max.message.bytes": "5000000"})
     produce(world, topic, [b"x" * size for size in sizes], **{"message.max.bytes": 5_000_000})
     # A record larger than max.partition.fetch.bytes must still be returned (KIP-74).
@@ -102,7 +104,7 @@ def test_big_records_round_trip(world: World) -> None:
 
 
 def test_producing_creates_a_topic(world: World) -> None:
-    topic = fresh("automatic")
+    topic = unique("automatic")
     produce(world, topic, [b"x"])
     found = topics.describe(topics.admin(world.bootstrap), topic)
     equal(len(found[0].replicas) if found else 0, 3, "replicas of the topic created")
@@ -118,7 +120,7 @@ def test_an_invalid_topic_name_is_rejected(world: World) -> None:
 
 
 def test_many_partitions_in_one_flush(world: World) -> None:
-    topic, count = fresh("many"), 2000
+    topic, count = unique("many"), 2000
     topics.create(world.bootstrap, topic, 24)
     producer = Producer({"bootstrap.servers": world.bootstrap, "enable.idempotence": True, "linger.ms": 20})
     offsets: dict[int, list[int]] = {}

@@ -13,8 +13,10 @@ from confluent_kafka import Consumer, IsolationLevel, KafkaException, Message, P
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from harness import kafka, topics
+from harness.assertions import contains, equal
 from harness.local import LocalCluster
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.names import unique
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -53,7 +55,7 @@ def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> li
 def _read(world: World, topic: str, count: int, offset: int = 0) -> list[Message]:
     """Reads `count` records of partition 0 from `offset`. Raises if the offset is out of range."""
     consumer = Consumer({
-        "bootstrap.servers": world.bootstrap, "group.id": fresh("g"), "auto.offset.reset": "error",
+        "bootstrap.servers": world.bootstrap, "group.id": unique("g"), "auto.offset.reset": "error",
         "enable.auto.commit": False,
     })
     consumer.assign([TopicPartition(topic, 0, offset)])
@@ -95,7 +97,7 @@ def _delete_error(world: World, topic: str, before: int) -> str:
 
 @pytest.mark.quick
 def test_deleted_records_cannot_be_read(world: World) -> None:
-    topic = fresh("del")
+    topic = unique("del")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(30)])
     equal(_delete(world, topic, 12), 12, "low watermark")
@@ -116,7 +118,7 @@ def test_deleted_records_cannot_be_read(world: World) -> None:
 
 
 def test_invalid_record_deletions_are_rejected(world: World) -> None:
-    topic = fresh("del")
+    topic = unique("del")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(3)])
     equal(_delete_error(world, topic, 4), "OFFSET_OUT_OF_RANGE", "above the high watermark")
@@ -125,7 +127,7 @@ def test_invalid_record_deletions_are_rejected(world: World) -> None:
 
 
 def test_delete_records_is_rejected_for_a_compacted_topic(world: World) -> None:
-    topic = fresh("delcompact")
+    topic = unique("delcompact")
     topics.create(world.bootstrap, topic, 1, {"cleanup.policy": "compact"})
     _produce(world, topic, [b"v%d" % n for n in range(3)])
     equal(_delete_error(world, topic, 2), "POLICY_VIOLATION", "a compacted topic")
@@ -133,13 +135,13 @@ def test_delete_records_is_rejected_for_a_compacted_topic(world: World) -> None:
 
 def _commit_something(world: World, topic: str) -> None:
     """Commits an offset, which creates `__consumer_offsets` if necessary."""
-    consumer = Consumer({"bootstrap.servers": world.bootstrap, "group.id": fresh("g"), "enable.auto.commit": False})
+    consumer = Consumer({"bootstrap.servers": world.bootstrap, "group.id": unique("g"), "enable.auto.commit": False})
     consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
     consumer.close()
 
 
 def test_the_kafka_tool_deletes_records(world: World) -> None:
-    topic = fresh("deltool")
+    topic = unique("deltool")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(10)])
     asked = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": 7}]}
@@ -156,7 +158,7 @@ def test_the_kafka_tool_deletes_records(world: World) -> None:
 def test_deleted_records_stay_deleted_after_a_kill(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster) or world.cluster.name == "Apache Kafka":
         pytest.skip("Kafka checkpoints log start offsets only once a minute")
-    topic = fresh("delkill")
+    topic = unique("delkill")
     topics.create(world.bootstrap, topic, 1, {"min.insync.replicas": "2"})
     topics.wait_in_sync(world.cluster, topic)
     _produce(world, topic, [b"v%d" % n for n in range(20)])
@@ -174,7 +176,7 @@ def test_deleted_records_stay_deleted_after_a_kill(world: World) -> None:
 
 
 def test_producers_are_described(world: World) -> None:
-    topic = fresh("who")
+    topic = unique("who")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(5)], **{"enable.idempotence": True})
     described = _tool(world, "transactions", "describe-producers", "--topic", topic, "--partition", "0")
@@ -192,7 +194,7 @@ def test_producers_are_described(world: World) -> None:
 
 
 def test_offsets_are_found_by_timestamp_and_offset_spec(world: World) -> None:
-    topic = fresh("when")
+    topic = unique("when")
     topics.create(world.bootstrap, topic, 1)
     for codec in _CODECS:
         _produce(world, topic, [b"v%d" % n for n in range(10)], **{"compression.type": codec})
@@ -226,7 +228,7 @@ def test_the_topic_compression_level_is_applied(world: World) -> None:
     for codec, low, high in (("gzip", "1", "9"), ("zstd", "-50", "19")):
         sizes = []
         for level in (low, high):
-            topic = fresh("level")
+            topic = unique("level")
             topics.create(world.bootstrap, topic, 1, {"compression.type": codec, f"compression.{codec}.level": level})
             _produce(world, topic, values)
             equal([m.value() for m in _read(world, topic, len(values))], values, f"values with {codec} at {level}")
@@ -245,7 +247,7 @@ def _stored_bytes(world: World, topic: str) -> int:
 
 
 def _recompresses(world: World, wanted: str, config: Mapping[str, str]) -> None:
-    topic = fresh("codec")
+    topic = unique("codec")
     topics.create(world.bootstrap, topic, 1, config)
     values = [b"a value that repeats " * 20 + b"%d" % n for n in range(20)]
     sent = []
@@ -286,7 +288,7 @@ def _dump(world: World, node: int, topic: str) -> str:
 
 
 def test_a_batch_that_is_too_large_after_recompression_is_rejected(world: World) -> None:
-    topic = fresh("grow")
+    topic = unique("grow")
     limit = {"compression.type": "uncompressed", "max.message.bytes": "100000"}
     topics.create(world.bootstrap, topic, 1, limit)
     for codec in _CODECS[1:]:

@@ -6,7 +6,8 @@ import pytest
 from confluent_kafka import OFFSET_INVALID, TopicPartition
 
 from harness import topics
-from protocol.compat.cases import World, fresh
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import (
     assigned_consumer,
     begin,
@@ -23,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.fixture
 def topic(world: World) -> str:
-    topics.create(world.bootstrap, name := fresh("txn"), 3, {"max.message.bytes": "1000"})
+    topics.create(world.bootstrap, name := unique("txn"), 3, {"max.message.bytes": "1000"})
     return name
 
 
@@ -34,19 +35,19 @@ def _first_value(world: World, topic: str) -> bytes | None:
 
 @pytest.mark.quick
 def test_only_committed_records_are_read(world: World, topic: str) -> None:
-    producer = transactional_producer(world, fresh("txn"))
+    producer = transactional_producer(world, unique("txn"))
     for value in (b"a", b"aborted", b"b"):
         begin(producer, topic, value, partitions=3)
         (producer.abort_transaction if value == b"aborted" else producer.commit_transaction)(30)
-    with closing(group_consumer(world, fresh("group"))) as consumer:
+    with closing(group_consumer(world, unique("group"))) as consumer:
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(3)])
         assert sorted(values(consume(consumer, 6))) == [b"a"] * 3 + [b"b"] * 3
 
 
 def test_offsets_commit_with_the_transaction(world: World, topic: str) -> None:
     produce(world, topic, [b"input"] * 2)
-    producer, offsets = transactional_producer(world, fresh("txn")), [TopicPartition(topic, 0, 2)]
-    with closing(group_consumer(world, fresh("group"))) as consumer:
+    producer, offsets = transactional_producer(world, unique("txn")), [TopicPartition(topic, 0, 2)]
+    with closing(group_consumer(world, unique("group"))) as consumer:
         consumer.subscribe([topic])
         consume(consumer, 2)
         for end, expected in ((producer.abort_transaction, OFFSET_INVALID), (producer.commit_transaction, 2)):
@@ -67,7 +68,7 @@ def test_a_new_instance_fences_the_old_one(world: World, topic: str) -> None:
 
 
 def test_a_timeout_fails_the_commit(world: World, topic: str) -> None:
-    producer = transactional_producer(world, fresh("txn"), **{"transaction.timeout.ms": 3000})
+    producer = transactional_producer(world, unique("txn"), **{"transaction.timeout.ms": 3000})
     begin(producer, topic, b"aborted")
     produce(world, topic, [b"a"])
     assert _first_value(world, topic) == b"a"
@@ -75,7 +76,7 @@ def test_a_timeout_fails_the_commit(world: World, topic: str) -> None:
 
 
 def test_a_producer_continues_after_a_rejected_record(world: World, topic: str) -> None:
-    producer = transactional_producer(world, fresh("txn"))
+    producer = transactional_producer(world, unique("txn"))
     begin(producer, topic, b"aborted")
     producer.abort_transaction(30)
     # The second error makes the client bump its epoch (findings/librdkafka-abort-leaves-sequence-gap.sh).

@@ -1,7 +1,7 @@
 """Helpers that run Apache Kafka's command-line tools."""
 
+from harness.clients.java import Output
 from protocol.compat.cases import World
-from protocol.compat.java import Output
 
 #: These tools require --bootstrap-server before the subcommand.
 _ADDRESS_FIRST = ("features", "metadata-quorum", "transactions")

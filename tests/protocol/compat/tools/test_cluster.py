@@ -6,7 +6,9 @@ import re
 import pytest
 
 from harness import topics
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.assertions import contains, equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import produce
 from protocol.compat.tools import rejected, tool
 
@@ -47,7 +49,7 @@ def test_metadata_quorum_describe(world: World) -> None:
 
 
 def test_log_dirs_describe(world: World) -> None:
-    topic = fresh("ld")
+    topic = unique("ld")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x" * 100] * 10)
     printed = tool(world, "log-dirs", "--describe", "--topic-list", topic).splitlines()
@@ -60,7 +62,7 @@ def test_log_dirs_describe(world: World) -> None:
 
 
 def test_client_compatibility_test(world: World) -> None:
-    topic = fresh("cct")
+    topic = unique("cct")
     topics.create(world.bootstrap, topic, 1)
     supported = ("offsets-for-times", "cluster-id", "idempotent-producer", "describe-configs", "create-topics")
     arguments = [word for name in supported for word in (f"--{name}-supported", "true")]
@@ -71,7 +73,7 @@ def test_client_compatibility_test(world: World) -> None:
 
 @pytest.mark.needs("DescribeProducers")
 def test_transactions_describe_producers(world: World) -> None:
-    topic = fresh("tp")
+    topic = unique("tp")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 3, **{"enable.idempotence": True})
     described = tool(world, "transactions", "describe-producers", "--topic", topic, "--partition", "0")

@@ -3,7 +3,9 @@
 import pytest
 
 from harness import topics
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.assertions import contains, equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.tools import rejected, tool
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -11,7 +13,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 @pytest.mark.quick
 def test_topic_configs_are_described_and_altered(world: World) -> None:
-    topic = fresh("jc")
+    topic = unique("jc")
     topics.create(world.bootstrap, topic, 1)
     entity = ("--entity-type", "topics", "--entity-name", topic)
     tool(world, "configs", *entity, "--alter", "--add-config", "retention.ms=1234567,max.message.bytes=2000000")
@@ -26,7 +28,7 @@ def test_topic_configs_are_described_and_altered(world: World) -> None:
 
 
 def test_list_values_are_altered_with_bracket_syntax(world: World) -> None:
-    topic = fresh("jc")
+    topic = unique("jc")
     topics.create(world.bootstrap, topic, 1)
     entity = ("--entity-type", "topics", "--entity-name", topic)
     tool(world, "configs", *entity, "--alter", "--add-config", "cleanup.policy=[delete]")

@@ -3,7 +3,9 @@
 import pytest
 
 from harness import topics
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.assertions import contains, equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.tools import attempt, produce_lines, tool
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -15,7 +17,7 @@ def _consume(world: World, *arguments: str) -> list[str]:
 
 @pytest.mark.quick
 def test_lines_round_trip_in_a_group(world: World) -> None:
-    topic, group = fresh("console"), fresh("g")
+    topic, group = unique("console"), unique("g")
     topics.create(world.bootstrap, topic, 3)
     produce_lines(world, topic, 60)
     read = _consume(world, "--topic", topic, "--from-beginning", "--max-messages", "60", "--group", group)
@@ -25,7 +27,7 @@ def test_lines_round_trip_in_a_group(world: World) -> None:
 
 
 def test_keys_headers_and_positions_are_shown(world: World) -> None:
-    topic = fresh("console")
+    topic = unique("console")
     topics.create(world.bootstrap, topic, 1)
     properties = ("parse.key=true", "parse.headers=true", "key.separator=:", "headers.delimiter=|")
     given = [word for text in properties for word in ("--reader-property", text)]
@@ -37,7 +39,7 @@ def test_keys_headers_and_positions_are_shown(world: World) -> None:
 
 
 def test_codecs_acks_and_settings(world: World) -> None:
-    topic = fresh("console")
+    topic = unique("console")
     topics.create(world.bootstrap, topic, 1)
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         tool(world, "console-producer", "--topic", topic, "--compression-codec", codec, stdin=f"{codec}\n")
@@ -49,7 +51,7 @@ def test_codecs_acks_and_settings(world: World) -> None:
 
 
 def test_several_topics_by_a_pattern(world: World) -> None:
-    prefix = fresh("console")
+    prefix = unique("console")
     for letter in "ab":
         topics.create(world.bootstrap, f"{prefix}-{letter}", 1)
         tool(world, "console-producer", "--topic", f"{prefix}-{letter}", stdin=f"{letter}\n")
@@ -58,13 +60,13 @@ def test_several_topics_by_a_pattern(world: World) -> None:
 
 
 def test_a_topic_is_created_by_producing(world: World) -> None:
-    topic = fresh("console")
+    topic = unique("console")
     tool(world, "console-producer", "--topic", topic, stdin="x\n")
     equal(_consume(world, "--topic", topic, "--from-beginning", "--max-messages", "1"), ["x"], "lines")
 
 
 def test_committed_offsets_are_shown_by_their_formatter(world: World) -> None:
-    topic, group = fresh("console"), fresh("g")
+    topic, group = unique("console"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce_lines(world, topic, 3)
     _consume(world, "--topic", topic, "--from-beginning", "--max-messages", "3", "--group", group)

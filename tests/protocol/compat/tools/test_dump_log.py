@@ -8,8 +8,10 @@ import pytest
 from confluent_kafka import Producer
 
 from harness import topics
+from harness.assertions import equal
 from harness.local import LocalCluster
-from protocol.compat.cases import World, equal, fresh
+from harness.names import unique
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -21,7 +23,7 @@ _RECORD_BYTES = 2_000
 def test_segments_indexes_and_snapshots_use_the_kafka_format(world: World) -> None:
     if not isinstance(world.cluster, LocalCluster):
         pytest.skip("the data directories are inside containers")
-    topic = fresh("disk")
+    topic = unique("disk")
     # Use small segments and a dense index to get several files of each kind.
     topics.create(world.bootstrap, topic, 1, {"segment.bytes": str(1 << 20), "index.interval.bytes": "1000"})
     _fill(world, topic)

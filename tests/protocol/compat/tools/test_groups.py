@@ -8,7 +8,9 @@ import pytest
 from confluent_kafka import Consumer
 
 from harness import topics
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.assertions import contains, equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import consume, group_consumer, produce
 from protocol.compat.tools import attempt, tool
 
@@ -41,7 +43,7 @@ def _member(world: World, topic: str, group: str, **config: str) -> Consumer:
 
 @pytest.mark.quick
 def test_groups_are_listed_and_described(world: World) -> None:
-    topic, group = fresh("cg"), fresh("g")
+    topic, group = unique("cg"), unique("g")
     member = _member(world, topic, group, **{"group.instance.id": "one"})
     produce(world, topic, [b"x"] * 3)
     contains(_groups(world, "--list"), [group], "--list")
@@ -71,7 +73,7 @@ def _all_output(world: World, *arguments: str) -> str:
 
 
 def test_offsets_are_reset_with_every_strategy(world: World) -> None:
-    topic, group = fresh("cg"), fresh("g")
+    topic, group = unique("cg"), unique("g")
     _member(world, topic, group).close()
     reset = ("--reset-offsets", "--group", group, "--topic", topic)
     ways = {
@@ -93,14 +95,14 @@ def test_offsets_are_reset_with_every_strategy(world: World) -> None:
 
 
 def test_offsets_and_groups_are_deleted(world: World) -> None:
-    topic, group = fresh("cg"), fresh("g")
+    topic, group = unique("cg"), unique("g")
     _member(world, topic, group).close()
     contains(_groups(world, "--delete-offsets", "--group", group, "--topic", topic), ["Successful"], "delete-offsets")
     equal(topic in _groups(world, "--describe", "--group", group), False, "a deleted offset is described")
     _groups(world, "--reset-offsets", "--group", group, "--topic", topic, "--to-offset", "1", "--execute")
     contains(_groups(world, "--delete", "--group", group), ["successful"], "delete")
     equal(group in _groups(world, "--list").split(), False, "a deleted group is listed")
-    absent = fresh("g")
+    absent = unique("g")
     contains(
         _all_output(world, "--describe", "--group", absent), ["GroupIdNotFoundException"], "describing a missing name"
     )
@@ -108,7 +110,7 @@ def test_offsets_and_groups_are_deleted(world: World) -> None:
 
 
 def test_groups_of_the_consumer_protocol(world: World) -> None:
-    topic, group = fresh("cg"), fresh("g")
+    topic, group = unique("cg"), unique("g")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)
     entity = ("--entity-type", "groups", "--entity-name", group)

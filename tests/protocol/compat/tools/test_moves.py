@@ -9,10 +9,12 @@ import pytest
 from confluent_kafka import ElectionType, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from faults.reassign.moves import Moves, Tool
 from harness import kafka, topics
+from harness.assertions import contains, equal
+from harness.clients.moves import Moves, Tool
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, contains, equal, fresh
+from protocol.compat.cases import World
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -34,7 +36,7 @@ def _tool(world: World, name: str, *arguments: str) -> str:
 
 
 def _topic(world: World, *assignment: tuple[int, ...]) -> str:
-    topic = fresh("moves")
+    topic = unique("moves")
     request = NewTopic(topic, len(assignment), replica_assignment=[list(replicas) for replicas in assignment])
     client = topics.admin(world.bootstrap)  # Must outlive its futures.
     client.create_topics([request])[topic].result(30)
@@ -81,7 +83,7 @@ def test_invalid_reassignments_return_kafka_error_codes(world: World) -> None:
     for bad in ((), (1, 1), (1, 99), (1, -1)):
         equal(code(bad), INVALID_REPLICA_ASSIGNMENT, f"replicas {bad}")
     equal(code((1,), 7), UNKNOWN_TOPIC_OR_PARTITION, "no such partition")
-    equal(code((1,), 0, fresh("none")), UNKNOWN_TOPIC_OR_PARTITION, "no such topic")
+    equal(code((1,), 0, unique("none")), UNKNOWN_TOPIC_OR_PARTITION, "no such topic")
     moves.check({0: (1, 2), 1: (2, 3)})
     # Partitions are validated independently, and reordering replicas completes without copying data.
     rejected = moves.alter({0: (2, 1), 1: (9,)})

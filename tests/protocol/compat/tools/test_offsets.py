@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from harness import topics
-from protocol.compat.cases import World, equal, fresh
+from harness.assertions import equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import produce
 from protocol.compat.tools import rejected, tool
 
@@ -20,7 +22,7 @@ def _at(world: World, topic: str, *arguments: str) -> list[str]:
 
 @pytest.mark.quick
 def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
-    topic = fresh("go")
+    topic = unique("go")
     topics.create(world.bootstrap, topic, 2)
     produce(world, topic, [b"x"] * 5)
     expected = {
@@ -33,12 +35,12 @@ def test_offsets_are_listed_for_every_offset_spec(world: World) -> None:
     equal(_at(world, topic, "--partitions", "0"), [f"{topic}:0:5"], "--partitions")
     found = tool(world, "get-offsets", "--topic-partitions", f"{topic}:1").split()
     equal(found, [f"{topic}:1:0"], "--topic-partitions")
-    rejected(world, "get-offsets", "--topic", fresh("absent"))
+    rejected(world, "get-offsets", "--topic", unique("absent"))
 
 
 @pytest.mark.needs("DeleteRecords")
 def test_records_are_deleted(world: World) -> None:
-    topic = fresh("dr")
+    topic = unique("dr")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x"] * 10)
     with tempfile.TemporaryDirectory() as directory:

@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from harness import kafka, topics
+from harness.assertions import contains, equal
+from harness.names import unique
 from harness.waiting import until
-from protocol.compat.cases import World, contains, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import produce
 from protocol.compat.tools import tool
 
@@ -31,7 +33,7 @@ def _file(content: object) -> Iterator[str]:
 @pytest.mark.needs("ElectLeaders")
 @pytest.mark.quick
 def test_leader_election(world: World) -> None:
-    topic = fresh("le")
+    topic = unique("le")
     topics.create(world.bootstrap, topic, 2)
     election = ("--election-type", "preferred")
     output = tool(world, "leader-election", *election, "--topic", topic, "--partition", "0")
@@ -43,7 +45,7 @@ def test_leader_election(world: World) -> None:
 
 @pytest.mark.needs("AlterPartitionReassignments")
 def test_reassign_partitions(world: World) -> None:
-    topic = fresh("rp")
+    topic = unique("rp")
     topics.create(world.bootstrap, topic, 1)
     produce(world, topic, [b"x" * 1000] * 50)
     plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": [2, 1]}]}
@@ -63,7 +65,7 @@ def test_reassign_partitions(world: World) -> None:
 
 @pytest.mark.needs("AlterPartitionReassignments")
 def test_reassign_partitions_with_a_throttle(world: World) -> None:
-    topic = fresh("rp")
+    topic = unique("rp")
     topics.create(world.bootstrap, topic, 1)
     before = topics.wait_in_sync(world.cluster, topic)[0].replicas
     plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": list(before[1:])}]}
@@ -75,7 +77,7 @@ def test_reassign_partitions_with_a_throttle(world: World) -> None:
 
 
 def test_reassign_partitions_proposes_a_plan(world: World) -> None:
-    topic = fresh("rp")
+    topic = unique("rp")
     topics.create(world.bootstrap, topic, 2)
     with _file({"version": 1, "topics": [{"topic": topic}]}) as path:
         given = ("--topics-to-move-json-file", path, "--broker-list", "1,2,3", "--generate")
@@ -85,7 +87,7 @@ def test_reassign_partitions_proposes_a_plan(world: World) -> None:
 
 
 def test_replica_verification(world: World) -> None:
-    topic = fresh("rv")
+    topic = unique("rv")
     topics.create(world.bootstrap, topic, 2)
     produce(world, topic, [b"x"] * 100)
     topics.wait_in_sync(world.cluster, topic)

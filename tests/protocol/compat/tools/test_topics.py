@@ -4,10 +4,12 @@ import re
 
 import pytest
 
-from features.transactions.brokers import GROUP, Brokers
 from harness import topics
+from harness.assertions import contains, equal
+from harness.names import unique
+from harness.protocol.brokers import GROUP, Brokers
 from harness.waiting import until
-from protocol.compat.cases import World, contains, equal, fresh
+from protocol.compat.cases import World
 from protocol.compat.tools import rejected, tool
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
@@ -19,7 +21,7 @@ def _describe(world: World, *arguments: str) -> str:
 
 @pytest.mark.quick
 def test_topics_are_created_described_expanded_and_deleted(world: World) -> None:
-    topic = fresh("jt")
+    topic = unique("jt")
     shape = ("--partitions", "3", "--replication-factor", "3", "--config", "retention.ms=3600000")
     contains(tool(world, "topics", "--create", "--topic", topic, *shape), [f"Created topic {topic}."], "create")
     described = _describe(world, "--topic", topic)
@@ -33,7 +35,7 @@ def test_topics_are_created_described_expanded_and_deleted(world: World) -> None
 
 
 def test_manual_replica_assignment_and_describe_by_id(world: World) -> None:
-    topic = fresh("jt")
+    topic = unique("jt")
     tool(world, "topics", "--create", "--topic", topic, "--replica-assignment", "3:1,2:3")
     described = _describe(world, "--topic", topic)
     contains(described, ["Replicas: 3,1", "Replicas: 2,3"], "describe")
@@ -42,12 +44,12 @@ def test_manual_replica_assignment_and_describe_by_id(world: World) -> None:
 
 
 def test_if_exists_and_if_not_exists(world: World) -> None:
-    topic = fresh("jt")
+    topic = unique("jt")
     create = ("--create", "--topic", topic, "--partitions", "1", "--replication-factor", "3")
     tool(world, "topics", *create)
     contains(rejected(world, "topics", *create), ["already exists"], "creating twice")
     tool(world, "topics", *create, "--if-not-exists")
-    absent = fresh("absent")
+    absent = unique("absent")
     contains(
         rejected(world, "topics", "--describe", "--topic", absent), ["does not exist"], "describing a missing name"
     )
@@ -57,12 +59,12 @@ def test_if_exists_and_if_not_exists(world: World) -> None:
 
 
 def test_an_invalid_config_value_is_rejected(world: World) -> None:
-    arguments = ("--create", "--topic", fresh("jtbad"), "--config", "flush.messages=0")
+    arguments = ("--create", "--topic", unique("jtbad"), "--config", "flush.messages=0")
     contains(rejected(world, "topics", *arguments), ["flush.messages"], "the error names the key")
 
 
 def test_describe_filters_select_unhealthy_partitions(world: World) -> None:
-    topic = fresh("jt")
+    topic = unique("jt")
     topics.create(world.bootstrap, topic, 1, {"min.insync.replicas": "3", "retention.ms": "3600000"})
     topics.wait_in_sync(world.cluster, topic)
     of_topic = ("--topic", topic)

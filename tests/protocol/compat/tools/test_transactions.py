@@ -6,7 +6,9 @@ import pytest
 from confluent_kafka import Producer
 
 from harness import topics
-from protocol.compat.cases import World, contains, fresh
+from harness.assertions import contains
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import (
     assigned_consumer,
     begin,
@@ -24,7 +26,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 @pytest.fixture
 def name(world: World) -> str:
     """The name of a new topic, also used as transactional id."""
-    topics.create(world.bootstrap, topic := fresh("txn"), 1, {"segment.ms": "1"})
+    topics.create(world.bootstrap, topic := unique("txn"), 1, {"segment.ms": "1"})
     return topic
 
 
@@ -58,7 +60,7 @@ def test_describe(world: World, name: str, producer: Producer) -> None:
     (row,) = _rows(world, "describe", "--transactional-id", name)
     assert (row["TransactionState"], row["TransactionTimeoutMs"]) == ("Ongoing", "300000")
     assert row["TopicPartitions"] == f"{name}-0"
-    assert "could not be found" in rejected(world, "transactions", "describe", "--transactional-id", fresh("absent"))
+    assert "could not be found" in rejected(world, "transactions", "describe", "--transactional-id", unique("absent"))
 
 
 def test_find_hanging_ignores_a_live_transaction(world: World, name: str, producer: Producer) -> None:

@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 
 from harness import kafka, topics
-from protocol.compat.cases import World, contains, equal, fresh
+from harness.assertions import contains, equal
+from harness.names import unique
+from protocol.compat.cases import World
 from protocol.compat.librdkafka import group_consumer, produce
 from protocol.compat.tools import tool
 
@@ -14,7 +16,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
 
 def test_producer_and_consumer_perf_test(world: World) -> None:
-    topic = fresh("perf")
+    topic = unique("perf")
     topics.create(world.bootstrap, topic, 3)
     load = ("--topic", topic, "--num-records", "20000", "--record-size", "100", "--throughput", "-1")
     for setting in ("acks=all", "compression.type=lz4"):
@@ -26,13 +28,13 @@ def test_producer_and_consumer_perf_test(world: World) -> None:
 
 
 def test_e2e_latency(world: World) -> None:
-    topic = fresh("e2e")
+    topic = unique("e2e")
     arguments = ("--topic", topic, "--num-records", "200", "--producer-acks", "all", "--record-size", "100")
     contains(tool(world, "e2e-latency", *arguments), ["Avg latency", "Percentiles"], "tool output")
 
 
 def test_verifiable_producer_and_consumer(world: World) -> None:
-    topic, group = fresh("ver"), fresh("g")
+    topic, group = unique("ver"), unique("g")
     topics.create(world.bootstrap, topic, 3)
     sent = _process(world, "verifiable-producer", "--topic", topic, "--max-messages", "300", "--acks", "-1")
     equal(_event(sent, "tool_data")["acked"], 300, "acknowledged records")
@@ -55,7 +57,7 @@ def _event(printed: str, name: str) -> dict[str, Any]:
 
 
 def test_streams_application_reset(world: World) -> None:
-    topic, application = fresh("input"), fresh("app")
+    topic, application = unique("input"), unique("app")
     topics.create(world.bootstrap, topic, 1)
     internal = f"{application}-store-changelog"
     topics.create(world.bootstrap, internal, 1)

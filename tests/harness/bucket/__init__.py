@@ -1,0 +1,1 @@
+"""Clusters with an object store or a mirror, and their workloads."""

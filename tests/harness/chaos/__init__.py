@@ -1,0 +1,1 @@
+"""Runs `ottla chaos` on nodes in namespaces, with the faults that need root."""

@@ -1,0 +1,59 @@
+"""Continuously creates and deletes topics, sending each request to one node without retries.
+
+The verifier checks that the responses are linearizable (K-25).
+"""
+
+import itertools
+import threading
+from random import Random
+
+from harness import raw
+from harness.chaos.rig import Rig
+from harness.codes import Code
+from harness.history import History
+
+PREFIX = "name-"
+_PAUSE_S = 0.4
+_LIMIT_S = 5.0
+#: Operations per topic name and client. A small number keeps the linearizability search cheap.
+_OPERATIONS = 8
+
+
+class TopicChurn:
+    """Two clients that race to create and delete the same topics, for the duration of a `with` block."""
+
+    def __init__(self, rig: Rig, history: History, seed: int) -> None:
+        self._rig, self._history = rig, history
+        self._stopping = threading.Event()
+        self._threads = [
+            threading.Thread(target=self._run, args=(f"names-{number}", Random(seed + number)), name=f"names-{number}")
+            for number in range(2)
+        ]
+
+    def __enter__(self) -> "TopicChurn":
+        for thread in self._threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _run(self, process: str, random: Random) -> None:
+        for number in itertools.count():
+            if self._stopping.wait(_PAUSE_S):
+                return
+            self._change(process, random, f"{PREFIX}{number // _OPERATIONS}", random.choice(("create", "delete")))
+
+    def _change(self, process: str, random: Random, name: str, action: str) -> None:
+        address = self._rig.kafka(random.choice(self._rig.cluster.node_ids))
+        operation = self._history.invoke(process, "admin", action=action, name=name)
+        partitions = 1 if action == "create" else None
+        code, message = raw.change_topic(address, name, _LIMIT_S, partitions)
+        if code == 0:
+            self._history.ok(operation)
+        elif code == (Code.TOPIC_ALREADY_EXISTS if action == "create" else Code.UNKNOWN_TOPIC_OR_PARTITION):
+            self._history.fail(operation, error=message)
+        else:
+            self._history.info(operation, error=message)

@@ -1,0 +1,1 @@
+"""Runs client libraries, tools and applications against a cluster."""

@@ -1,0 +1,1 @@
+"""Attacks on a node's ports and shared resources."""

@@ -1,0 +1,12 @@
+"""Reads a node's feature levels from its metrics."""
+
+from harness import http
+from harness.ottla import OttlaProcesses
+from harness.waiting import until
+
+FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_supported_max"
+
+
+def gauge(cluster: OttlaProcesses, node: int, name: str) -> int:
+    """Waits until the node reports a level, and returns it."""
+    return int(until(name, 30, lambda: http.metric(cluster.nodes[node].http, name)))

@@ -1,0 +1,1 @@
+"""Producers, consumers and group members whose every request the test controls."""
