@@ -1,12 +1,9 @@
 """Kafka Streams: streams/FlightDelays.java equals an offline computation after a broker and the application crash."""
 
-import json
 import re
 import signal
-import subprocess
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -37,7 +34,7 @@ def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
     pytest.param("classic", FLIGHTS, marks=pytest.mark.full),
 ])
 def test_daily_delays_equal_an_offline_computation(
-    cluster: Cluster, apps: Applications, binary: Path, protocol: str, count: int
+    cluster: Cluster, apps: Applications, protocol: str, count: int
 ) -> None:
     bootstrap, flights = cluster.bootstrap, inputs.flights(count)
 
@@ -71,7 +68,7 @@ def test_daily_delays_equal_an_offline_computation(
     cluster.restart(victim)
     topics.wait_in_sync(cluster, CHANGELOG)
     assert librdkafka.table(librdkafka.read(bootstrap, OUTPUT)) == daily_delays(flights)
-    (group,) = json.loads(subprocess.check_output([binary, "group", "describe", GROUP, "-b", bootstrap, "-o", "json"]))
+    (group,) = cluster.cli.json("group describe", GROUP)
     owned = sorted(row["topic"] for row in group["partitions"] if row["member_id"])
     assert (group["type"], owned) == (protocol, sorted(["flights", "planes", REPARTITION] * 3))
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from harness import kafka, requests
+from harness.cli import Cli
 from harness.codec import Client, Message, errors
 from harness.local import LocalCluster, run_directory
 from harness.ports import free_block
@@ -27,7 +28,7 @@ class AuthorizedNode(LocalCluster):
 
     def __init__(self, target: str, binary: Path, extra: Mapping[str, str] | None = None) -> None:
         super().__init__(run_directory("authorizer"))
-        self.is_kafka, self._binary = target == "kafka", binary
+        self.is_kafka, self.binary = target == "kafka", binary
         self._port = port = free_block(4)
         self.bootstrap, self.http = f"127.0.0.1:{port}", ("127.0.0.1", port + 3)
         self.address = "127.0.0.1", port
@@ -68,7 +69,7 @@ class AuthorizedNode(LocalCluster):
         self.restart(1)
 
     def start_node(self, node: int) -> None:
-        command, environment = [self._binary, "server", "--config"], dict(os.environ)
+        command, environment = [self.binary, "server", "--config"], dict(os.environ)
         if self.is_kafka:
             command = [kafka.kafka_home() / "bin/kafka-server-start.sh"]
             environment |= kafka.QUICK_JVM | {"KAFKA_HEAP_OPTS": "-Xmx512M"}
@@ -125,10 +126,11 @@ class AuthorizedNode(LocalCluster):
 
     def tool(self, name: str, *arguments: str) -> str:
         """Runs one of Kafka's tools as `admin`."""
-        return kafka.tool(kafka.kafka_home(), name, *self.connection_arguments(), *arguments)
+        connection = ["--bootstrap-server", self.bootstrap, "--command-config", self.admin_cli().config]
+        return kafka.tool(kafka.kafka_home(), name, *connection, *arguments)
 
-    def connection_arguments(self) -> tuple[str | Path, ...]:
-        """Returns the options with which `ottla` or one of Kafka's tools connects as `admin`."""
+    def admin_cli(self) -> Cli:
+        """Returns a command line that logs in as `admin`."""
         config = self.directory / "admin.properties"
         config.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={_LOGIN};\n")
-        return ("--bootstrap-server", self.bootstrap, "--command-config", config)
+        return self.cli.with_config(config)

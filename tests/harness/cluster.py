@@ -3,8 +3,11 @@
 import abc
 import signal
 import sys
+from pathlib import Path
 from types import TracebackType
 from typing import Self
+
+from harness.cli import Cli
 
 READY_LIMIT_S = 60.0
 STOP_LIMIT_S = 60.0
@@ -22,10 +25,17 @@ class Cluster(abc.ABC):
     broker_ids: tuple[int, ...]
     #: The `bootstrap.servers` value for clients.
     bootstrap: str
+    #: The `ottla` binary for `cli`, also if the nodes run Apache Kafka.
+    binary: Path
     #: Monotonic time at which the first node was launched.
     began: float = 0.0
     #: Time allowed for all replicas to rejoin the ISR after a node restarts.
     heal_limit_s: float = 60.0
+
+    @property
+    def cli(self) -> Cli:
+        """Runs `ottla` commands against this cluster."""
+        return Cli(self.binary, self.bootstrap)
 
     @abc.abstractmethod
     def start(self) -> None:
@@ -87,6 +97,11 @@ class Cluster(abc.ABC):
         """Starts a stopped node and waits until it is ready."""
         self.start_node(node)
         self.wait_ready(node)
+
+    def stop_all(self) -> None:
+        """Stops the brokers, then the dedicated controllers."""
+        for node in self.node_ids:
+            self.stop(node)
 
     def log_tails(self) -> str:
         """Returns the last lines of every node's log, for a failure report."""

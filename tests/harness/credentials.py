@@ -2,8 +2,9 @@
 
 import socket
 import ssl
-import subprocess
 from pathlib import Path
+
+from harness.cli import Cli
 
 #: The harness names every client listener PLAINTEXT, whatever its protocol.
 LISTENER = "PLAINTEXT"
@@ -13,13 +14,14 @@ class Credentials:
     """A directory of generated files. `generate` creates them, and later renews the node certificate."""
 
     def __init__(self, binary: Path, directory: Path, listener: str = LISTENER) -> None:
-        self._command = [binary, "dev-credentials", directory, f"--listeners={listener}"]
+        self._cli = Cli(binary)
+        self._listener = listener
         self.directory = directory
         self.ca, self.node, self.admin = (directory / name for name in ("ca.pem", "node.pem", "client.properties"))
 
     def generate(self) -> "Credentials":
         """Runs `ottla dev-credentials`."""
-        subprocess.run(self._command, check=True, stdout=subprocess.DEVNULL, timeout=60)
+        self._cli.run("dev-credentials", self.directory, f"--listeners={self._listener}")
         return self
 
     def server(self) -> dict[str, str]:

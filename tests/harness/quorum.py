@@ -1,11 +1,13 @@
-"""Lists the voters of the controller quorum."""
+"""Lists the voters of the controller quorum, and recovers a lost one."""
 
 import base64
 import uuid
 from pathlib import Path
 
 from harness import raw
+from harness.cli import Cli
 from harness.codec import Address, errors
+from harness.ottla import OttlaProcesses
 from harness.requests import only_partition
 
 _TOPIC = "__cluster_metadata"
@@ -25,3 +27,9 @@ def directory_id(data: Path) -> uuid.UUID:
         if name == "directory.id":
             return uuid.UUID(bytes=base64.urlsafe_b64decode(value + "=="))
     raise ValueError(f"no directory.id in {data}")
+
+
+def recover(cluster: OttlaProcesses, node: int, *options: str, code: int = 0) -> str:
+    """Runs `ottla quorum recover` on a node's files, asserts its exit code and returns its output."""
+    config = cluster.directory / f"node-{node}.properties"
+    return Cli(cluster.binary).run("quorum recover --config", config, *options, code=code).all

@@ -78,17 +78,19 @@ def create(
             home = kafka_home()
             if home is None:
                 sys.exit("--target kafka: KAFKA_HOME is not set")
-            return KafkaNodes(home, extra, jvm=jvm)
+            cluster = KafkaNodes(home, extra, jvm=jvm)
         case "compose":
             require_binary(binary)
             missing = containers.engine_missing()
             if missing:
                 sys.exit(f"--target compose: {missing}")
             containers.build_image(binary)
-            return containers.OttlaContainers()
+            cluster = containers.OttlaContainers()
         case _:
             require_binary(binary)
             return OttlaProcesses(binary, extra=extra, **layout)
+    cluster.binary = binary
+    return cluster
 
 
 def require_binary(binary: Path) -> None:

@@ -5,7 +5,6 @@ import atexit
 import json
 import os
 import shutil
-import subprocess
 import sys
 from functools import partial
 
@@ -14,6 +13,7 @@ from examples.flights.group import NAME
 from examples.flights.job import TOPIC, client_files, job
 from examples.flights.member import SECURITY_VARIABLE
 from harness import containers, http, recorded, scenario, target, topics
+from harness.cli import Cli
 from harness.cluster import Cluster, Violation
 from harness.console import Console
 from harness.credentials import Credentials
@@ -69,9 +69,10 @@ class Secured:
 
     def create_user(self, topic: str) -> None:
         """Creates a user that may use only the demo's topic and groups, and makes all clients log in as that user."""
-        password = self._ottla("user", "set", _USER).strip()
-        self._ottla("acl", "add", _USER, "create,write,read", "--topic", topic)
-        self._ottla("acl", "add", _USER, "read", "--group", NAME, "--group", "reader-", "--prefixed")
+        admin = Cli(self._binary, self.cluster.bootstrap, self._credentials.admin)
+        password = admin.run("user set", _USER).out.strip()
+        admin.run("acl add", _USER, "create,write,read", "--topic", topic)
+        admin.run("acl add", _USER, "read", "--group", NAME, "--group", "reader-", "--prefixed")
         topics.CLIENT.update(self._credentials.librdkafka() | {"sasl.username": _USER, "sasl.password": password})
         os.environ[SECURITY_VARIABLE] = json.dumps({
             "security_protocol": "SASL_SSL", "sasl_mechanism": "SCRAM-SHA-256", "sasl_plain_username": _USER,
@@ -86,10 +87,6 @@ class Secured:
         old = served()
         self._renew()
         until("every node presents the new certificate", 30, lambda: not served() & old, poll_s=0.2)
-
-    def _ottla(self, *words: str) -> str:
-        command = [self._binary, *words, "-b", self.cluster.bootstrap, "--command-config", self._credentials.admin]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout
 
 
 if __name__ == "__main__":

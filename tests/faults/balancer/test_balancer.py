@@ -13,8 +13,7 @@ import pytest
 from confluent_kafka import Producer
 
 from faults.balancer.background import Background
-from faults.operations.steps import Operator
-from harness import http, recorded, topics
+from harness import http, recorded, tagged, topics
 from harness.chaos.rig import Rig
 from harness.console import Console
 from harness.history import History, require_verifier
@@ -72,11 +71,11 @@ def checked_load(cluster: OttlaProcesses, workspace: Path, partitions: int = 12)
     assert not recorded.violations(history)
 
 
-def fill(operator: Operator, topic: str, partitions: int) -> None:
+def fill(cluster: OttlaProcesses, topic: str, partitions: int) -> None:
     """Creates a topic whose partitions have between 0.3 and 1 MB."""
-    operator.run(f"topic create {topic} -p {partitions} -r 3")
-    topics.wait_in_sync(operator.cluster, topic)
-    producer, draw = Producer({"bootstrap.servers": operator.cluster.bootstrap, **topics.CLIENT}), random.Random(1)
+    cluster.cli.run(f"topic create {topic} -p {partitions} -r 3")
+    topics.wait_in_sync(cluster, topic)
+    producer, draw = Producer({"bootstrap.servers": cluster.bootstrap, **topics.CLIENT}), random.Random(1)
     for partition in range(partitions):
         for _ in range(draw.randint(3, 10)):
             producer.produce(topic, bytes(100_000), partition=partition)
@@ -89,31 +88,31 @@ def layout(cluster: OttlaProcesses) -> list[topics.Partition]:
     return [partition for topic in described.values() for partition in topic.values()]
 
 
-def sizes(operator: Operator) -> dict[int, int]:
+def sizes(cluster: OttlaProcesses) -> dict[int, int]:
     held = Counter()
-    for row in operator.json("cluster log-dirs"):
+    for row in cluster.cli.json("cluster log-dirs"):
         held[row["broker"]] += row["log_bytes"]
     return dict(held)
 
 
-def log_dirs(operator: Operator, node: int) -> list[dict[str, Any]]:
-    return sorted(operator.json(f"cluster log-dirs --broker {node}"), key=lambda row: row["path"])
+def log_dirs(cluster: OttlaProcesses, node: int) -> list[dict[str, Any]]:
+    return sorted(cluster.cli.json(f"cluster log-dirs --broker {node}"), key=lambda row: row["path"])
 
 
-def status(operator: Operator) -> dict[str, Any]:
-    return operator.json("cluster balance --dry-run")
+def status(cluster: OttlaProcesses) -> dict[str, Any]:
+    return cluster.cli.json("cluster balance --dry-run")
 
 
-def conditions(operator: Operator) -> dict[int, list[str]]:
-    return {row["id"]: row["conditions"] for row in status(operator)["brokers"]}
+def conditions(cluster: OttlaProcesses) -> dict[int, list[str]]:
+    return {row["id"]: row["conditions"] for row in status(cluster)["brokers"]}
 
 
-def is_settled(operator: Operator, nodes: list[int]) -> bool:
-    now = status(operator)
+def is_settled(cluster: OttlaProcesses, nodes: list[int]) -> bool:
+    now = status(cluster)
     if now["waiting"] or now["moving"] + now["planned"] + now["blocked"]:
         return False
     return all(
-        it.leader == it.replicas[0] and set(it.replicas) == set(it.isr) <= set(nodes) for it in layout(operator.cluster)
+        it.leader == it.replicas[0] and set(it.replicas) == set(it.isr) <= set(nodes) for it in layout(cluster)
     )
 
 
@@ -141,19 +140,17 @@ def rig(request: pytest.FixtureRequest, binary: Path, workspace: Path) -> Iterat
 
 @pytest.mark.alone
 @pytest.mark.isolated("net", "mount")
-def test_growing_losing_draining_and_a_failed_disk_under_chaos(
-    rig: Rig, binary: Path, workspace: Path, console: Console
-) -> None:
-    cluster, operator = rig.cluster, Operator(binary, rig.cluster)
+def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspace: Path, console: Console) -> None:
+    cluster = rig.cluster
 
     def strike_while_moving() -> None:
-        until("moves", 120, lambda: status(operator)["moving"], poll_s=1)
+        until("moves", 120, lambda: status(cluster)["moving"], poll_s=1)
         chaos.strike()
-        after = status(operator)
+        after = status(cluster)
         assert after["moving"] + after["planned"], "the moves ended before the faults"
 
     def settle(nodes: list[int], before: Usage, minimum: float) -> None:
-        until("the balancer to finish", 240, lambda: is_settled(operator, nodes), poll_s=1)
+        until("the balancer to finish", 240, lambda: is_settled(cluster, nodes), poll_s=1)
         partitions, after = layout(cluster), usage()
         for it in partitions:
             assert len(it.isr) == 3 and {RACKS[node] for node in it.isr} == {RACKS[node] for node in nodes}, it
@@ -167,10 +164,10 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(
         assert 0.8 * minimum <= copied <= 1.2 * minimum
 
     def usage() -> Usage:
-        return Usage(sizes(operator), chaos.received_bytes())
+        return Usage(sizes(cluster), chaos.received_bytes())
 
     with checked_load(cluster, workspace), History(workspace / "faults.jsonl") as faults:
-        fill(operator, "ballast", 60)
+        fill(cluster, "ballast", 60)
         chaos = Background(rig, faults)
         with chaos.running(workspace, FAULTS):
             with chaos.round():
@@ -188,110 +185,108 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(
                 chaos.remove(5, "kill")
                 strike_while_moving()
                 settle([1, 2, 3, 4, 6], before, before.held[5])
-                assert conditions(operator)[5] == ["down", "lost"]
+                assert conditions(cluster)[5] == ["down", "lost"]
                 # Until it is given up, the cluster does not count as healthy.
-                operator.run("broker decommission 5 --wait")
+                cluster.cli.run("broker decommission 5 --wait")
 
             with chaos.round():
                 console.step("broker 6 is decommissioned")
                 before = usage()
-                operator.run("broker decommission 6")
+                cluster.cli.run("broker decommission 6")
                 strike_while_moving()
                 settle([1, 2, 3, 4], before, before.held[6])
-                assert "can be stopped" in operator.run("broker decommission 6 --wait")
+                assert "can be stopped" in cluster.cli.run("broker decommission 6 --wait").out
                 chaos.remove(6, "stop")
-                until("both are removed", 60, lambda: set(conditions(operator)) == {1, 2, 3, 4}, poll_s=1)
+                until("both are removed", 60, lambda: set(conditions(cluster)) == {1, 2, 3, 4}, poll_s=1)
 
             with chaos.round():
                 console.step("a disk of broker 4 fails")
                 disks, before = rig.disks[4], usage()
-                _, second = log_dirs(operator, 4)
+                _, second = log_dirs(cluster, 4)
                 disks.shim.plan(f"at={second['path']} sync-eio write-eio")
                 until("the disk to fail", 60, lambda: http.metric(rig.http(4), "ottla_log_dir_offline"), poll_s=0.1)
                 chaos.strike()
                 settle([1, 2, 3, 4], before, second["log_bytes"])
-                assert log_dirs(operator, 4)[0]["log_bytes"] >= 0.99 * before.held[4]
+                assert log_dirs(cluster, 4)[0]["log_bytes"] >= 0.99 * before.held[4]
                 # Until the disk is taken out, the cluster does not count as healthy.
                 cluster.stop(4)
                 cluster.reconfigure(4, {"log.dirs": f"{disks.log.path}/first"})
                 cluster.restart(4)
                 # These faults can take out all replicas of a partition. An unacknowledged tail then counts as a
                 # possible loss until it is purged. Both histories are still checked for lost records.
-                if operator.json("stray list"):
-                    operator.run("stray purge --all --execute")
-    assert not violated_invariants(binary, cluster.bootstrap)
-    events = operator.run("cluster events --kind node --limit 1000")
+                if cluster.cli.json("stray list"):
+                    cluster.cli.run("stray purge --all --execute")
+    assert not violated_invariants(cluster)
+    events = cluster.cli.run("cluster events --kind node --limit 1000").out
     assert "broker 5 is lost" in events and "broker 6 was decommissioned" in events
 
 
-def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, binary: Path, workspace: Path) -> None:
+def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, workspace: Path) -> None:
     slow = {"ottla.balancer.bytes.per.second": "20000", "ottla.balancer.moves.max": "2"}
     cluster = start_cluster({**SETTINGS, **slow}, brokers=4, controllers=3)
-    operator = Operator(binary, cluster)
 
     def begin_drain() -> None:
-        operator.run("broker decommission 4")
-        moves = until("moves", 60, lambda: operator.json("topic reassign list"), poll_s=0.2)
+        cluster.cli.run("broker decommission 4")
+        moves = until("moves", 60, lambda: cluster.cli.json("topic reassign list"), poll_s=0.2)
         assert max(Counter(node for move in moves for node in move["adding"]).values()) <= 2
 
     with checked_load(cluster, workspace, 4):
-        fill(operator, "ballast", 12)
+        fill(cluster, "ballast", 12)
         begin_drain()
-        operator.run("broker decommission 4 --cancel")
-        assert operator.json("topic reassign list") == [] and conditions(operator)[4] == []
+        cluster.cli.run("broker decommission 4 --cancel")
+        assert cluster.cli.json("topic reassign list") == [] and conditions(cluster)[4] == []
         assert any(4 in it.isr for it in layout(cluster))
 
         begin_drain()
-        assert "would remain" in operator.run("broker decommission 3", code=1)
+        assert "would remain" in cluster.cli.run("broker decommission 3", code=1).err
         cluster.kill(until("the active controller", 30, cluster.active_controller))
         until("a new controller", 60, cluster.active_controller)
-        assert conditions(operator)[4] == ["decommissioning"]
-        operator.run("config set brokers ottla.balancer.bytes.per.second=100000000")
-        operator.run("broker decommission 4 --wait")
+        assert conditions(cluster)[4] == ["decommissioning"]
+        cluster.cli.run("config set brokers ottla.balancer.bytes.per.second=100000000")
+        cluster.cli.run("broker decommission 4 --wait")
         assert all(sorted(it.isr) == [1, 2, 3] for it in layout(cluster))
 
     cluster.stop(4)
-    until("broker 4 is removed", 30, lambda: 4 not in conditions(operator), poll_s=0.5)
-    assert "is decommissioned" in operator.run("broker decommission 4")
+    until("broker 4 is removed", 30, lambda: 4 not in conditions(cluster), poll_s=0.5)
+    assert "is decommissioned" in cluster.cli.run("broker decommission 4").out
     cluster.start_node(4)
     assert cluster.wait_for_exit(4, 60) and "was decommissioned" in cluster.log_path(4).read_text()
     shutil.rmtree(cluster.data_dir(4))
-    operator.run("cluster balance pause")
+    cluster.cli.run("cluster balance pause")
     cluster.restart(4)
-    preview = status(operator)
+    preview = status(cluster)
     assert preview["paused"] and preview["planned"] > 0 and preview["moving"] == 0
     assert "Balancer" in http.get(cluster.nodes[4].http, "/brokers/balancer", 30)[1]
-    operator.run("cluster balance resume")
-    operator.run("cluster balance --wait")
+    cluster.cli.run("cluster balance resume")
+    cluster.cli.run("cluster balance --wait")
     assert any(4 in it.isr for it in layout(cluster))
 
 
-def test_maintenance_cordon_and_replication_factor(start_cluster: Start, binary: Path) -> None:
+def test_maintenance_cordon_and_replication_factor(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders -p 6 -r 1")
-    written = operator.write("orders", "before")
+    cluster.cli.run("topic create orders -p 6 -r 1")
+    written = tagged.write(cluster, "orders", "before")
 
-    assert operator.run("broker maintenance 1 on", code=1).count("no other replica can lead") == 2
-    operator.run("broker maintenance 1 off")
-    assert "number of brokers" in operator.run("topic alter orders -r 4", code=1)
-    operator.run("topic alter orders -r 2 --wait")
-    operator.run("broker maintenance 1 on")
+    assert cluster.cli.run("broker maintenance 1 on", code=1).err.count("no other replica can lead") == 2
+    cluster.cli.run("broker maintenance 1 off")
+    assert "number of brokers" in cluster.cli.run("topic alter orders -r 4", code=1).err
+    cluster.cli.run("topic alter orders -r 2 --wait")
+    cluster.cli.run("broker maintenance 1 on")
     assert all(len(it.isr) == 2 and it.leader != 1 for it in layout(cluster))
     cluster.stop(1)
     cluster.restart(1)
-    assert conditions(operator)[1] == ["maintenance"]
-    operator.run("broker maintenance 1 off")
+    assert conditions(cluster)[1] == ["maintenance"]
+    cluster.cli.run("broker maintenance 1 off")
     until("the leaders return", 30, lambda: all(it.leader == it.replicas[0] for it in layout(cluster)), poll_s=0.5)
 
-    assert "entries of log.dirs" in operator.run("config set broker/3 cordoned.log.dirs=/nowhere", code=1)
-    operator.run(f"config set broker/3 cordoned.log.dirs={cluster.data_dir(3)}")
-    until("the cordon", 30, lambda: conditions(operator)[3] == ["cordoned"], poll_s=0.2)
-    assert "cordoned" in operator.run("topic create wide -r 3", code=1)
-    assert "cordoned" in operator.run("topic create named --replicas 3", code=1)
-    assert "no broker can take a replica" in operator.run("topic alter orders -r 3", code=1)
-    operator.run("config unset broker/3 cordoned.log.dirs")
+    assert "entries of log.dirs" in cluster.cli.run("config set broker/3 cordoned.log.dirs=/nowhere", code=1).err
+    cluster.cli.run(f"config set broker/3 cordoned.log.dirs={cluster.data_dir(3)}")
+    until("the cordon", 30, lambda: conditions(cluster)[3] == ["cordoned"], poll_s=0.2)
+    assert "cordoned" in cluster.cli.run("topic create wide -r 3", code=1).err
+    assert "cordoned" in cluster.cli.run("topic create named --replicas 3", code=1).err
+    assert "no broker can take a replica" in cluster.cli.run("topic alter orders -r 3", code=1).err
+    cluster.cli.run("config unset broker/3 cordoned.log.dirs")
     until("three replicas", 60, lambda: all(len(it.isr) == 3 for it in layout(cluster)), poll_s=0.5)
-    operator.run("topic alter orders -r 1 --wait")
+    cluster.cli.run("topic alter orders -r 1 --wait")
     assert Counter(node for it in layout(cluster) for node in it.replicas).total() == 6
-    assert operator.read("orders") == written
+    assert tagged.read(cluster, "orders") == written

@@ -1,30 +1,25 @@
 """`ottla broker decommission --force` on real processes (P-56)."""
 
-import subprocess
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
-from harness import topics
+from harness import tagged, topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
 
-def test_a_topic_on_every_broker_is_lowered(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> None:
+def test_a_topic_on_every_broker_is_lowered(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, controllers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create wide -p 3 -r 3")
-    operator.run("topic create narrow -p 3 -r 2")
-    written = operator.write("wide", "before")
-    assert "--force" in operator.run("broker decommission 3", code=1)
-    command = [binary, "broker", "decommission", "3", "--force", "--wait", "-b", cluster.bootstrap]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
-    assert "factor of wide is lowered to 2" in done.stderr and "narrow" not in done.stderr
-    assert "can be stopped" in done.stdout
+    cluster.cli.run("topic create wide -p 3 -r 3")
+    cluster.cli.run("topic create narrow -p 3 -r 2")
+    written = tagged.write(cluster, "wide", "before")
+    assert "--force" in cluster.cli.run("broker decommission 3", code=1).err
+    done = cluster.cli.run("broker decommission 3 --force --wait")
+    assert "factor of wide is lowered to 2" in done.err and "narrow" not in done.err
+    assert "can be stopped" in done.out
     client = topics.admin(cluster.bootstrap)
 
     def replicas() -> set[tuple[int, ...]]:
@@ -32,4 +27,4 @@ def test_a_topic_on_every_broker_is_lowered(start_cluster: Callable[..., OttlaPr
         return {tuple(sorted(it.replicas)) for topic in described.values() for it in topic.values()}
 
     until("two replicas each", 30, lambda: replicas() == {(1, 2)})
-    assert operator.read("wide") == written
+    assert tagged.read(cluster, "wide") == written

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
-from harness import http
+from harness import http, tagged
 from harness.disks import SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -19,91 +18,85 @@ Start = Callable[..., OttlaProcesses]
 SETTINGS = {"ottla.balancer.disk.percent.max": "100"}
 
 
-def test_maintenance_is_shown(start_cluster: Start, binary: Path) -> None:
+def test_maintenance_is_shown(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
-    operator, address = Operator(binary, cluster), cluster.nodes[2].http
-    operator.run("broker maintenance 2 on")
+    address = cluster.nodes[2].http
+    cluster.cli.run("broker maintenance 2 on")
     for path in ("/brokers", "/brokers/2"):
         until(path, 30, lambda path=path: "up, maintenance" in http.get(address, path, 30)[1])
-    assert "up, maintenance" in operator.run("cluster health --wait 60s")
-    assert [row["flags"] for row in operator.json("cluster describe")["brokers"]] == [[], ["maintenance"]]
+    assert "up, maintenance" in cluster.cli.run("cluster health --wait 60s").out
+    assert [row["flags"] for row in cluster.cli.json("cluster describe")["brokers"]] == [[], ["maintenance"]]
     controller = cluster.nodes[cluster.active_controller()]
     assert http.metric(controller.http, "ottla_controller_maintenance_brokers") == 1
 
 
 @pytest.mark.isolated("mount")
-def test_full_and_failed_disks_are_named(start_cluster: Start, binary: Path, workspace: Path) -> None:
+def test_full_and_failed_disks_are_named(start_cluster: Start, workspace: Path) -> None:
     small, good, broken = SmallDisk(workspace, "small", 512), workspace / "good", workspace / "broken"
     broken.write_text("not a directory")
     settings = {"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{small.path},{good},{broken}"}
     cluster = start_cluster(settings, brokers=1)
-    operator = Operator(binary, cluster)
     small.fill(leave_mib=0)
-    until("a full disk", 60, lambda: operator.json("cluster log-dirs")[0]["error"] == "full", poll_s=0.5)
-    command = [binary, "cluster", "health", "-b", cluster.bootstrap]
-    report = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
+    until("a full disk", 60, lambda: cluster.cli.json("cluster log-dirs")[0]["error"] == "full", poll_s=0.5)
+    report = cluster.cli.attempt("cluster health").out
     assert f"{small.path} of broker 1: full" in report and f"{broken} of broker 1: failed" in report
-    until("the dry run", 60, lambda: "failed disk" in operator.run("cluster balance --dry-run"), poll_s=0.5)
+    until("the dry run", 60, lambda: "failed disk" in cluster.cli.run("cluster balance --dry-run").out, poll_s=0.5)
 
 
-def test_the_coming_repair_is_shown(start_cluster: Start, binary: Path) -> None:
+def test_the_coming_repair_is_shown(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, controllers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders -p 3 -r 2")
+    cluster.cli.run("topic create orders -p 3 -r 2")
     cluster.stop(3)
-    until("the dry run", 60, lambda: "broker 3 is down: " in operator.run("cluster balance --dry-run"), poll_s=0.5)
+    reason = "broker 3 is down: "
+    until("the dry run", 60, lambda: reason in cluster.cli.run("cluster balance --dry-run").out, poll_s=0.5)
     assert "will be rebuilt on other brokers" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]
 
 
-def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start, binary: Path) -> None:
+def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders -p 12 -r 2")
-    operator.run("broker maintenance 2 on")
+    cluster.cli.run("topic create orders -p 12 -r 2")
+    cluster.cli.run("broker maintenance 2 on")
     cluster.add_broker(3, SETTINGS)
-    until("planned moves", 60, lambda: operator.json("cluster balance --dry-run")["planned"], poll_s=0.5)
-    assert "maintenance 2 off" in operator.run("cluster balance --wait", code=1)
+    until("planned moves", 60, lambda: cluster.cli.json("cluster balance --dry-run")["planned"], poll_s=0.5)
+    assert "maintenance 2 off" in cluster.cli.run("cluster balance --wait", code=1).err
 
 
-def test_move_replica_explains_itself(start_cluster: Start, binary: Path, workspace: Path) -> None:
+def test_move_replica_explains_itself(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     rate = "replica.alter.log.dirs.io.max.bytes.per.second"
     cluster = start_cluster({"log.dirs": f"{a},{b}"}, brokers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders")
-    operator.write("orders", "x" * 10_000, count=200)
-    operator.run(f"config set broker/1 {rate}=1")
+    cluster.cli.run("topic create orders")
+    tagged.write(cluster, "orders", "x" * 10_000, count=200)
+    cluster.cli.run(f"config set broker/1 {rate}=1")
     source, target = (a, b) if list(a.glob("orders-0")) else (b, a)
     move = "cluster move-replica orders:0 --broker 1 --to"
-    assert f"exactly one of {a}, {b}" in operator.run(f"{move} {target}/", code=1)
-    assert "is already in" in operator.run(f"{move} {source}")
-    command = [binary, *move.split(), target, "--wait", "-b", cluster.bootstrap]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as waiting:
+    assert f"exactly one of {a}, {b}" in cluster.cli.run(f"{move} {target}/", code=1).err
+    assert "is already in" in cluster.cli.run(f"{move} {source}").out
+    with cluster.cli.start(move, target, "--wait", stderr=subprocess.PIPE, text=True) as waiting:
         try:
             assert "MiB copied" in waiting.stderr.readline()
         finally:
             waiting.kill()
-    assert "its move is cancelled" in operator.run(f"{move} {source}")
+    assert "its move is cancelled" in cluster.cli.run(f"{move} {source}").out
 
 
-def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start, binary: Path) -> None:
-    operator = Operator(binary, start_cluster(SETTINGS, controllers=1))
-    operator.run("topic create strict -r 3 --config min.insync.replicas=2")
-    operator.run("topic create plain -r 3")
-    operator.run("topic alter plain -r 1")
-    operator.run("topic alter strict -r 2 --wait")
-    assert "min.insync.replicas=2" in operator.run("topic alter strict -r 1", code=2)
-    operator.run("topic alter strict -r 1 --yes --wait")
+def test_a_factor_below_min_isr_needs_confirmation(start_cluster: Start) -> None:
+    cluster = start_cluster(SETTINGS, controllers=1)
+    cluster.cli.run("topic create strict -r 3 --config min.insync.replicas=2")
+    cluster.cli.run("topic create plain -r 3")
+    cluster.cli.run("topic alter plain -r 1")
+    cluster.cli.run("topic alter strict -r 2 --wait")
+    assert "min.insync.replicas=2" in cluster.cli.run("topic alter strict -r 1", code=2).err
+    cluster.cli.run("topic alter strict -r 1 --yes --wait")
 
 
-def test_a_replica_that_awaits_its_directory_is_offline(start_cluster: Start, binary: Path, workspace: Path) -> None:
+def test_a_replica_that_awaits_its_directory_is_offline(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{a},{b}"}, brokers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders")
-    operator.write("orders", "kept")
+    cluster.cli.run("topic create orders")
+    tagged.write(cluster, "orders", "kept")
     cluster.stop(1)
     cluster.reconfigure(1, {"log.dirs": str(b if list(a.glob("orders-0")) else a)})
     cluster.restart(1)
-    (replica,) = operator.json("topic describe-partition orders 0")["replica_logs"]
+    (replica,) = cluster.cli.json("topic describe-partition orders 0")["replica_logs"]
     assert not replica["in_sync"] and replica["error"].startswith("offline")

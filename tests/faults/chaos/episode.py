@@ -78,7 +78,7 @@ def play(rig: Rig, arguments: argparse.Namespace, options: list[str], log: Calla
         for _ in LogReader(bootstrap, THEIRS, recorded=FinalRead(body, THEIRS, number_in)):
             pass
     found += _compaction(bootstrap, directory) + _replicas(rig, [THEIRS, *(job.output for job in jobs)])
-    found += violated_invariants(rig.binary, bootstrap) + _verify(directory, jobs, arguments.seed)
+    found += violated_invariants(rig.cluster) + _verify(directory, jobs, arguments.seed)
     if found:
         raise Violation(found)
 

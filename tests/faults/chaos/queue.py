@@ -1,7 +1,5 @@
 """A share group that works through the librdkafka topic (K-29 to K-31)."""
 
-import json
-import subprocess
 from collections.abc import Sequence
 
 from faults.chaos.load import PARTITIONS, SHORT_TIMEOUTS, THEIRS
@@ -20,17 +18,14 @@ class Queue(Workers):
     def __init__(self, rig: Rig, history: History, clients: Sequence[str]) -> None:
         timeouts = {key: ms for key, ms in SHORT_TIMEOUTS.items() if key.startswith("socket.")}
         super().__init__(rig.cluster.bootstrap, _GROUP, THEIRS, history, clients, timeouts)
-        self._rig = rig
-        self._run("config", "set", f"group/{_GROUP}", *(f"{key}={value}" for key, value in GROUP_CONFIGS.items()))
+        self._cli = rig.cluster.cli
+        self._cli.run("config set", f"group/{_GROUP}", *(f"{key}={value}" for key, value in GROUP_CONFIGS.items()))
 
     def drain(self) -> None:
         """Waits until the group has finished every record."""
 
         def has_no_lag() -> bool:
-            (group,) = json.loads(self._run("group", "describe", _GROUP, "--output=json"))
+            (group,) = self._cli.json("group describe", _GROUP)
             return [row["lag"] for row in group["partitions"]] == [0] * PARTITIONS
 
         until(f"{_GROUP} without lag", _DRAIN_LIMIT_S, has_no_lag, poll_s=0.5)
-
-    def _run(self, *words: str) -> bytes:
-        return subprocess.check_output([self._rig.binary, *words, "--bootstrap-server", self._rig.cluster.bootstrap])

@@ -2,7 +2,6 @@
 
 import shutil
 import signal
-import subprocess
 import sys
 import threading
 import time
@@ -169,12 +168,11 @@ class CopyJob:
 
 def open_transactions(rig: Rig) -> list[str]:
     """Waits until no partition has an open transaction, and returns a finding if one remains (P-54)."""
-    command = [rig.binary, "transaction", "list", "--open", "-b", rig.cluster.bootstrap]
     deadline = time.monotonic() + _OPEN_LIMIT_S
     while True:
-        listed = subprocess.run(command, capture_output=True, text=True, check=False)
-        if listed.returncode == _NOT_FOUND:
+        listed = rig.cluster.cli.attempt("transaction list --open")
+        if listed.code == _NOT_FOUND:
             return []
         if time.monotonic() > deadline:
-            return [f"P-54: transactions are still open after {_OPEN_LIMIT_S:.0f} s: {listed.stdout}{listed.stderr}"]
+            return [f"P-54: transactions are still open after {_OPEN_LIMIT_S:.0f} s: {listed.out}{listed.err}"]
         time.sleep(0.2)

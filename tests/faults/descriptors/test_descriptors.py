@@ -3,7 +3,6 @@
 import os
 import socket
 import struct
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -105,7 +104,7 @@ def test_more_segments_than_descriptors(binary: Path, segments: int, limit: int)
             assert admin.list_offsets({partition: spec})[partition].result(60).offset == offset
 
         listener = cluster.nodes[1].http
-        subprocess.run([binary, "scrub", "-b", cluster.bootstrap], check=True)
+        cluster.cli.with_limit(300).run("scrub")
         assert http.metric(listener, "ottla_broker_scrubbed_bytes_total") >= segments * len(batch(0))
         assert http.metric(listener, "process_max_fds") == limit
 

@@ -65,9 +65,7 @@ def test_power_cuts_lose_nothing_and_need_no_operator(
                     disk.lose_unwritten()
                     (disk.path / "logs/ottla-boot").unlink()  # A node then assumes that its machine has rebooted.
                 cluster.start()
-                command = [binary, "cluster", "health", "--wait", "-b", cluster.bootstrap]
-                health = subprocess.run(command, capture_output=True, text=True, check=False)
-                assert health.returncode == 0, health.stdout
+                cluster.cli.with_limit(330).run("cluster health --wait 5m")
                 for node in cluster.nodes.values():
                     # The counter only rises, so this waits for nothing but a scrape that succeeds.
                     until("no damaged replicas", 30, lambda node=node: http.metric(node.http, DAMAGED) == 0)

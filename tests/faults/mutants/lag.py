@@ -1,6 +1,5 @@
 """Scenario: kills the followers and later their leader, so any unreplicated acknowledged record is lost."""
 
-import subprocess
 import threading
 import time
 from collections import Counter, defaultdict
@@ -32,8 +31,7 @@ def play(cluster: OttlaProcesses, history: History) -> None:
                 _round(cluster)
     except LimitExceeded:
         # Brokers that notice a loss leave the partition without a leader (R-23), and so without a log to verify.
-        elect = ["topic", "elect-leaders", "--all", "--unclean", "-b", cluster.bootstrap]
-        subprocess.run([cluster.binary, *elect], check=False, timeout=60)
+        cluster.cli.attempt("topic elect-leaders --all --unclean")
         raise
     finally:
         # Read the log even if the cluster did not recover, so that the verifier can detect lost records.

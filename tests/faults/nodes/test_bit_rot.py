@@ -2,7 +2,6 @@
 
 import json
 import os
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +12,7 @@ from faults.nodes.cases import World
 from faults.nodes.verify import FAILOVER_LIMIT_S, HEAL_LIMIT_S, verify
 from harness import http, topics
 from harness.audit import audit
+from harness.cli import Cli
 from harness.flow import flows, slowest, warm_up
 from harness.load import SteadyLoad, number_of
 from harness.logread import LogReader
@@ -88,9 +88,9 @@ def _flip(segment: Path) -> None:
 
 
 def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
-    result = _ottla(world, "scrub", "-b", cluster.bootstrap, "-o", "json")
-    found = [damaged for row in json.loads(result.stdout or "[]") for damaged in row["found"]]
-    world.check(result.returncode == 1 and len(found) == PARTITIONS, "P-28", f"{result}")
+    result = cluster.cli.attempt("scrub -o json")
+    found = [damaged for row in json.loads(result.out or "[]") for damaged in row["found"]]
+    world.check(result.code == 1 and len(found) == PARTITIONS, "P-28", f"{result}")
     world.check(not any(damaged["lost"] for damaged in found), "P-28", f"falsely reported as lost: {found}")
 
 
@@ -103,15 +103,15 @@ def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
     # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.
     http_found = http.metric(cluster.nodes[_VICTIM].http, _FOUND)
     world.measure("found by readers", f"{http_found:.0f} of {PARTITIONS}")
-    _ottla(world, "scrub", "-b", cluster.bootstrap, "--broker", str(_VICTIM))
+    cluster.cli.attempt("scrub --broker", str(_VICTIM))
 
 
 def _check(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
-    command = ("cluster", "debug-check", "-b", cluster.bootstrap, "--topic", TOPIC, "--patience", "0s", "-o", "json")
-    result = _ottla(world, *command)
-    violations = json.loads(result.stdout or '{"violations": []}')["violations"]
+    command = ("cluster", "debug-check", "--topic", TOPIC, "--patience", "0s", "-o", "json")
+    result = cluster.cli.attempt(*command)
+    violations = json.loads(result.out or '{"violations": []}')["violations"]
     named = {row["partition"] for row in violations if row["id"] == "P-28"}
-    world.check(result.returncode == 1 and len(named) == PARTITIONS, "debug-check", f"{result}")
+    world.check(result.code == 1 and len(named) == PARTITIONS, "debug-check", f"{result}")
 
 
 def _check_recovery(world: World, cluster: OttlaProcesses, began: float) -> None:
@@ -125,9 +125,5 @@ def _check_recovery(world: World, cluster: OttlaProcesses, began: float) -> None
 
 
 def _scrub_directory(world: World, cluster: OttlaProcesses) -> int:
-    result = _ottla(world, "scrub", "--data-dir", str(cluster.data_dir(_VICTIM)), "-o", "json")
-    return len(json.loads(result.stdout)["damaged"])
-
-
-def _ottla(world: World, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([str(world.binary), *arguments], capture_output=True, text=True, timeout=120, check=False)
+    result = Cli(world.binary).attempt("scrub", "--data-dir", str(cluster.data_dir(_VICTIM)), "-o", "json")
+    return len(result.json["damaged"])

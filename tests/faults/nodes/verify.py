@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from confluent_kafka.admin import AdminClient
 
 from faults.nodes.cases import World
-from features.cli.world import World as CommandLine
 from harness import raw, topics
 from harness.audit import audit
 from harness.invariants import violated_invariants
@@ -58,17 +57,16 @@ def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: f
     except LimitExceeded as error:
         world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}; {_isrs(client, topic)}")
         return "NOT recovered"
-    for found in violated_invariants(world.binary, cluster.bootstrap, topic):
+    for found in violated_invariants(cluster, topic):
         world.check(False, topic, found)
     return f"all replicas equal after {world.console.elapsed_s - began:.1f} s"
 
 
 def check_reported(world: World, cluster: OttlaProcesses, problem: str | None, event: str) -> None:
     """Checks that `ottla cluster health` names `problem` or else finds none, and that the history has `event`."""
-    cli = CommandLine(cluster, world.binary, is_kafka=False)
-    health = cli.attempt("cluster", "health", *([] if problem else ["--wait", "30s"]))
+    health = cluster.cli.attempt("cluster health", *([] if problem else ["--wait", "30s"]))
     world.check(health.code == (1 if problem else 0) and (problem or "") in health.out, "P-55", str(health))
-    events = cli.attempt("cluster", "events", "--kind", "node")
+    events = cluster.cli.attempt("cluster events --kind node")
     world.check(event in events.out, "P-55", f"no event {event!r}: {events}")
     world.step(f"health: {' '.join(health.out.split())}")
 

@@ -1,7 +1,6 @@
 """Fixtures of the operator tests."""
 
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
@@ -10,12 +9,12 @@ from harness.ottla import OttlaProcesses
 
 
 @pytest.fixture
-def begin(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Begin:
+def begin(start_cluster: Callable[..., OttlaProcesses]) -> Begin:
     """Starts a scenario with ten records; without dedicated controllers the nodes are combined."""
 
     def start(controllers: int = 1, min_isr: int = 2) -> Scenario:
         settings = {"replica.high.watermark.checkpoint.interval.ms": "100"}
-        run = Scenario(start_cluster(settings, controllers=controllers), binary, min_isr)
+        run = Scenario(start_cluster(settings, controllers=controllers), min_isr)
         run.replicate(10)
         return run
 

@@ -1,13 +1,13 @@
 """The steps of tests that stop, copy and restore the nodes of one replicated partition."""
 
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import KafkaError, Producer
 
 from harness import http, replicas, topics
+from harness.cli import Cli
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -21,8 +21,8 @@ METADATA = "__cluster_metadata"
 class Scenario:
     """A cluster with one partition on three brokers, and the records that it acknowledged."""
 
-    def __init__(self, cluster: OttlaProcesses, binary: Path, min_isr: int) -> None:
-        self.cluster, self._binary = cluster, binary
+    def __init__(self, cluster: OttlaProcesses, min_isr: int) -> None:
+        self.cluster = cluster
         self.acknowledged: list[bytes] = []
         topics.create(cluster.bootstrap, TOPIC, 1, {"min.insync.replicas": str(min_isr)})
 
@@ -31,6 +31,11 @@ class Scenario:
         """A `bootstrap.servers` value with only the running brokers."""
         nodes = [self.cluster.nodes[node] for node in self.cluster.broker_ids if self.cluster.is_running(node)]
         return ",".join(f"{node.host}:{node.kafka_port}" for node in nodes)
+
+    @property
+    def cli(self) -> Cli:
+        """Runs `ottla` commands against the running brokers."""
+        return Cli(self.cluster.binary, self.bootstrap, limit_s=2 * LIMIT_S)
 
     def produce(self, values: list[bytes]) -> None:
         """Writes with acks=all."""
@@ -113,8 +118,7 @@ class Scenario:
         running = [node for node in self.cluster.broker_ids if self.cluster.is_running(node)]
         until("log reports", LIMIT_S, lambda: all(self.logged(node, "reported logs") for node in running))
         self.await_leader(NO_LEADER)
-        command = [str(self._binary), "topic", "elect-leaders", "--all", "--unclean", "-b", self.bootstrap]
-        subprocess.run(command, check=True, timeout=LIMIT_S)
+        self.cli.with_limit(LIMIT_S).run("topic elect-leaders --all --unclean")
 
     def assert_healed(self) -> None:
         """Checks that the partition accepts a write and that all replicas hold exactly the acknowledged records."""

@@ -2,13 +2,11 @@
 
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 
-from faults.operations.steps import Operator
-from harness import http, topics
+from harness import http, tagged, topics
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import until
@@ -30,11 +28,11 @@ def restart_with_clock(cluster: OttlaProcesses, node: int, error_s: int) -> Shim
     return shim
 
 
-def wait_for_retention(site: Operator, topic: str) -> None:
+def wait_for_retention(cluster: OttlaProcesses, topic: str) -> None:
     """Writes to a topic with a retention of one second, and waits until every broker has deleted that."""
-    site.write(topic, "old")
-    for node in site.cluster.broker_ids:
-        directory = site.cluster.data_dir(node) / f"{topic}-0"
+    tagged.write(cluster, topic, "old")
+    for node in cluster.broker_ids:
+        directory = cluster.data_dir(node) / f"{topic}-0"
         until(f"retention on {node}", 30, lambda at=directory: (at / "log-start-20").exists())
 
 
@@ -50,16 +48,15 @@ def append_time_s(cluster: OttlaProcesses, topic: str, partition: int) -> float:
 
 @pytest.mark.parametrize("error_s", [MONTH_S, -MONTH_S], ids=["ahead", "behind"])
 @pytest.mark.parametrize("brokers", [2, 3])
-def test_one_node_starts_with_a_wrong_clock(binary: Path, start_cluster: Start, brokers: int, error_s: int) -> None:
+def test_one_node_starts_with_a_wrong_clock(start_cluster: Start, brokers: int, error_s: int) -> None:
     cluster = start_cluster(SETTINGS, brokers=brokers)
-    site = Operator(binary, cluster)
-    site.run(f"topic create orders -p {brokers} -r {brokers}")
-    site.run(f"topic create brief -p 1 -r {brokers} --config retention.ms=1000")
-    site.run(f"topic create stamped -p {brokers} -r 1 --config message.timestamp.type=LogAppendTime")
-    written = site.write("orders", "before")
+    cluster.cli.run(f"topic create orders -p {brokers} -r {brokers}")
+    cluster.cli.run(f"topic create brief -p 1 -r {brokers} --config retention.ms=1000")
+    cluster.cli.run(f"topic create stamped -p {brokers} -r 1 --config message.timestamp.type=LogAppendTime")
+    written = tagged.write(cluster, "orders", "before")
     shim = restart_with_clock(cluster, 1, error_s)
     topics.wait_in_sync(cluster, "orders")
-    site.run("topic elect-leaders --all")
+    cluster.cli.run("topic elect-leaders --all")
 
     def metric(name: str) -> float:
         value = http.metric(cluster.nodes[1].http, f"ottla_broker_clock_{name}_seconds")
@@ -67,9 +64,9 @@ def test_one_node_starts_with_a_wrong_clock(binary: Path, start_cluster: Start, 
         return value
 
     until("the skew to be measured", 20, lambda: abs(metric("skew") - error_s) < 30)
-    wait_for_retention(site, "brief")
-    written |= site.write("orders", "after")
-    assert site.read("orders") == written
+    wait_for_retention(cluster, "brief")
+    written |= tagged.write(cluster, "orders", "after")
+    assert tagged.read(cluster, "orders") == written
     (led,) = (index for index, state in topics.wait_in_sync(cluster, "stamped").items() if state.leader == 1)
     assert append_time_s(cluster, "stamped", led) > time.time() - 60
     until("a warning", 20, lambda: "wall clock disagrees with the cluster" in cluster.log_path(1).read_text())
@@ -78,23 +75,21 @@ def test_one_node_starts_with_a_wrong_clock(binary: Path, start_cluster: Start, 
     until("the clocks to agree", 20, lambda: abs(metric("skew")) < 30 and metric("expiry_lag") < 30)
 
 
-def test_a_single_node_resumes_retention_after_a_forward_correction(binary: Path, start_cluster: Start) -> None:
+def test_a_single_node_resumes_retention_after_a_forward_correction(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create brief -p 1 -r 1 --config retention.ms=1000")
+    cluster.cli.run("topic create brief -p 1 -r 1 --config retention.ms=1000")
     restart_with_clock(cluster, 1, -MONTH_S).clear()
     until("the jump", 20, lambda: http.metric(cluster.nodes[1].http, "ottla_broker_clock_jumps_total") == 1)
-    wait_for_retention(site, "brief")
+    wait_for_retention(cluster, "brief")
 
 
-def test_a_shorter_retention_applies_once_every_broker_has_it(binary: Path, start_cluster: Start) -> None:
+def test_a_shorter_retention_applies_once_every_broker_has_it(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1, only={1: {"log.retention.ms": "1"}})
-    site = Operator(binary, cluster)
-    site.run("topic create orders --replicas 1,2")
-    site.run("topic create brief --replicas 1,2 --config retention.ms=1000")
-    written = site.write("orders", "kept")
-    wait_for_retention(site, "brief")
-    assert site.read("orders") == written
+    cluster.cli.run("topic create orders --replicas 1,2")
+    cluster.cli.run("topic create brief --replicas 1,2 --config retention.ms=1000")
+    written = tagged.write(cluster, "orders", "kept")
+    wait_for_retention(cluster, "brief")
+    assert tagged.read(cluster, "orders") == written
     cluster.stop(2)
     cluster.reconfigure(2, {"log.retention.ms": "1"})
     cluster.restart(2)

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import NewTopic
 
-from faults.operations.steps import Operator
-from harness import http, kafka, topics
+from harness import http, kafka, tagged, topics
 from harness.clients.web_console import Site
 from harness.disks import SmallDisk
 from harness.ottla import Launch, OttlaProcesses
@@ -27,9 +26,9 @@ def log_dirs(*paths: Path) -> dict[str, str]:
     return {"log.dirs": ",".join(map(str, paths))}
 
 
-def placed(site: Operator, topic: str, future: bool = False) -> dict[int, Path]:
+def placed(cluster: OttlaProcesses, topic: str, future: bool = False) -> dict[int, Path]:
     """Returns the log directory of each replica of broker 1, or of each copy that a move is filling."""
-    dirs = site.json(f"cluster log-dirs --broker 1 --topic {topic}")
+    dirs = cluster.cli.json(f"cluster log-dirs --broker 1 --topic {topic}")
     return {row["partition"]: Path(it["path"]) for it in dirs for row in it["partitions"] if row["future"] == future}
 
 
@@ -39,38 +38,34 @@ def restart(cluster: OttlaProcesses, *paths: Path) -> None:
     cluster.restart(1)
 
 
-def test_directories_are_added_reordered_emptied_and_removed(
-    binary: Path, start_cluster: Start, workspace: Path
-) -> None:
+def test_directories_are_added_reordered_emptied_and_removed(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster(log_dirs(a), brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create old")
-    old = site.write("old", "old")
+    cluster.cli.run("topic create old")
+    old = tagged.write(cluster, "old", "old")
     restart(cluster, b, a)
     assert not (b / "__cluster_metadata").exists()
-    site.run("topic create orders -p 4")
-    written = site.write("orders", "kept")
-    assert sorted(placed(site, "orders").values()) == [a, a, b, b]
+    cluster.cli.run("topic create orders -p 4")
+    written = tagged.write(cluster, "orders", "kept")
+    assert sorted(placed(cluster, "orders").values()) == [a, a, b, b]
     assert f'ottla_log_dir_offline{{path="{b}"}} 0' in http.get(cluster.nodes[1].http, "/metrics", 10)[1]
 
-    site.run("topic delete-records -y orders --before-offset 3")
-    assert "LOG_DIR_NOT_FOUND" in site.run(f"cluster move-replica orders:0 --broker 1 --to {b}/", code=1)
-    site.run(f"cluster move-replica orders:0 orders:1 orders:2 orders:3 --broker 1 --to {a} --wait")
+    cluster.cli.run("topic delete-records -y orders --before-offset 3")
+    assert "LOG_DIR_NOT_FOUND" in cluster.cli.run(f"cluster move-replica orders:0 --broker 1 --to {b}/", code=1).err
+    cluster.cli.run(f"cluster move-replica orders:0 orders:1 orders:2 orders:3 --broker 1 --to {a} --wait")
     assert f"move a replica of broker 1: orders-3 to {a}" in cluster.log_path(1).read_text()
     cluster.kill(1)
     cluster.reconfigure(1, log_dirs(a))
     cluster.restart(1)
-    assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 3}
-    assert site.read("old") == old
+    assert tagged.read(cluster, "orders") == {place: value for place, value in written.items() if place[1] >= 3}
+    assert tagged.read(cluster, "old") == old
 
 
-def test_refused_starts(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_refused_starts(start_cluster: Start, workspace: Path) -> None:
     a, b, copy, foreign = (workspace / name for name in ("a", "b", "copy", "foreign"))
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a, b)}, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 2")
-    written = site.write("orders", "kept")
+    cluster.cli.run("topic create orders -p 2")
+    written = tagged.write(cluster, "orders", "kept")
     cluster.stop(1)
 
     def refusal(*paths: Path) -> str:
@@ -95,7 +90,7 @@ def test_refused_starts(binary: Path, start_cluster: Start, workspace: Path) -> 
     assert f"partition {log.name} is in several log directories" in refusal(a, b)
     shutil.rmtree(log)
     cluster.restart(1)
-    assert site.read("orders") == written
+    assert tagged.read(cluster, "orders") == written
 
 
 def test_the_controllers_store_is_not_dropped_with_its_directory(start_cluster: Start, workspace: Path) -> None:
@@ -113,20 +108,19 @@ def test_the_controllers_store_is_not_dropped_with_its_directory(start_cluster: 
 
 
 @pytest.mark.isolated("mount")
-def test_an_unmounted_disk_counts_as_failed(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_an_unmounted_disk_counts_as_failed(start_cluster: Start, workspace: Path) -> None:
     a, disk = workspace / "a", SmallDisk(workspace, "disk", 512)
     cluster = start_cluster(log_dirs(a, disk.path / "b"), brokers=1)
-    site = Operator(binary, cluster)
-    site.run(f"config set broker/1 cordoned.log.dirs={a}")
-    site.run("topic create hidden")
-    site.write("hidden", "kept")
-    site.run("config unset broker/1 cordoned.log.dirs")
+    cluster.cli.run(f"config set broker/1 cordoned.log.dirs={a}")
+    cluster.cli.run("topic create hidden")
+    tagged.write(cluster, "hidden", "kept")
+    cluster.cli.run("config unset broker/1 cordoned.log.dirs")
     cluster.stop(1)
     subprocess.run(["umount", disk.path], check=True)
     for topic in ("first", "second"):
         cluster.restart(1)
-        site.run(f"topic create {topic} -p 4")
-        site.write(topic, "kept")
+        cluster.cli.run(f"topic create {topic} -p 4")
+        tagged.write(cluster, topic, "kept")
         page = Site(cluster.nodes[1].http).get("brokers/1")
         assert page.column("Log directory", "#disks") == [str(a), f"{disk.path / 'b'} failed"]
         assert not list(disk.path.iterdir())
@@ -135,8 +129,8 @@ def test_an_unmounted_disk_counts_as_failed(binary: Path, start_cluster: Start, 
     # A replacement needs no confirmation.
     subprocess.run(["mount", "-t", "tmpfs", "none", disk.path], check=True)
     cluster.restart(1)
-    site.run("topic delete hidden --yes")
-    site.run("cluster health --wait 60s")
+    cluster.cli.run("topic delete hidden --yes")
+    cluster.cli.run("cluster health --wait 60s")
 
 
 def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) -> None:
@@ -144,24 +138,23 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
     cluster, shim = OttlaProcesses(binary, only={1: log_dirs(a, b)}), Shim(workspace, b)
     cluster.launch[1] = shim.launch
     with cluster:
-        site = Operator(binary, cluster)
         topics.create(cluster.bootstrap, "orders", 6)
-        written = site.write("orders", "before")
-        assert set(placed(site, "orders").values()) == {a, b}
+        written = tagged.write(cluster, "orders", "before")
+        assert set(placed(cluster, "orders").values()) == {a, b}
         shim.plan("sync-eio")
-        written |= site.write("orders", "after")
-        until("the rebuild", 60, lambda: placed(site, "orders") == dict.fromkeys(range(6), a))
-        assert site.read("orders") == written
+        written |= tagged.write(cluster, "orders", "after")
+        until("the rebuild", 60, lambda: placed(cluster, "orders") == dict.fromkeys(range(6), a))
+        assert tagged.read(cluster, "orders") == written
         until("readiness on one disk", 60, lambda: http.is_ready(cluster.nodes[1].http))
-        site.run("cluster health", code=1)
+        cluster.cli.run("cluster health", code=1)
         page = Site(cluster.nodes[2].http).get("brokers/1", q="orders")
         assert page.column("Log directory", "#disks") == [str(a), f"{b} failed"]
         assert page.column("Log directory", "#replicas") == [str(a)] * 6
         cluster.launch[1] = Launch()
         restart(cluster, a, b)
-        assert site.read("orders") == written
+        assert tagged.read(cluster, "orders") == written
         assert len(list(b.glob("orders-*-stray"))) == 3 and len(list(a.glob("orders-?"))) == 6
-        site.run("cluster debug-check")
+        cluster.cli.run("cluster debug-check")
 
 
 def test_p60_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, workspace: Path) -> None:
@@ -170,36 +163,32 @@ def test_p60_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, 
     cluster, shim = OttlaProcesses(binary, only={1: settings}), Shim(workspace, b)
     cluster.launch[1] = shim.launch
     with cluster:
-        site = Operator(binary, cluster)
         topics.create(cluster.bootstrap, "doomed", 6)
         request = NewTopic("kept", 1, replica_assignment=[[1]])
         client = topics.admin(cluster.bootstrap)
         client.create_topics([request])["kept"].result(30)
-        site.run(f"cluster move-replica kept:0 --broker 1 --to {a} --wait")
-        assert b in placed(site, "doomed").values()
+        cluster.cli.run(f"cluster move-replica kept:0 --broker 1 --to {a} --wait")
+        assert b in placed(cluster, "doomed").values()
         shim.plan("sync-delay=600000 at=offset-checkpoint")
-        site.write("doomed", "before")
+        tagged.write(cluster, "doomed", "before")
         until("a checkpoint that hangs", 30, shim.hits)
         shim.plan("sync-delay=600000")
-        site.run("topic delete -y doomed")
-        written = site.write("kept", "after")
-        assert site.read("kept") == written
+        cluster.cli.run("topic delete -y doomed")
+        written = tagged.write(cluster, "kept", "after")
+        assert tagged.read(cluster, "kept") == written
         shim.clear()
         until("the removal", 60, lambda: not list(b.glob("doomed-?")))
 
 
-def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(
-    binary: Path, start_cluster: Start, workspace: Path
-) -> None:
+def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(start_cluster: Start, workspace: Path) -> None:
     home = kafka.kafka_home()
     if home is None:
         pytest.skip("needs KAFKA_HOME")
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster(brokers=2, only={1: log_dirs(a, b)})
-    site = Operator(binary, cluster)
-    site.run("topic create orders --replicas 1 --replicas 2")
-    written = site.write("orders", "kept")
-    target = b if placed(site, "orders") == {0: a} else a
+    cluster.cli.run("topic create orders --replicas 1 --replicas 2")
+    written = tagged.write(cluster, "orders", "kept")
+    target = b if placed(cluster, "orders") == {0: a} else a
     rows = [dict(topic="orders", partition=index, replicas=[1], log_dirs=[str(target)]) for index in (0, 1)]
     plan = workspace / "plan.json"
     plan.write_text(json.dumps(dict(version=1, partitions=rows)))
@@ -209,53 +198,50 @@ def test_kafkas_tool_moves_a_replica_that_is_not_there_yet(
         return kafka.tool(home, "kafka-reassign-partitions.sh", *common, *arguments, limit_s=120)
 
     reassign("--execute", "--replica-alter-log-dirs-throttle", "1")
-    assert placed(site, "orders", future=True) == {0: target}
-    site.run(f"config set broker/1 {RATE}=1000000")
-    until("the moves", 60, lambda: placed(site, "orders") == {0: target, 1: target})
+    assert placed(cluster, "orders", future=True) == {0: target}
+    cluster.cli.run(f"config set broker/1 {RATE}=1000000")
+    until("the moves", 60, lambda: placed(cluster, "orders") == {0: target, 1: target})
     assert reassign("--verify").count("completed successfully") == 2
-    assert site.read("orders") == written
+    assert tagged.read(cluster, "orders") == written
 
 
 @pytest.mark.isolated("mount")
-def test_a_filling_disk_gives_replicas_to_the_other(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_a_filling_disk_gives_replicas_to_the_other(start_cluster: Start, workspace: Path) -> None:
     a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
     settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
     cluster = start_cluster(settings, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 2")
-    written = site.write("orders", "x" * 10_000, count=200)
-    assert set(placed(site, "orders").values()) == {a.path, b.path}
+    cluster.cli.run("topic create orders -p 2")
+    written = tagged.write(cluster, "orders", "x" * 10_000, count=200)
+    assert set(placed(cluster, "orders").values()) == {a.path, b.path}
     a.fill(leave_mib=100)
-    until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
-    assert site.read("orders") == written
+    until("the move", 90, lambda: set(placed(cluster, "orders").values()) == {b.path})
+    assert tagged.read(cluster, "orders") == written
 
 
 @pytest.mark.isolated("mount")
-def test_a_follower_leaves_its_full_disk(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_a_follower_leaves_its_full_disk(start_cluster: Start, workspace: Path) -> None:
     a, b = SmallDisk(workspace, "a", 512), SmallDisk(workspace, "b", 512)
     settings = {"metadata.log.dir": str(workspace / "metadata"), **log_dirs(a.path, b.path)}
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1, only={1: settings})
-    site = Operator(binary, cluster)
-    site.run("topic create orders --replicas 2,1 --replicas 2,1")
-    written = site.write("orders", "before")
-    assert set(placed(site, "orders").values()) == {a.path, b.path}
-    site.run(f"config set broker/1 cordoned.log.dirs={b.path}")
+    cluster.cli.run("topic create orders --replicas 2,1 --replicas 2,1")
+    written = tagged.write(cluster, "orders", "before")
+    assert set(placed(cluster, "orders").values()) == {a.path, b.path}
+    cluster.cli.run(f"config set broker/1 cordoned.log.dirs={b.path}")
     a.fill(leave_mib=8)
     console = Site(cluster.nodes[2].http)
     until("the console shows the disk", 30, lambda: console.get("brokers/1").texts("#state") != ["up"])
-    written |= site.write("orders", "after")
+    written |= tagged.write(cluster, "orders", "after")
     until("the follower is out of sync", 60, lambda: console.get("brokers/1", show="out-of-sync").texts("#replicas"))
-    site.run("cluster health", code=1)
-    site.run("config unset broker/1 cordoned.log.dirs")
-    until("the move", 90, lambda: set(placed(site, "orders").values()) == {b.path})
-    assert site.read("orders") == written
+    cluster.cli.run("cluster health", code=1)
+    cluster.cli.run("config unset broker/1 cordoned.log.dirs")
+    until("the move", 90, lambda: set(placed(cluster, "orders").values()) == {b.path})
+    assert tagged.read(cluster, "orders") == written
 
 
-def test_a_paused_scrub_keeps_no_deleted_file_open(binary: Path, start_cluster: Start) -> None:
+def test_a_paused_scrub_keeps_no_deleted_file_open(start_cluster: Start) -> None:
     cluster = start_cluster({"ottla.scrub.period.ms": "604800000", "log.segment.delete.delay.ms": "0"}, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 1 --config segment.bytes=2000000")
-    site.write("orders", "x" * 10_000, count=500)
+    cluster.cli.run("topic create orders -p 1 --config segment.bytes=2000000")
+    tagged.write(cluster, "orders", "x" * 10_000, count=500)
     cluster.stop(1)
     cluster.restart(1)
 
@@ -267,7 +253,7 @@ def test_a_paused_scrub_keeps_no_deleted_file_open(binary: Path, start_cluster: 
         return f"/{0:020}.log" in line
 
     until("the scrub begins", 60, lambda: sum(map(has_segment, held())) == 2)
-    site.run("topic delete-records -y orders --before-offset 450")
+    cluster.cli.run("topic delete-records -y orders --before-offset 450")
     until("the first segment is closed", 60, lambda: not any(map(has_segment, held())))
-    site.run("topic delete -y orders")
+    cluster.cli.run("topic delete -y orders")
     until("the log is closed", 60, lambda: not held())

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from faults.operations.steps import Operator
 from faults.operations.test_membership import configure
 from harness import topics
 from harness.clients.rest import avro, nodes
@@ -36,22 +35,21 @@ def use_internal_topics(cluster: OttlaProcesses) -> None:
 
 
 @pytest.mark.config("ottla.internal.topic.protection")
-def test_destructive_changes_need_the_override(binary: Path, start_cluster: Start) -> None:
+def test_destructive_changes_need_the_override(start_cluster: Start) -> None:
     cluster = start_cluster({**SETTINGS, **REGISTRY, "num.partitions": "3"}, brokers=1)
-    site = Operator(binary, cluster)
-    assert OVERRIDE in site.run("topic create _schemas --config cleanup.policy=delete", code=1)
-    site.run("topic create _schemas")
+    assert OVERRIDE in cluster.cli.run("topic create _schemas --config cleanup.policy=delete", code=1).err
+    cluster.cli.run("topic create _schemas")
     use_internal_topics(cluster)
     for topic in INTERNAL:
         for line in (
             f"topic delete -y {topic}", f"topic alter {topic} --partitions 2", f"topic delete-records -y {topic} --all",
             f"config set topic/{topic} cleanup.policy=delete", f"config unset topic/{topic} cleanup.policy",
         ):
-            assert OVERRIDE in site.run(line, code=1)
+            assert OVERRIDE in cluster.cli.run(line, code=1).err
 
-    site.run(f"config set topic/_schemas {OVERRIDE}=false cleanup.policy=compact,delete")
-    site.run("topic delete-records -y _schemas --before-offset 1")
-    site.run(f"config set topic/_schemas {OVERRIDE}=true cleanup.policy=compact")
+    cluster.cli.run(f"config set topic/_schemas {OVERRIDE}=false cleanup.policy=compact,delete")
+    cluster.cli.run("topic delete-records -y _schemas --before-offset 1")
+    cluster.cli.run(f"config set topic/_schemas {OVERRIDE}=true cleanup.policy=compact")
     cluster.stop(1)
     cluster.restart(1)
     registry = nodes(cluster)[1]
@@ -89,11 +87,11 @@ def test_groups_and_transactions_work_on_a_full_disk(start_cluster: Start, works
 
 
 @pytest.mark.isolated("mount")
-def test_superseded_commits_give_the_reserve_back(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_superseded_commits_give_the_reserve_back(start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
     settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path), "log.cleaner.backoff.ms": "100"}
     cluster = start_cluster(settings, brokers=1)
-    Operator(binary, cluster).run("topic create orders -p 10")
+    cluster.cli.run("topic create orders -p 10")
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "large", "log_level": 2})
     offsets = [TopicPartition("orders", index, 1, "x" * 4000) for index in range(10)]
     for _ in range(100):

@@ -1,8 +1,6 @@
 """Clusters away from the defaults recover by themselves, or health says what is wrong."""
 
-import json
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -10,8 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from faults.operations.scenario import LIMIT_S
-from faults.operations.steps import Operator
-from harness import codec, http, requests, topics
+from harness import codec, http, requests, tagged, topics
 from harness.batches import batch_of
 from harness.codec import Client
 from harness.codes import Code
@@ -28,8 +25,7 @@ def await_problem(cluster: OttlaProcesses, text: str) -> list[str]:
     """Waits until health reports a problem with this text, and returns its partitions."""
 
     def partitions() -> list[str] | None:
-        command = [cluster.binary, "cluster", "health", "-o", "json", "-b", cluster.bootstrap]
-        problems = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)["problems"]
+        problems = cluster.cli.attempt("cluster health -o json").json["problems"]
         return next((problem["partitions"] for problem in problems if text in problem["message"]), None)
 
     return until(text, LIMIT_S, partitions)
@@ -45,10 +41,10 @@ def produce(cluster: OttlaProcesses, value: bytes, count: int) -> None:
         errors.clear()
 
 
-def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses, binary: Path) -> None:
+def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses) -> None:
     for topic, replicas, min_isr in [("three", 3, "1"), ("two", 2, "1"), ("one", 1, "1"), ("new", 3, "2")]:
         topics.create(cluster.bootstrap, topic, 3, {"min.insync.replicas": min_isr}, replicas=replicas)
-    written = Operator(binary, cluster).write("three", "before")
+    written = tagged.write(cluster, "three", "before")
     cluster.kill(1, 2, 3)
     for node in (1, 2):
         for directory in cluster.data_dir(node).glob("new-*"):
@@ -66,7 +62,7 @@ def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses, 
     damaged = "ottla_broker_damaged_replicas_found_total"
     until("a scrape without damaged replicas", LIMIT_S, lambda: http.metric(cluster.nodes[1].http, damaged) == 0)
     cluster.restart(3)
-    assert Operator(binary, cluster).read("three") == written
+    assert tagged.read(cluster, "three") == written
 
 
 def test_a_log_that_cannot_be_created_fails_health_with_the_reason(start_cluster: Start) -> None:
@@ -85,7 +81,7 @@ def test_a_broker_without_a_listener_fails_health_once_a_client_uses_it(start_cl
     cluster.stop(1)
     cluster.reconfigure(1, {"listeners": listeners, "advertised.listeners": listeners} | protocols)
     cluster.restart(1)
-    subprocess.run([cluster.binary, "cluster", "health", "--wait", "-b", cluster.bootstrap], check=True)
+    cluster.cli.run("cluster health --wait")
     with Client(("127.0.0.1", port)) as client:
         client.call("Metadata", 12, Topics=[])
     assert await_problem(cluster, "broker 2 lacks the listener CLIENTS") == ["t-0"]

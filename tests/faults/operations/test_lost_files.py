@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator, Records
-from harness import http, replicas, topics
+from harness import http, replicas, tagged, topics
 from harness.ottla import OttlaProcesses
+from harness.tagged import Records
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -26,41 +26,41 @@ MISTAKES: dict[str, Callable[[list[Path]], object]] = {
 }
 
 
-def fill(site: Operator, topic: str, factor: int) -> Records:
+def fill(cluster: OttlaProcesses, topic: str, factor: int) -> Records:
     """Creates a topic and writes three segments."""
-    site.run(f"topic create {topic} -p 1 -r {factor} --config segment.ms=1 --config retention.ms=-1")
-    written = site.write(topic, "a", 1) | site.write(topic, "b", 1) | site.write(topic, "c", 1)
-    assert len(segments(site, 1, topic)) >= 3
+    cluster.cli.run(f"topic create {topic} -p 1 -r {factor} --config segment.ms=1 --config retention.ms=-1")
+    written = {}
+    for tag in "abc":
+        written |= tagged.write(cluster, topic, tag, 1)
+    assert len(segments(cluster, 1, topic)) >= 3
     return written
 
 
-def segments(site: Operator, node: int, topic: str) -> list[Path]:
-    return sorted(path for path in site.cluster.data_dir(node).glob(f"{topic}-0/*.log") if path.stat().st_size)
+def segments(cluster: OttlaProcesses, node: int, topic: str) -> list[Path]:
+    return sorted(path for path in cluster.data_dir(node).glob(f"{topic}-0/*.log") if path.stat().st_size)
 
 
-def test_the_last_leader_is_refilled_although_it_starts_first(binary: Path, start_cluster: Start) -> None:
+def test_the_last_leader_is_refilled_although_it_starts_first(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "2"}, brokers=2, controllers=1)
-    site = Operator(binary, cluster)
-    written = {topic: fill(site, topic, 2) for topic in MISTAKES}
+    written = {topic: fill(cluster, topic, 2) for topic in MISTAKES}
     cluster.stop(2)
     cluster.stop(1)
     for topic, mistake in MISTAKES.items():
-        mistake(segments(site, 1, topic))
+        mistake(segments(cluster, 1, topic))
     cluster.restart(1)
     cluster.restart(2)
 
     for topic in MISTAKES:
         until(f"equal replicas of {topic}", 60, lambda topic=topic: not replicas.unequal(cluster, topic), poll_s=0.2)
-        assert site.read(topic) == written[topic], topic
+        assert tagged.read(cluster, topic) == written[topic], topic
     assert http.metric(cluster.nodes[1].http, "ottla_broker_damaged_replicas_found_total") == len(MISTAKES)
 
 
-def test_the_only_replica_reports_a_gap_and_serves_the_rest(binary: Path, start_cluster: Start) -> None:
+def test_the_only_replica_reports_a_gap_and_serves_the_rest(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=1)
-    site = Operator(binary, cluster)
-    written = fill(site, "orders", 1)
+    written = fill(cluster, "orders", 1)
     cluster.stop(1)
-    segments(site, 1, "orders")[1].unlink()
+    segments(cluster, 1, "orders")[1].unlink()
     cluster.restart(1)
 
     def damaged() -> float | None:
@@ -69,16 +69,15 @@ def test_the_only_replica_reports_a_gap_and_serves_the_rest(binary: Path, start_
     until("the damage to be reported", 20, lambda: damaged() == 1)
     assert "a segment file is missing or too short" in cluster.log_path(1).read_text()
     assert topics.wait_in_sync(cluster, "orders")[0].leader == 1
-    written |= site.write("orders", "d", 1)
-    site.run("topic delete-records -y orders --before-offset 2")
-    assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 2}
+    written |= tagged.write(cluster, "orders", "d", 1)
+    cluster.cli.run("topic delete-records -y orders --before-offset 2")
+    assert tagged.read(cluster, "orders") == {place: value for place, value in written.items() if place[1] >= 2}
     until("the damage to end", 20, lambda: damaged() == 0)
 
 
-def test_the_only_in_sync_replica_does_not_lead_without_its_directory(binary: Path, start_cluster: Start) -> None:
+def test_the_only_in_sync_replica_does_not_lead_without_its_directory(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
-    site = Operator(binary, cluster)
-    written = fill(site, "orders", 2)
+    written = fill(cluster, "orders", 2)
     cluster.stop(2)
     cluster.stop(1)
     shutil.rmtree(cluster.data_dir(1) / "orders-0")
@@ -86,15 +85,14 @@ def test_the_only_in_sync_replica_does_not_lead_without_its_directory(binary: Pa
     assert "elect-leaders --unclean" in http.get(cluster.nodes[1].http, "/readyz")[1]
     cluster.restart(2)
     until("both reports", 20, lambda: all("reported logs" in cluster.log_path(n).read_text() for n in (1, 2)))
-    site.run("topic elect-leaders --all --unclean")
-    assert site.read("orders") == written
+    cluster.cli.run("topic elect-leaders --all --unclean")
+    assert tagged.read(cluster, "orders") == written
 
 
-def test_swapped_partition_directories_are_not_served(binary: Path, start_cluster: Start) -> None:
+def test_swapped_partition_directories_are_not_served(start_cluster: Start) -> None:
     cluster = start_cluster({"min.insync.replicas": "1"}, brokers=2, controllers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 2 -r 2")
-    written = site.write("orders", "a")
+    cluster.cli.run("topic create orders -p 2 -r 2")
+    written = tagged.write(cluster, "orders", "a")
 
     def swap() -> None:
         cluster.stop(1)
@@ -107,4 +105,4 @@ def test_swapped_partition_directories_are_not_served(binary: Path, start_cluste
     assert "holds the log of partition 1" in cluster.log_path(1).read_text()
     assert not http.is_ready(cluster.nodes[1].http)
     swap()
-    assert site.read("orders") == written
+    assert tagged.read(cluster, "orders") == written

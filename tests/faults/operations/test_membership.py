@@ -4,12 +4,10 @@ import json
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable
-from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
-from harness import quorum, replicas, topics
+from harness import quorum, replicas, tagged, topics
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
 from harness.properties import PORTS_PER_NODE, Node, render
@@ -40,10 +38,9 @@ def roll(cluster: OttlaProcesses, *nodes: int) -> None:
         cluster.restart(node)
 
 
-def test_replacing_a_disk(binary: Path, cluster: OttlaProcesses) -> None:
-    operator = Operator(binary, cluster)
+def test_replacing_a_disk(cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
-    written = operator.write("orders", "before")
+    written = tagged.write(cluster, "orders", "before")
     old = until("the voters", 30, lambda: voters(cluster))[3]
 
     cluster.stop(3)
@@ -52,17 +49,16 @@ def test_replacing_a_disk(binary: Path, cluster: OttlaProcesses) -> None:
     cluster.restart(3)
     until("the new disk votes", 60, lambda: voters(cluster).get(3, old) != old)
 
-    written |= operator.write("orders", "after")
-    operator.run("cluster debug-check")
+    written |= tagged.write(cluster, "orders", "after")
+    cluster.cli.run("cluster debug-check")
     assert replicas.unequal(cluster, "orders") == []
-    assert operator.read("orders") == written
+    assert tagged.read(cluster, "orders") == written
 
 
 @pytest.mark.full
-def test_replacing_a_node_under_a_new_id(binary: Path, cluster: OttlaProcesses) -> None:
-    operator = Operator(binary, cluster)
+def test_replacing_a_node_under_a_new_id(cluster: OttlaProcesses) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
-    written = operator.write("orders", "before")
+    written = tagged.write(cluster, "orders", "before")
 
     cluster.kill(3)
     del cluster.nodes[3]
@@ -70,31 +66,29 @@ def test_replacing_a_node_under_a_new_id(binary: Path, cluster: OttlaProcesses) 
     cluster.start_node(4)
     roll(cluster, 1, 2)
     cluster.wait_ready(4)
-    operator.run("broker decommission 3 --wait")
+    cluster.cli.run("broker decommission 3 --wait")
     until("the old voter is removed", 150, lambda: set(voters(cluster)) == {1, 2, 4}, poll_s=1)
-    until("the old broker is removed", 30, lambda: not operator.json("cluster describe")["fenced_brokers"], poll_s=1)
+    until("the old broker is removed", 30, lambda: not cluster.cli.json("cluster describe")["fenced_brokers"], poll_s=1)
 
     assert replicas.unequal(cluster, "orders") == []
-    assert operator.read("orders") == written
+    assert tagged.read(cluster, "orders") == written
 
 
-def test_adding_a_broker(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_adding_a_broker(start_cluster: Callable[..., OttlaProcesses]) -> None:
     # Both brokers use one disk, which may be nearly full.
     cluster = start_cluster({"ottla.balancer.disk.percent.max": "100"}, brokers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders -p 4")
-    written = operator.write("orders", "before")
+    cluster.cli.run("topic create orders -p 4")
+    written = tagged.write(cluster, "orders", "before")
 
     cluster.add_broker(2, {})
-    operator.run("cluster balance --wait")
+    cluster.cli.run("cluster balance --wait")
 
     until("the moved logs are deleted", 20, lambda: len(list(cluster.data_dir(1).glob("orders*"))) == 2)
-    assert operator.read("orders") == written
+    assert tagged.read(cluster, "orders") == written
 
 
-def test_adding_a_rack(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_adding_a_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(brokers=1)
-    operator = Operator(binary, cluster)
     racks = {1: "a", 2: "a", 3: "b", 4: "b"}
     configure(cluster, add=[2, 3, 4], roles=("broker",))
     cluster.stop(1)
@@ -102,36 +96,35 @@ def test_adding_a_rack(binary: Path, start_cluster: Callable[..., OttlaProcesses
         with (cluster.directory / f"node-{node}.properties").open("a") as file:
             file.write(f"\nbroker.rack={rack}\n")
         cluster.restart(node)
-    operator.run("topic create orders" + " --replicas 1,2" * 8)
+    cluster.cli.run("topic create orders" + " --replicas 1,2" * 8)
 
-    plan = json.loads(operator.run("topic reassign plan orders"))
+    plan = json.loads(cluster.cli.run("topic reassign plan orders").out)
     targets = [partition["replicas"] for partition in plan["partitions"]]
     assert [sorted(racks[node] for node in nodes) for nodes in targets] == [["a", "b"]] * 8
     assert Counter(node for nodes in targets for node in nodes) == dict.fromkeys(racks, 4)
     assert Counter(nodes[0] for nodes in targets) == dict.fromkeys(racks, 2)
 
     (cluster.directory / "plan.json").write_text(json.dumps(plan))
-    operator.run(f"topic reassign execute --file {cluster.directory / 'plan.json'} --wait 1m")
+    cluster.cli.run(f"topic reassign execute --file {cluster.directory / 'plan.json'} --wait 1m")
     again = "topic reassign plan orders"
-    until("a second plan to move nothing", 10, lambda: json.loads(operator.run(again)) == plan)
+    until("a second plan to move nothing", 10, lambda: json.loads(cluster.cli.run(again).out) == plan)
 
 
 @pytest.mark.full
-def test_growing_from_one_node_to_three(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_growing_from_one_node_to_three(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(brokers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders -p 3")
-    written = operator.write("orders", "before")
+    cluster.cli.run("topic create orders -p 3")
+    written = tagged.write(cluster, "orders", "before")
 
     configure(cluster, add=[2, 3])
     cluster.restart(2)
     cluster.restart(3)
     roll(cluster, 1)
     until("three voters", 60, lambda: set(voters(cluster)) == {1, 2, 3})
-    operator.run("topic alter orders -r 3 --wait")
+    cluster.cli.run("topic alter orders -r 3 --wait")
 
     assert replicas.unequal(cluster, "orders") == []
     cluster.kill(1)
-    operator.run("topic create after-the-first-node")
+    cluster.cli.run("topic create after-the-first-node")
     cluster.restart(1)
-    assert operator.read("orders") == written
+    assert tagged.read(cluster, "orders") == written

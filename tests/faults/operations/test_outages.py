@@ -1,10 +1,7 @@
 """After a crash before any checkpoint, a replica that has lost records must not cost the others theirs (R-29)."""
 
-import json
 import shutil
-import subprocess
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
@@ -19,10 +16,10 @@ NEWER = [b"newer-%d" % number for number in range(100)]
 
 
 @pytest.fixture
-def run(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Scenario:
+def run(start_cluster: Callable[..., OttlaProcesses]) -> Scenario:
     """Three crashed brokers, of which broker 1 was the last in sync. Its snapshot lacks `NEWER`."""
     cluster = start_cluster({"replica.high.watermark.checkpoint.interval.ms": "3600000"}, controllers=1)
-    run = Scenario(cluster, binary, min_isr=1)
+    run = Scenario(cluster, min_isr=1)
     topics.wait_in_sync(cluster, TOPIC)
     run.produce([b"first"])
     run.snapshot(1)
@@ -34,11 +31,6 @@ def run(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> Scenario:
     until("an ISR of one", LIMIT_S, lambda: (found := topics.describe(client, TOPIC)) and list(found[0].isr) == [1])
     cluster.kill(1)
     return run
-
-
-def ottla(run: Scenario, *arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [str(run.cluster.binary), *arguments, "-b", run.bootstrap]
-    return subprocess.run(command, capture_output=True, text=True, timeout=2 * LIMIT_S, check=False)
 
 
 @pytest.mark.full
@@ -56,7 +48,7 @@ def test_a_longer_log_takes_over_from_a_restored_leader(run: Scenario) -> None:
     run.await_leader(1)
     run.start(2, 3)
     run.assert_healed()
-    assert json.loads(ottla(run, "stray", "list", "-o", "json").stdout) == []
+    assert run.cli.attempt("stray list -o json").json == []
 
 
 @pytest.mark.full
@@ -68,16 +60,16 @@ def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imp
     run.acknowledged[1:] = [b"diverged"]
     run.assert_healed()
 
-    health = ottla(run, "cluster", "health")
-    assert health.returncode == 1 and "may have been acknowledged" in health.stdout, health
-    assert "truncated offsets 1 to 100 of orders-0" in ottla(run, "cluster", "events").stdout
+    health = run.cli.attempt("cluster health")
+    assert health.code == 1 and "may have been acknowledged" in health.out, health
+    assert "truncated offsets 1 to 100 of orders-0" in run.cli.attempt("cluster events").out
     assert any(run.metric(node, "ottla_broker_possible_loss_strays") for node in (2, 3))
 
-    ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute").check_returncode()
+    run.cli.run("stray import", TOPIC, "--as", "recovered", "--execute")
     topics.wait_in_sync(run.cluster, "recovered")
     assert [(record.offset, record.value) for record in LogReader(run.bootstrap, "recovered")] == [*enumerate(NEWER, 1)]
-    ottla(run, "stray", "purge", TOPIC, "--execute").check_returncode()
-    ottla(run, "cluster", "health", "--wait").check_returncode()
+    run.cli.run("stray purge", TOPIC, "--execute")
+    run.cli.run("cluster health --wait")
 
 
 @pytest.mark.full
@@ -89,8 +81,8 @@ def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept
     (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
     deletion.result(LIMIT_S)
     run.start(2, 3)
-    assert "ottla stray list" in ottla(run, "cluster", "health", "--wait").stdout
-    assert {stray["log_end_offset"] for stray in json.loads(ottla(run, "stray", "list", "-o", "json").stdout)} == {101}
+    assert "ottla stray list" in run.cli.attempt("cluster health --wait").out
+    assert {stray["log_end_offset"] for stray in run.cli.attempt("stray list -o json").json} == {101}
 
 
 @pytest.mark.full
@@ -110,10 +102,10 @@ def test_records_past_retention_leave_no_stray(run: Scenario) -> None:
 
 @pytest.mark.full
 def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
-    start_cluster: Callable[..., OttlaProcesses], binary: Path
+    start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster({"replica.high.watermark.checkpoint.interval.ms": "3600000"}, controllers=1)
-    run = Scenario(cluster, binary, min_isr=2)
+    run = Scenario(cluster, min_isr=2)
     topics.wait_in_sync(cluster, TOPIC)
     run.produce([b"first"])
     run.snapshot(1)
@@ -132,13 +124,13 @@ def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
     deletion.result(LIMIT_S)
     run.start(3)
     topics.wait_in_sync(cluster, TOPIC)
-    assert "removed offsets 0 to 100 of orders-0 without comparing" in ottla(run, "cluster", "events").stdout
+    assert "removed offsets 0 to 100 of orders-0 without comparing" in run.cli.attempt("cluster events").out
 
 
 @pytest.mark.full
 def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None:
     run.start(1)
-    ottla(run, "topic", "delete", TOPIC, "--yes").check_returncode()
+    run.cli.run("topic delete", TOPIC, "--yes")
     run.stop(1)
     # The snapshot gets the present registration, as if it had been taken since.
     registration = run.cluster.data_dir(1) / "ottla-registration"
@@ -146,7 +138,7 @@ def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None
     run.restore(1)
     registration.write_bytes(recorded)
     run.start(1)
-    ottla(run, "topic", "undelete", TOPIC).check_returncode()
+    run.cli.run("topic undelete", TOPIC)
     run.start(2, 3)
     run.assert_healed()
 
@@ -162,17 +154,17 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
     run.start(1, 2)
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
     run.start(3)
-    until("bad health", LIMIT_S, lambda: "may have been acknowledged" in ottla(run, "cluster", "health").stdout)
-    assert ottla(run, "cluster", "health").returncode == 1
-    assert "had corrupt segments of orders-0" in ottla(run, "cluster", "events").stdout
+    until("bad health", LIMIT_S, lambda: "may have been acknowledged" in run.cli.attempt("cluster health").out)
+    assert run.cli.attempt("cluster health").code == 1
+    assert "had corrupt segments of orders-0" in run.cli.attempt("cluster events").out
 
     # The first batch is corrupt. One stray has the others, and one the whole file.
-    until("two strays", LIMIT_S, lambda: len(json.loads(ottla(run, "stray", "list", "-o", "json").stdout)) == 2)
-    ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute").check_returncode()
+    until("two strays", LIMIT_S, lambda: len(run.cli.attempt("stray list -o json").json) == 2)
+    run.cli.run("stray import", TOPIC, "--as", "recovered", "--execute")
     topics.wait_in_sync(run.cluster, "recovered")
     assert [record.value for record in LogReader(run.bootstrap, "recovered")] == NEWER
-    rest = ottla(run, "stray", "import", TOPIC, "--as", "rest", "--execute")
-    assert rest.returncode == 1 and "nothing that can be imported" in rest.stderr, rest
+    rest = run.cli.attempt("stray import", TOPIC, "--as", "rest", "--execute")
+    assert rest.code == 1 and "nothing that can be imported" in rest.err, rest
 
 
 @pytest.mark.full
@@ -190,8 +182,8 @@ def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Sc
                          "topic.metadata.refresh.interval.ms": 100})
     for value in NEWER:
         producer.produce("recovered", value)
-    imported = ottla(run, "stray", "import", TOPIC, "--as", "recovered", "--execute")
-    assert imported.returncode == 1 and "imported only up to offset" in imported.stderr, imported
+    imported = run.cli.attempt("stray import", TOPIC, "--as", "recovered", "--execute")
+    assert imported.code == 1 and "imported only up to offset" in imported.err, imported
 
 
 @pytest.mark.full

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
-from harness import http
+from harness import http, tagged
 from harness.ottla import OttlaProcesses
 from harness.refusals import assert_refused, snapshot
 from harness.waiting import until
@@ -53,11 +52,10 @@ def test_a_combined_node(start_cluster: Callable[..., OttlaProcesses]) -> None:
     assert_refused(cluster, 1, "quorum was recreated")
 
 
-def test_separate_roles(binary: Path, start_cluster: Callable[..., OttlaProcesses]) -> None:
+def test_separate_roles(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"cluster.id": CLUSTER_ID}, brokers=1, controllers=1)
-    operator = Operator(binary, cluster)
-    operator.run("topic create orders")
-    operator.write("orders", "kept")
+    cluster.cli.run("topic create orders")
+    tagged.write(cluster, "orders", "kept")
     cluster.stop(1)
 
     cluster.pause(101)
@@ -86,14 +84,14 @@ def test_separate_roles(binary: Path, start_cluster: Callable[..., OttlaProcesse
     assert_refused(cluster, 1, "the cluster id is", {"cluster.id": "another"})
 
 
-def assert_serves_across_a_crash(operator: Operator, between: Callable[[], object] = lambda: None) -> None:
-    assert operator.run("cluster id").strip() == CLUSTER_ID
-    operator.run("topic create orders")
-    written = operator.write("orders", "kept")
-    operator.cluster.kill(*operator.cluster.node_ids)
+def assert_serves_across_a_crash(cluster: OttlaProcesses, between: Callable[[], object] = lambda: None) -> None:
+    assert cluster.cli.run("cluster id").out.strip() == CLUSTER_ID
+    cluster.cli.run("topic create orders")
+    written = tagged.write(cluster, "orders", "kept")
+    cluster.kill(*cluster.node_ids)
     between()
-    operator.cluster.start()
-    assert operator.read("orders") == written
+    cluster.start()
+    assert tagged.read(cluster, "orders") == written
 
 
 @pytest.mark.parametrize("controllers", [0, 1])
@@ -102,13 +100,13 @@ def test_a_formatted_directory_starts_and_names_the_cluster(binary: Path, contro
     for node in cluster.node_ids:
         format_like_kafka(cluster.data_dir(node), node)
     with cluster:
-        assert_serves_across_a_crash(Operator(binary, cluster))
+        assert_serves_across_a_crash(cluster)
 
 
 @pytest.mark.full
 @pytest.mark.kafka_home
 @pytest.mark.parametrize("options", [[], ["--standalone"]])
-def test_a_start_script_that_runs_kafka_storage(binary: Path, unstarted: OttlaProcesses, options: list[str]) -> None:
+def test_a_start_script_that_runs_kafka_storage(unstarted: OttlaProcesses, options: list[str]) -> None:
     text = (unstarted.directory / "node-1.properties").read_text()
     config = unstarted.directory / "kafka.properties"
     config.write_text(text.replace("quorum.voters=1@", "quorum.bootstrap.servers=") if options else text)
@@ -119,14 +117,14 @@ def test_a_start_script_that_runs_kafka_storage(binary: Path, unstarted: OttlaPr
 
     run_format()
     unstarted.start()
-    assert_serves_across_a_crash(Operator(binary, unstarted), run_format)
+    assert_serves_across_a_crash(unstarted, run_format)
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("pattern", ["*.log", "CURRENT"])
-def test_a_controller_store_with_a_file_missing(binary: Path, unstarted: OttlaProcesses, pattern: str) -> None:
+def test_a_controller_store_with_a_file_missing(unstarted: OttlaProcesses, pattern: str) -> None:
     unstarted.start()
-    Operator(binary, unstarted).run("topic create orders")
+    unstarted.cli.run("topic create orders")
     unstarted.kill(1)
     for path in unstarted.data_dir(1).glob(f"__cluster_metadata/{pattern}"):
         path.unlink()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
+from harness import tagged
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
 from harness.ottla import OttlaProcesses
 from harness.protocol.brokers import Brokers
@@ -29,79 +29,76 @@ def directories(cluster: OttlaProcesses, pattern: str) -> list[Path]:
 
 
 @pytest.mark.quick
-def test_a_topic_returns_with_its_id_records_configs_and_offsets(binary: Path, start_cluster: Start) -> None:
+def test_a_topic_returns_with_its_id_records_configs_and_offsets(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 2 --config segment.ms=123456")
-    written = site.write("orders", "before")
-    site.run("topic delete-records -y orders --before-offset 3")
-    site.run("group reset-offsets billing --topic orders --to-offset 15 --execute")
-    (before,) = site.json("topic list --topic orders")
-    site.run("topic delete orders")
+    cluster.cli.run("topic create orders -p 2 --config segment.ms=123456")
+    written = tagged.write(cluster, "orders", "before")
+    cluster.cli.run("topic delete-records -y orders --before-offset 3")
+    cluster.cli.run("group reset-offsets billing --topic orders --to-offset 15 --execute")
+    (before,) = cluster.cli.json("topic list --topic orders")
+    cluster.cli.run("topic delete orders")
     assert GroupOffset(Partition(Brokers(cluster), topic="orders"), "billing").fetch() == -1
-    site.run("topic create orders")
+    cluster.cli.run("topic create orders")
     cluster.kill(1)
     cluster.restart(1)
 
-    assert "has taken the name" in site.run("topic undelete orders", code=1)
-    site.run("topic delete orders")
-    assert "--topic-id" in site.run("topic undelete orders", code=1)
-    site.run(f"topic undelete orders --topic-id {before['id']}")
-    assert site.json("topic list --topic orders") == [before]
-    assert "123456" in site.run("topic describe orders")
-    assert site.read("orders") == {place: value for place, value in written.items() if place[1] >= 3}
-    assert len(site.run("consume orders --group billing --until-end").splitlines()) == 10
+    assert "has taken the name" in cluster.cli.run("topic undelete orders", code=1).err
+    cluster.cli.run("topic delete orders")
+    assert "--topic-id" in cluster.cli.run("topic undelete orders", code=1).err
+    cluster.cli.run(f"topic undelete orders --topic-id {before['id']}")
+    assert cluster.cli.json("topic list --topic orders") == [before]
+    assert "123456" in cluster.cli.run("topic describe orders").out
+    assert tagged.read(cluster, "orders") == {place: value for place, value in written.items() if place[1] >= 3}
+    assert len(cluster.cli.run("consume orders --group billing --until-end").out.splitlines()) == 10
 
-    site.run("topic purge -y orders")
-    assert site.json("topic list --deleted") == []
+    cluster.cli.run("topic purge -y orders")
+    assert cluster.cli.json("topic list --deleted") == []
     until("the files are removed", 20, lambda: len(directories(cluster, "orders*")) == 2)
 
 
-def test_only_complete_replicas_lead_and_the_others_catch_up(binary: Path, start_cluster: Start) -> None:
+def test_only_complete_replicas_lead_and_the_others_catch_up(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=3, controllers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders --replicas 1,2,3")
-    written = site.write("orders", "before")
+    cluster.cli.run("topic create orders --replicas 1,2,3")
+    written = tagged.write(cluster, "orders", "before")
     cluster.stop(1)
     Partition(Brokers(cluster), topic="orders").append("missed-by-1")
-    site.run("topic delete orders")
+    cluster.cli.run("topic delete orders")
     until("two retained logs", 20, lambda: len(directories(cluster, "orders*-retained")) == 2)
     cluster.stop(3)
     shutil.rmtree(*cluster.data_dir(2).glob("orders*"))
     cluster.restart(1)
-    assert "broker 3" in site.run("topic undelete orders", code=1)
+    assert "broker 3" in cluster.cli.run("topic undelete orders", code=1).err
 
     cluster.stop(1)
     cluster.restart(3)
-    site.run("topic undelete orders")
+    cluster.cli.run("topic undelete orders")
     cluster.restart(1)
-    assert site.read("orders") == written | {(0, 20): b"missed-by-1"}
-    site.run("cluster debug-check")
+    assert tagged.read(cluster, "orders") == written | {(0, 20): b"missed-by-1"}
+    cluster.cli.run("cluster debug-check")
     assert [path.name for path in directories(cluster, "orders*")] == ["orders-0"] * 3
 
 
-def test_a_topic_with_a_missing_file_is_not_undeleted(binary: Path, start_cluster: Start) -> None:
+def test_a_topic_with_a_missing_file_is_not_undeleted(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders -p 2")
-    site.write("orders", "before")
-    site.run("topic delete orders")
+    cluster.cli.run("topic create orders -p 2")
+    tagged.write(cluster, "orders", "before")
+    cluster.cli.run("topic delete orders")
     until("the retained log", 20, lambda: directories(cluster, "orders-1.*-retained/*.log"))[0].write_bytes(b"")
-    assert "complete log of partition 1" in site.run("topic undelete orders", code=1)
+    assert "complete log of partition 1" in cluster.cli.run("topic undelete orders", code=1).err
 
 
 @pytest.mark.parametrize("versions", [V1, V2], ids=["v1", "v2"])
-def test_transactions_end_as_they_were_decided(binary: Path, start_cluster: Start, versions: Versions) -> None:
+def test_transactions_end_as_they_were_decided(start_cluster: Start, versions: Versions) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
-    site, brokers = Operator(binary, cluster), Brokers(cluster)
+    brokers = Brokers(cluster)
     partition = Partition(brokers)
     committed, aborted, ongoing = (Producer(brokers, versions).start() for _ in range(3))
     for producer, value in ((committed, "committed"), (aborted, "aborted"), (ongoing, "ongoing")):
         producer.send(partition, value)
-    site.run(f"topic delete {partition.topic}")
+    cluster.cli.run(f"topic delete {partition.topic}")
     committed.commit()
     aborted.abort()
-    site.run(f"topic undelete {partition.topic}")
+    cluster.cli.run(f"topic undelete {partition.topic}")
 
     ongoing.commit()
     aborted.send(partition, "next")
@@ -111,42 +108,39 @@ def test_transactions_end_as_they_were_decided(binary: Path, start_cluster: Star
     assert partition.read() == ["committed", "ongoing", "next"]
 
 
-def test_the_delay_and_erasure_deadlines_end_the_undo(binary: Path, start_cluster: Start) -> None:
+def test_the_delay_and_erasure_deadlines_end_the_undo(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create t.kept")
-    site.run("topic create t.delay --config file.delete.delay.ms=1000")
-    site.run("topic create t.retention --config retention.ms=1000")
-    site.run("topic create t.lag --config cleanup.policy=compact --config max.compaction.lag.ms=1000")
-    site.run("topic delete t.kept t.delay t.retention t.lag")
+    cluster.cli.run("topic create t.kept")
+    cluster.cli.run("topic create t.delay --config file.delete.delay.ms=1000")
+    cluster.cli.run("topic create t.retention --config retention.ms=1000")
+    cluster.cli.run("topic create t.lag --config cleanup.policy=compact --config max.compaction.lag.ms=1000")
+    cluster.cli.run("topic delete t.kept t.delay t.retention t.lag")
     until("the purges", 20, lambda: [path.name[:6] for path in directories(cluster, "t.*")] == ["t.kept"])
-    assert "purged" in site.run("topic undelete t.delay", code=3)
+    assert "purged" in cluster.cli.run("topic undelete t.delay", code=3).err
 
 
 @pytest.mark.isolated("mount")
-def test_a_filling_disk_purges_early(binary: Path, start_cluster: Start, workspace: Path) -> None:
+def test_a_filling_disk_purges_early(start_cluster: Start, workspace: Path) -> None:
     disk = SmallDisk(workspace, "log", 256)
     settings = {**SETTINGS, **LARGE_VOLUME_RESERVES, "log.dirs": str(disk.path)}
     cluster = start_cluster(settings, brokers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders")
-    site.run("topic delete orders")
-    assert len(site.json("topic list --deleted")) == 1
+    cluster.cli.run("topic create orders")
+    cluster.cli.run("topic delete orders")
+    assert len(cluster.cli.json("topic list --deleted")) == 1
     disk.fill(leave_mib=70)
     until("the purge", 20, lambda: not list(disk.path.glob("orders*")))
 
 
-def test_a_partition_that_returns_without_a_leader_is_no_success(binary: Path, start_cluster: Start) -> None:
+def test_a_partition_that_returns_without_a_leader_is_no_success(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
-    site = Operator(binary, cluster)
-    site.run("topic create orders --replicas 1,2 --config min.insync.replicas=1")
-    written = site.write("orders", "before")
+    cluster.cli.run("topic create orders --replicas 1,2 --config min.insync.replicas=1")
+    written = tagged.write(cluster, "orders", "before")
     cluster.stop(2)
     cluster.stop(1)
     shutil.rmtree(cluster.data_dir(1))
     cluster.restart(1)
     cluster.restart(2)
-    site.run("topic delete orders --yes")
-    assert "not every partition has a leader" in site.run("topic undelete orders", code=1)
-    site.run("topic elect-leaders orders:0 --unclean --yes")
-    assert site.read("orders") == written
+    cluster.cli.run("topic delete orders --yes")
+    assert "not every partition has a leader" in cluster.cli.run("topic undelete orders", code=1).err
+    cluster.cli.run("topic elect-leaders orders:0 --unclean --yes")
+    assert tagged.read(cluster, "orders") == written

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.operations.steps import Operator
-from harness import kafka, raw, topics
+from harness import kafka, raw, tagged, topics
 from harness.levels import FINALIZED, SUPPORTED, gauge
 from harness.ottla import OttlaProcesses
 from harness.refusals import assert_refused
@@ -25,30 +24,31 @@ def replace(cluster: OttlaProcesses, node: int, version: dict[str, str]) -> None
     cluster.wait_ready(node)
 
 
-def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: Start, binary: Path) -> None:
+def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: Start) -> None:
     cluster = start_cluster(NEW, controllers=3, only={2: OLD, 103: OLD})
-    operator, level = Operator(binary, cluster), gauge(cluster, 103, SUPPORTED)
+    level = gauge(cluster, 103, SUPPORTED)
     assert gauge(cluster, 101, FINALIZED) == level, "one founding controller is old"
     topics.create(cluster.bootstrap, "t", 2)
-    written = operator.write("t", "before")
+    written = tagged.write(cluster, "t", "before")
 
-    refusal = operator.run("cluster upgrade --dry-run", code=1)
+    refusal = cluster.cli.run("cluster upgrade --dry-run", code=1).err
     assert "controller 103 supports" in refusal and "broker 2 supports" in refusal
     assert "controller 101" not in refusal and "broker 1 " not in refusal
     replace(cluster, 103, NEW)
     cluster.stop(2)
-    assert "it is fenced" in operator.run("cluster upgrade", code=1)
+    assert "it is fenced" in cluster.cli.run("cluster upgrade", code=1).err
     replace(cluster, 2, NEW)
     cluster.stop(102)
     until("a new leader", 30, cluster.active_controller)
-    assert "controller 102 does not respond" in operator.run("cluster upgrade", code=1)
+    assert "controller 102 does not respond" in cluster.cli.run("cluster upgrade", code=1).err
     replace(cluster, 102, NEW)
-    assert f"every node supports level {level + 1}" in operator.run("cluster upgrade --dry-run")
+    assert f"every node supports level {level + 1}" in cluster.cli.run("cluster upgrade --dry-run").out
     assert gauge(cluster, 1, FINALIZED) == level
 
-    assert f"to {level + 1}" in operator.run("cluster upgrade")
-    assert "already" in operator.run("cluster upgrade")
-    assert "cannot be lowered" in operator.run(f"cluster features --downgrade ottla.version={level} --lossy", code=1)
+    assert f"to {level + 1}" in cluster.cli.run("cluster upgrade").out
+    assert "already" in cluster.cli.run("cluster upgrade").out
+    downgrade = f"cluster features --downgrade ottla.version={level} --lossy"
+    assert "cannot be lowered" in cluster.cli.run(downgrade, code=1).err
     logs = "".join(cluster.log_path(node).read_text() for node in cluster.broker_ids)
     assert f"finalize ottla.version={level + 1}" in logs
     reason = f"ottla.version {level + 1} is finalized"
@@ -68,7 +68,7 @@ def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: 
     cluster.start_node(103)
     assert cluster.wait_for_exit(103, 30) and reason in cluster.log_path(103).read_text()
     replace(cluster, 2, NEW)
-    assert operator.read("t") == written
+    assert tagged.read(cluster, "t") == written
 
 
 @pytest.mark.full

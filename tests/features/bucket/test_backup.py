@@ -7,7 +7,7 @@ from datetime import datetime
 
 import pytest
 
-from harness import topics
+from harness import tagged, topics
 from harness.bucket.rig import BACKUP, Rig, Site, on, until
 from harness.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic
 from harness.protocol.partition import EARLIEST, GroupOffset
@@ -26,11 +26,11 @@ def test_the_requests_of_a_round_do_not_grow_with_the_partitions(rig: Rig, proxy
     def requests_per_round(partitions: int) -> float:
         """Returns the mean while every partition of a new topic is written to five times."""
         topics.create(site.bootstrap, name := f"with-{partitions}", partitions)
-        site.operator.write(name, "warm-up", count=1)
+        tagged.write(site.cluster, name, "warm-up", count=1)
         rig.next_point()
         requests, points = proxy.requests.total(), len(rig.points())
         for _ in range(5):
-            site.operator.write(name, "measured", count=1)
+            tagged.write(site.cluster, name, "measured", count=1)
             rig.next_point()
         return (proxy.requests.total() - requests) / (len(rig.points()) - points)
 
@@ -52,17 +52,17 @@ def test_list_and_verify_need_no_cluster_and_name_damaged_objects(rig: Rig) -> N
     until("the age in the metrics", lambda: 0 < site.metric("ottla_backup_age_seconds") < float("inf"))
     site.destroy()
 
-    listed = json.loads(rig.backup("list -o json").stdout)
+    listed = rig.backup("list -o json").json
     assert [it["time_ms"] for it in listed["points"] if it["complete"]] == [point.time_ms for point in rig.points()]
     for point in listed["points"]:
         assert abs(datetime.fromisoformat(point["time"]).timestamp() * 1000 - point["time_ms"]) < 1000
     assert listed["erasure_conflicts"] == [short_lived.topic]
-    json.loads(rig.backup("verify -o json").stdout)
+    json.loads(rig.backup("verify -o json").out)
 
     rig.store.corrupt(corrupt)
     rig.store.delete(missing)
     failed = rig.backup("verify", code=1)
-    assert [name for name in (corrupt, missing) if name not in failed.stdout + failed.stderr] == []
+    assert [name for name in (corrupt, missing) if name not in failed.all] == []
     rig.backup(f"verify --time {empty.time_ms}")
 
 
@@ -80,7 +80,7 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     topic.delete_records(topic.offset())
     rig.next_point()
 
-    site.operator.run(f"backup restore-topic {topic.topic} --as copy --time {point.time_ms} --wait")
+    site.cli.run(f"backup restore-topic {topic.topic} --as copy --time {point.time_ms} --wait")
     copy = topic.at(site, "copy")
     copy.wait_stable()
     assert (copy.offset(EARLIEST), copy.configs()["max.message.bytes"]) == (100, "654321")
@@ -88,8 +88,8 @@ def test_one_topic_is_restored_into_the_running_cluster(rig: Rig, config: dict[s
     written += copy.fill(10, "new")
     assert copy.keys() == written[100:]
     assert topic.keys() == []
-    assert not site.attempt(f"backup restore-topic {topic.topic} --as copy")
-    assert not site.attempt("backup restore-topic unknown --as other")
+    assert site.cli.attempt(f"backup restore-topic {topic.topic} --as copy").code != 0
+    assert site.cli.attempt("backup restore-topic unknown --as other").code != 0
 
 
 def test_a_client_that_keeps_deleting_records_spoils_no_point(rig: Rig) -> None:
@@ -148,7 +148,7 @@ def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> 
     topic.settle()
     rig.next_point()
     rig.store.corrupt(name := topic.objects(rig.store, ".segment")[0])
-    site.operator.run(f"backup restore-topic {topic.topic} --as copy")
+    site.cli.run(f"backup restore-topic {topic.topic} --as copy")
     until("the object's name in a log", lambda: name in site.logs())
     rig.next_point()
 
@@ -164,8 +164,8 @@ def test_old_points_and_what_only_they_need_are_deleted(rig: Rig) -> None:
     deleted.settle()
     point = rig.next_point()
     assert rig.store.holds(b"erased0=")
-    site.operator.run(f"topic delete {deleted.topic}")
-    site.operator.run(f"topic purge {deleted.topic} --yes")
+    site.cli.run(f"topic delete {deleted.topic}")
+    site.cli.run(f"topic purge {deleted.topic} --yes")
     until("the deletion of the point", lambda: point not in rig.points())
     until("the deletion of its records", lambda: not rig.store.holds(b"erased"))
     site.destroy()
@@ -224,11 +224,11 @@ def test_an_offline_partition_holds_up_only_the_restore_of_its_own_topic(rig: Ri
     until("incomplete points", lambda: len(rig.store.names("points/")) > count + 5)
     until("the report", lambda: f"such as {offline.topic}-0" in site.health())
     last = str(rig.points()[-1].time_ms)
-    assert last in rig.backup("verify", code=1).stderr
+    assert last in rig.backup("verify", code=1).err
     assert last in rig.refusal(rig.restoring("drill"))
-    assert last in site.operator.run(f"backup restore-topic {offline.topic} --as old", 1)
+    assert last in site.cli.run(f"backup restore-topic {offline.topic} --as old", code=1).err
 
-    site.operator.run(f"backup restore-topic {topic.topic} --as copy --wait")
+    site.cli.run(f"backup restore-topic {topic.topic} --as copy --wait")
     site.cluster.restart(3)
     assert len(topics.wait_in_sync(site.cluster, "copy")[0].replicas) == 3
     assert (topic.at(site, "copy").keys(), topic.at(site, "copy").configs()["retention.ms"]) == (written, "-1")

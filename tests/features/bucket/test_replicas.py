@@ -4,7 +4,6 @@ import shutil
 
 import pytest
 
-from faults.operations.test_quorum import recover
 from harness import http, topics
 from harness.bucket.mirror import Mirror
 from harness.bucket.rig import BACKUP, Rig, Site, until
@@ -13,6 +12,7 @@ from harness.codes import Code
 from harness.protocol.partition import EARLIEST, batch
 from harness.protocol.producer import Producer
 from harness.protocol.versions import V2
+from harness.quorum import recover
 from harness.requests import init_producer
 from harness.store_proxy import Fault, StoreProxy
 
@@ -27,7 +27,7 @@ def test_a_new_replica_copies_only_the_tail_and_knows_the_producers(rig: Rig) ->
     assert topic.produce(first)["BaseOffset"] == 0
     written = topic.fill(8500)
     topic.settle()
-    site.operator.run(f"topic reassign execute {topic.topic}:0=3 --wait 1m")
+    site.cli.run(f"topic reassign execute {topic.topic}:0=3 --wait 1m")
     until("broker 3 to lead", lambda: topic.leader() == 3)
     copied = http.metric(site.cluster.nodes[3].http, "kafka_server_brokertopicmetrics_replicationbytesin_total")
     assert 0 < copied < 2 << 20
@@ -69,7 +69,7 @@ def _lone_leader(site: Site) -> tuple[Topic, list[str]]:
 
 def _elect_unclean(site: Site, topic: Topic, elected: int) -> None:
     def leads() -> bool:
-        site.attempt(f"topic elect-leaders {topic.topic}:0 --unclean --timeout 5s")
+        site.cli.attempt(f"topic elect-leaders {topic.topic}:0 --unclean --timeout 5s")
         found = topics.describe(site.admin, topic.topic)
         return bool(found) and found[0].leader == elected
 
@@ -142,7 +142,7 @@ def test_a_recovered_quorum_continues_at_the_end_of_the_bucket(rig: Rig) -> None
     cluster.kill(2, 3)
     for node in (2, 3):
         shutil.rmtree(cluster.data_dir(node))
-    recover(site.operator, 1, "--execute")
+    recover(site.cluster, 1, "--execute")
     cluster.start()
     assert topic.offset() == uploaded
     written = written[:uploaded] + topic.fill(10, "new")
@@ -168,7 +168,7 @@ def test_controllers_from_an_older_copy_find_the_history(rig: Rig, config: dict[
     cluster.stop(1)
     shutil.rmtree(metadata)
     copy.rename(metadata)
-    recover(site.operator, 1, "--execute")
+    recover(site.cluster, 1, "--execute")
     cluster.start()
     until("the history", lambda: topic.offset(EARLIEST) == 0)
     topic.configure(TIERED)
@@ -189,11 +189,11 @@ def test_a_stray_is_not_imported_without_its_history_by_mistake(rig: Rig) -> Non
     cluster.stop(1)
     shutil.rmtree(metadata)
     copy.rename(metadata)
-    recover(site.operator, 1, "--execute")
+    recover(site.cluster, 1, "--execute")
     cluster.start()
-    until("the stray", lambda: site.operator.json("stray list"))
-    assert "only in the bucket" in site.operator.run(f"stray import {topic.topic} --execute", code=1)
-    site.operator.run(f"stray import {topic.topic} --execute --config remote.log.delete.on.disable=true")
+    until("the stray", lambda: site.cli.json("stray list"))
+    assert "only in the bucket" in site.cli.run(f"stray import {topic.topic} --execute", code=1).err
+    site.cli.run(f"stray import {topic.topic} --execute --config remote.log.delete.on.disable=true")
     assert topic.keys() == written[first:]
 
 
@@ -219,6 +219,6 @@ def test_controllers_that_missed_the_end_of_a_restore_do_not_repeat_it(
     cluster.stop(1)
     shutil.rmtree(metadata)
     copy.rename(metadata)
-    recover(site.operator, 1, "--execute")
+    recover(site.cluster, 1, "--execute")
     cluster.start()
     assert (topic.keys(), topic.offset()) == (written[deleted:], 20)

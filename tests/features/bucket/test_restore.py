@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness import http, requests, topics
+from harness import http, requests, tagged, topics
 from harness.bucket.rig import BACKUP, HOLD, Rig, Site, on, until
 from harness.bucket.topic import EARLIEST_LOCAL, PLAIN, TIERED, Topic, await_retention
 from harness.clients import rest
@@ -54,15 +54,15 @@ def test_a_restore_keeps_the_logs_that_it_finds_as_strays(rig: Rig) -> None:
     site = rig.start(BACKUP, brokers=1, controllers=1)
     topics.create(site.cluster.bootstrap, "t", 1, replicas=1)
     point = rig.next_point()
-    site.operator.write("t", "after-the-point")
+    tagged.write(site.cluster, "t", "after-the-point")
     site.kill()
     shutil.rmtree(site.cluster.data_dir(101))
     (site.cluster.data_dir(1) / "meta.properties").unlink()
     for node in site.cluster.node_ids:
         site.cluster.reconfigure(node, rig.restoring(point=point))
     site.cluster.start()
-    assert site.operator.read("t") == {}
-    assert [stray["log_end_offset"] for stray in site.operator.json("stray list") if stray["topic"] == "t"] == [20]
+    assert tagged.read(site.cluster, "t") == {}
+    assert [stray["log_end_offset"] for stray in site.cli.json("stray list") if stray["topic"] == "t"] == [20]
 
 
 @on(MINIO)
@@ -79,12 +79,12 @@ def test_metadata_offsets_and_schemas_come_back(rig: Rig) -> None:
         "user set alice", "acl add alice read,write --topic team. --prefixed",
         "quota set --user alice consumer_byte_rate=5000000", "config set brokers log.retention.ms=864000000",
     ):
-        site.operator.run(line)
+        site.cli.run(line)
     schema = rest.nodes(site.cluster)[1].register("orders-value", rest.record(id="long"))
     rig.next_point()
 
     def state(site: Site) -> dict[str, object]:
-        found = {line: site.operator.json(line) for line in ("cluster id", "user list", "acl list", "quota list")}
+        found = {line: site.cli.json(line) for line in ("cluster id", "user list", "acl list", "quota list")}
         here = topic.at(site)
         (described,) = site.call(here.leader, "Metadata", 12, Topics=[dict(Name=topic.topic)])["Topics"]
         found |= {"topic id": described["TopicId"], "configs": here.configs(), "start": here.offset(EARLIEST)}
@@ -130,7 +130,7 @@ def test_a_drill_only_reads_the_bucket(rig: Rig, proxy: StoreProxy) -> None:
     assert "a restore drill makes none" in drill.health()
     _check(drill, written, more=2000)
     _check(drill, written)
-    drill.operator.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
+    drill.cli.run(f"topic delete-records {next(iter(written)).topic} --all --yes")
     await_retention(drill)
     assert set(proxy.requests) <= {"GET", "HEAD"}
     assert rig.store.digests() == before
@@ -147,7 +147,7 @@ def test_a_drill_runs_on_one_node_beside_the_original(rig: Rig) -> None:
         topic.at(drill).fill(10, "drill")
     _check(original, written)
     rig.next_point()
-    original.operator.run("cluster health --wait 1m")
+    original.cli.run("cluster health --wait 1m")
 
 
 @on(*SERVERS)
@@ -156,7 +156,7 @@ def test_a_takeover_fences_the_old_cluster_and_can_itself_be_restored(rig: Rig) 
     written, era = _populate(rig, old), rig.points()[-1].era
     new = rig.start(rig.restoring())
     until("the old cluster to notice", lambda: old.metric("ottla_remote_up") == 0)
-    until("its health check to fail", lambda: not old.attempt("cluster health"))
+    until("its health check to fail", lambda: old.cli.attempt("cluster health").code != 0)
     rig.next_point()
     last = max(point for point in rig.points() if point.era == era)
     for topic in written:
@@ -239,7 +239,7 @@ def test_a_consumer_learns_of_a_truncation_whose_offset_is_in_the_bucket(rig: Ri
 
 def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
     site = rig.start(BACKUP, brokers=1)
-    site.operator.run(f"config set brokers {HOLD}=false")
+    site.cli.run(f"config set brokers {HOLD}=false")
     topic = Topic(site, TIERED)
     written = topic.fill(100)
     rig.next_point()
@@ -249,9 +249,9 @@ def test_each_restore_expires_nothing_until_it_is_released(rig: Rig) -> None:
     until("a pass of retention", lambda: topic.offset(EARLIEST_LOCAL) == 100)
     assert topic.keys() == written
     assert f"{HOLD}=false" in site.health()
-    site.operator.run(f"config set brokers {HOLD}=false")
+    site.cli.run(f"config set brokers {HOLD}=false")
     until("the expiry", lambda: topic.offset(EARLIEST) == 100)
-    site.operator.run("cluster health --wait 1m")
+    site.cli.run("cluster health --wait 1m")
 
 
 def test_a_takeover_never_has_fewer_replicas_than_the_point(rig: Rig) -> None:

@@ -46,14 +46,14 @@ def test_producers_go_on_and_nothing_local_is_deleted_while_uploads_fail(
 def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -> None:
     site = rig.start()
     topic = Topic(site, TIERED)
-    site.operator.run("cluster health --wait 1m")
+    site.cli.run("cluster health --wait 1m")
     proxy.inject(Fault.UNAVAILABLE)
     topic.fill(1500)
     until("the failure in the metrics", lambda: site.metric("ottla_remote_errors_total"))
-    until("a failing health check", lambda: not site.attempt("cluster health"))
+    until("a failing health check", lambda: site.cli.attempt("cluster health").code != 0)
     proxy.heal()
     topic.settle()
-    site.operator.run("cluster health --wait 1m")
+    site.cli.run("cluster health --wait 1m")
     resource = dict(ResourceType=4, ResourceName="1", ConfigurationKeys=None)
     configs = str(site.send(1, "DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True))
     assert "ottla.remote.storage.url" in configs
@@ -138,12 +138,12 @@ def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) ->
     topic = Topic(site, PLAIN)
     written = topic.fill(10)
     until("the claim of broker 1", lambda: other.names("owners/"))
-    assert not site.attempt("cluster health")
+    assert site.cli.attempt("cluster health").code != 0
     cluster.stop(1)
     rig.next_point()
     cluster.restart(1)
     until("brokers 2 and 3 to stop writing", lambda: site.metric("ottla_remote_up") <= 1)
-    assert not site.attempt("cluster health")
+    assert site.cli.attempt("cluster health").code != 0
     assert not other.names("points/")
     site.destroy()
     assert topic.at(rig.start(rig.restoring())).keys() == written
@@ -166,9 +166,9 @@ def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig:
     copy.cluster.start()
     topic.at(copy).fill(2500, "copy")
     until("the copy to notice", lambda: "has the same claim" in copy.logs())
-    assert not copy.attempt("cluster health")
+    assert copy.cli.attempt("cluster health").code != 0
     rig.next_point(6)
-    site.operator.run("cluster health --wait 1m")
+    site.cli.run("cluster health --wait 1m")
     copy.kill()
     site.crash()
     assert topic.keys() == written
@@ -194,7 +194,7 @@ def test_a_start_on_older_disks_deletes_nothing_that_the_right_ones_need(rig: Ri
     topic.fill(2500, "wrong")
     topic.settle()
     until("the refusal to delete", lambda: re.search('task="?deletion.*another copy', site.logs()))
-    assert not site.attempt("cluster health")
+    assert site.cli.attempt("cluster health").code != 0
 
     cluster.stop(1)
     shutil.rmtree(disk)
@@ -248,7 +248,7 @@ def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
     topic.settle()
     rig.store.delete(name := topic.objects(rig.store, ".segment")[0])
     until("the object's name in a log", lambda: name in site.logs())
-    assert not site.attempt("cluster health")
+    assert site.cli.attempt("cluster health").code != 0
 
 
 def test_retention_frees_a_bucket_that_takes_no_writes(rig: Rig, proxy: StoreProxy) -> None:

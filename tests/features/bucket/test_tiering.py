@@ -96,7 +96,7 @@ def test_a_share_group_reads_across_the_seam(topic: Topic) -> None:
 def test_a_dead_letter_is_copied_from_the_bucket(site: Site, topic: Topic) -> None:
     written, dead = topic.fill(2500), Topic(site, PLAIN | CONSENT)
     topic.settle()
-    site.operator.run("config set brokers errors.deadletterqueue.topic.name.prefix=")
+    site.cli.run("config set brokers errors.deadletterqueue.topic.name.prefix=")
     member = Member(Queue(topic, configs={DEAD_LETTERS: dead.topic, COPY_RECORD: "true"}))
     member.take()
     assert not member.acknowledge((0, 0, REJECT))
@@ -210,12 +210,12 @@ def test_a_topics_objects_last_until_it_is_purged(rig: Rig, site: Site) -> None:
     topic.settle()
     other.settle()
     folder = topic.objects(rig.store)[0].rpartition("/")[0]
-    site.operator.run(f"topic delete {topic.topic}")
+    site.cli.run(f"topic delete {topic.topic}")
     await_retention(site)
-    site.operator.run(f"topic undelete {topic.topic}")
+    site.cli.run(f"topic undelete {topic.topic}")
     assert topic.keys() == written
-    site.operator.run(f"topic delete {topic.topic}")
-    site.operator.run(f"topic purge {topic.topic} --yes")
+    site.cli.run(f"topic delete {topic.topic}")
+    site.cli.run(f"topic purge {topic.topic} --yes")
     site.crash()
     until("the deletion of the objects", lambda: not rig.store.names(folder))
     assert other.keys() == kept
@@ -227,7 +227,7 @@ def test_local_retention_closes_the_first_segment_of_a_quiet_topic(site: Site) -
     keys = topic.fill(10, time=int(time.time() * 1000))
     until("the upload", lambda: topic.offset(EARLIEST_LOCAL) == 10)
     specs = "earliest-local", "latest-tiered"
-    found = [site.operator.json(f"topic offsets {topic.topic} --spec {it}") for it in specs]
+    found = [site.cli.json(f"topic offsets {topic.topic} --spec {it}") for it in specs]
     assert ([it[0]["offset"] for it in found], topic.keys()) == ([10, 9], keys)
 
 

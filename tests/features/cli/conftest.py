@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World
+from features.cli import LIMIT_S
+from harness.cli import Cli
 from harness.cluster import Cluster
 from harness.plugins.failures import running
 from harness.target import create
@@ -18,5 +19,5 @@ def shared_cluster(request: pytest.FixtureRequest, target: str, binary: Path) ->
 
 
 @pytest.fixture(scope="package")
-def world(shared_cluster: Cluster, binary: Path, target: str) -> World:
-    return World(shared_cluster, binary, is_kafka=target == "kafka")
+def cli(shared_cluster: Cluster) -> Cli:
+    return shared_cluster.cli.with_limit(LIMIT_S)

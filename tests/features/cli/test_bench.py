@@ -6,8 +6,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from features.cli.world import World
 from harness.assertions import contains, equal
+from harness.cli import Cli
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -16,14 +16,14 @@ _SHORT = ("--duration", "2s", "--warm-up", "500ms", "--record-bytes", 100)
 
 @pytest.mark.full
 @pytest.mark.alone
-def test_every_workload_is_measured_and_leaves_nothing_behind(world: World) -> None:
+def test_every_workload_is_measured_and_leaves_nothing_behind(cli: Cli) -> None:
     # A new Kafka cluster can take longer than a whole run to acknowledge its first record.
-    world.fill(world.topic("warm"), 100)
+    cli.fill(cli.topic("warm"), 100)
     with tempfile.TemporaryDirectory() as directory:
         plot = Path(directory) / "plot.svg"
         for workload in ("produce", "e2e", "consume", "replay"):
             command = ("bench", workload, *_SHORT, "--clients", 2, "-p", 3, "--disk-mib", 10, "--plot", plot)
-            report = world.json(*command, "--rate", 1000)
+            report = cli.json(*command, "--rate", 1000)
             # Expect about 2,000 records (2 s at 1,000/s), with tolerance for a busy machine.
             equal(1000 <= report["records"] <= 2600, True, f"{workload}: {report['records']} records")
             equal((report["failed"], report["partitions"]), (0, 3), workload)
@@ -31,32 +31,32 @@ def test_every_workload_is_measured_and_leaves_nothing_behind(world: World) -> N
             equal(latencies, sorted(latencies), f"{workload}: latencies")
             curves = ElementTree.parse(plot).getroot().findall("{*}polyline[@stroke-width='2']")
             equal(len(curves), 2, f"{workload}: curves of the plot")
-    (row,) = world.run("bench", "produce", *_SHORT, "--clients", 2).rows
+    (row,) = cli.run("bench produce", *_SHORT, "--clients", 2).rows
     equal(float(row["RECORDS/S"]) > 1000, True, f"unthrottled: {row}")
-    world.run("topic", "list", "--topic", "ottla-bench-*", exit=3)
-    contains(world.run("bench", "consume", "--topic", world.topic("empty"), exit=3).err, ["has no records"], "empty")
+    cli.run("topic list --topic", "ottla-bench-*", code=3)
+    contains(cli.run("bench consume --topic", cli.topic("empty"), code=3).err, ["has no records"], "empty")
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("acks", ["all", "0"])
-def test_replay_writes_whole_batches_to_every_partition(world: World, acks: str) -> None:
-    topic = world.topic("replay", partitions=6)
-    report = world.json(
+def test_replay_writes_whole_batches_to_every_partition(cli: Cli, acks: str) -> None:
+    topic = cli.topic("replay", partitions=6)
+    report = cli.json(
         "bench", "replay", "--topic", topic, *_SHORT, "--clients", 3, "--batch-bytes", 1000, "--rate", 1000, "-a", acks
     )
     equal((report["failed"], report["records"] % 10), (0, 0), "failed records, and those outside whole batches")
     assert report["requests_per_s"] == pytest.approx(report["records_per_s"] / 10)
-    partitions = world.run("consume", topic, "--from-beginning", "--until-end", "-f", "%p\\n").out.split()
+    partitions = cli.run("consume", topic, "--from-beginning", "--until-end", "-f", "%p\\n").out.split()
     equal(sorted(set(partitions)), list("012345"), "partitions with records")
 
 
 @pytest.mark.full
-def test_replay_reports_an_error_code(world: World) -> None:
-    done = world.run("bench", "replay", *_SHORT, "--rate", 1000, "--config", "max.message.bytes=1000", exit=1)
+def test_replay_reports_an_error_code(cli: Cli) -> None:
+    done = cli.run("bench replay", *_SHORT, "--rate", 1000, "--config", "max.message.bytes=1000", code=1)
     contains(done.err, ["records failed", "MESSAGE_TOO_LARGE"], "a batch over the topic's limit")
 
 
 @pytest.mark.full
-def test_replay_explains_why_a_compacted_topic_refuses_it(world: World) -> None:
-    done = world.run("bench", "replay", *_SHORT, "--rate", 1000, "--config", "cleanup.policy=compact", exit=1)
+def test_replay_explains_why_a_compacted_topic_refuses_it(cli: Cli) -> None:
+    done = cli.run("bench replay", *_SHORT, "--rate", 1000, "--config", "cleanup.policy=compact", code=1)
     contains(done.err, ["INVALID_RECORD", "no key"], "records without a key")

@@ -1,31 +1,30 @@
 """Tests of `ottla consume`."""
 
 import json
-import os
 import signal
 import subprocess
 import time
 
 import pytest
 
-from features.cli.world import World
 from harness.assertions import contains, equal
+from harness.cli import Cli
 from harness.names import unique
 
 pytestmark = pytest.mark.targets("kafka")
 
 
-def test_everything_up_to_the_end_is_read_once(world: World) -> None:
-    topic = world.topic("all")
-    lines = world.fill(topic, 2000)
-    equal(sorted(world.lines(topic)), sorted(lines), "lines")
-    equal(world.lines(world.topic("empty")), [], "an empty topic")
-    world.run("consume", unique("none"), "--until-end", exit=3)
+def test_everything_up_to_the_end_is_read_once(cli: Cli) -> None:
+    topic = cli.topic("all")
+    lines = cli.fill(topic, 2000)
+    equal(sorted(cli.lines(topic)), sorted(lines), "lines")
+    equal(cli.lines(cli.topic("empty")), [], "an empty topic")
+    cli.run("consume", unique("none"), "--until-end", code=3)
 
 
-def test_start_position_options(world: World) -> None:
-    topic = world.topic("from", 1)
-    world.fill(topic, 10)
+def test_start_position_options(cli: Cli) -> None:
+    topic = cli.topic("from", 1)
+    cli.fill(topic, 10)
     cases = {
         ("--offset", 7): ["line 7", "line 8", "line 9"],
         ("--last", 2): ["line 8", "line 9"],
@@ -36,98 +35,98 @@ def test_start_position_options(world: World) -> None:
         (): [],
     }
     for arguments, expected in cases.items():
-        found = world.run("consume", topic, "--until-end", *arguments).out.splitlines()
+        found = cli.run("consume", topic, "--until-end", *arguments).out.splitlines()
         equal(found, expected, f"{arguments}")
-    done = world.run("consume", topic, "--until-end", "--offset", 11, exit=3)
+    done = cli.run("consume", topic, "--until-end", "--offset", 11, code=3)
     contains(done.err, ["out of range", "ottla topic offsets"], str(done))
 
 
-def test_partitions_are_chosen(world: World) -> None:
-    topic = world.topic("parts")
+def test_partitions_are_chosen(cli: Cli) -> None:
+    topic = cli.topic("parts")
     for partition in range(3):
-        world.run("produce", topic, "-p", partition, stdin=f"in {partition}\n")
-    equal(sorted(world.lines(topic, "-p", "0,2")), ["in 0", "in 2"], "two of three")
-    world.run("consume", topic, "-p", 3, "--until-end", exit=3)
+        cli.run("produce", topic, "-p", partition, stdin=f"in {partition}\n")
+    equal(sorted(cli.lines(topic, "-p", "0,2")), ["in 0", "in 2"], "two of three")
+    cli.run("consume", topic, "-p", 3, "--until-end", code=3)
 
 
-def test_output_format_options(world: World) -> None:
-    topic = world.topic("print", 1)
-    world.run("produce", topic, "-K", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
-    equal(world.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")
-    out = world.run("consume", topic, "--from-beginning", "-n", 2, "--record-separator", "\\0").out
+def test_output_format_options(cli: Cli) -> None:
+    topic = cli.topic("print", 1)
+    cli.run("produce", topic, "-K", ":", "-H", "a=1", "--null", "-", stdin="k:v\n-:-\n")
+    equal(cli.lines(topic, "-o", "key-value", "-k", "=", "--null", "nothing"), ["k=v", "nothing=nothing"], "pairs")
+    out = cli.run("consume", topic, "--from-beginning", "-n", 2, "--record-separator", "\\0").out
     equal(out, "v\0\0", "separator")
-    first, second = map(json.loads, world.lines(topic, "-o", "json"))
+    first, second = map(json.loads, cli.lines(topic, "-o", "json"))
     equal((first["topic"], first["partition"], first["offset"]), (topic, 0, 0), "place")
     equal((first["key"], first["value"], first["headers"]), ("k", "v", [{"key": "a", "value": "1"}]), "content")
     equal(abs(first["timestamp"] / 1000 - time.time()) < 600, True, "timestamp")
     equal((second["key"], second["value"], second["offset"]), (None, None, 1), "nulls")
 
 
-def test_consume_runs_until_a_signal(world: World) -> None:
-    topic = world.topic("follow", 1)
-    running = world.start("consume", topic, "--from-beginning")
+def test_consume_runs_until_a_signal(cli: Cli) -> None:
+    topic = cli.topic("follow", 1)
+    running = cli.start("consume", topic, "--from-beginning")
     assert running.stdout is not None
     for n in range(3):
-        world.run("produce", topic, stdin=f"{n}\n")
+        cli.run("produce", topic, stdin=f"{n}\n")
         equal(running.stdout.readline(), f"{n}\n".encode(), "the next line")
     running.send_signal(signal.SIGINT)
     equal((running.wait(10), running.stdout.read()), (0, b""), "the end")
 
 
-def test_consume_exits_after_the_idle_timeout(world: World) -> None:
-    topic = world.topic("idle", 1)
-    world.fill(topic, 5)
+def test_consume_exits_after_the_idle_timeout(cli: Cli) -> None:
+    topic = cli.topic("idle", 1)
+    cli.fill(topic, 5)
     began = time.monotonic()
-    equal(len(world.run("consume", topic, "--from-beginning", "--idle-timeout", "700ms").out.splitlines()), 5, "lines")
+    equal(len(cli.run("consume", topic, "--from-beginning", "--idle-timeout", "700ms").out.splitlines()), 5, "lines")
     equal(0.6 < time.monotonic() - began < 10, True, "time")
 
 
-def test_a_broken_pipe_exits_cleanly_without_skipping_records(world: World) -> None:
-    topic = world.topic("pipe", 1)
-    world.fill(topic, 20_000)
+def test_a_broken_pipe_exits_cleanly_without_skipping_records(cli: Cli) -> None:
+    topic = cli.topic("pipe", 1)
+    cli.fill(topic, 20_000)
     group = unique("pipe")
     command = (
-        f"{world.binary} consume {topic} --group {group} --from-beginning | head -n 3; exit ${{PIPESTATUS[0]}}"
+        f"{cli.binary} consume {topic} --group {group} --from-beginning | head -n 3; exit ${{PIPESTATUS[0]}}"
     )
     done = subprocess.run(
         ["bash", "-c", command], capture_output=True, text=True, timeout=30, check=False,
-        env={**os.environ, "OTTLA_BOOTSTRAP": world.cluster.bootstrap},
+        env=cli.environment(),
     )
     equal((done.returncode, done.stderr), (0, ""), "exit code and standard error")
     equal(done.stdout.splitlines(), ["line 0", "line 1", "line 2"], "lines")
     # At-least-once delivery: only printed records may have been committed.
-    rest = world.run("consume", topic, "--group", group, "--from-beginning", "--until-end").out.splitlines()
+    rest = cli.run("consume", topic, "--group", group, "--from-beginning", "--until-end").out.splitlines()
     equal(rest[-1], "line 19999", "the rest")
     equal(rest == [f"line {n}" for n in range(20_000 - len(rest), 20_000)], True, "without a hole")
 
 
-def test_a_group_resumes_from_its_committed_offsets(world: World) -> None:
-    topic, group = world.topic("resume", 2), unique("resume")
-    lines = world.fill(topic, 100)
+def test_a_group_resumes_from_its_committed_offsets(cli: Cli) -> None:
+    topic, group = cli.topic("resume", 2), unique("resume")
+    lines = cli.fill(topic, 100)
     both = ("--group", group, "--from-beginning")
-    first = world.run("consume", topic, *both, "-n", 30).out.splitlines()
+    first = cli.run("consume", topic, *both, "-n", 30).out.splitlines()
     equal(len(first), 30, "as many as asked for")
-    peeked = world.run("consume", topic, *both, "--no-commit", "--until-end").out.splitlines()
-    rest = world.run("consume", topic, *both, "--until-end").out.splitlines()
+    peeked = cli.run("consume", topic, *both, "--no-commit", "--until-end").out.splitlines()
+    rest = cli.run("consume", topic, *both, "--until-end").out.splitlines()
     equal(sorted(peeked), sorted(rest), "without a commit the same again")
     equal(sorted(first + rest), sorted(lines), "each line once")
-    equal(world.run("consume", topic, *both, "--until-end").out, "", "nothing is left")
+    equal(cli.run("consume", topic, *both, "--until-end").out, "", "nothing is left")
 
 
-def test_members_share_the_partitions(world: World) -> None:
-    topic, group = world.topic("share", 4), unique("share")
-    members = [world.start("consume", topic, "--group", group, "--from-beginning") for _ in range(2)]
+def test_members_share_the_partitions(cli: Cli) -> None:
+    topic, group = cli.topic("share", 4), unique("share")
+    members = [cli.start("consume", topic, "--group", group, "--from-beginning") for _ in range(2)]
     try:
         deadline = time.monotonic() + 20
         while True:
-            described = world.run("group", "members", group, "-o", "json", exit=0).json if _exists(world, group) else []
+            described = cli.run("group members", group, "-o", "json", code=0).json if _exists(cli, group) else []
             counts = sorted(sum(map(len, member["assignment"].values())) for member in described)
             if counts == [2, 2]:
                 break
             if time.monotonic() > deadline:
                 raise AssertionError(f"not shared: {described}")
             time.sleep(0.2)
-        lines = world.fill(topic, 200)
+        lines = cli.fill(topic, 200)
     finally:
         time.sleep(1)  # Let both members print their records.
         for member in members:
@@ -137,5 +136,5 @@ def test_members_share_the_partitions(world: World) -> None:
     equal(sorted(printed), sorted(lines), "each line once")
 
 
-def _exists(world: World, group: str) -> bool:
-    return any(row["group"] == group for row in world.json("group", "list"))
+def _exists(cli: Cli, group: str) -> bool:
+    return any(row["group"] == group for row in cli.json("group list"))

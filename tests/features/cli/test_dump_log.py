@@ -8,18 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World
 from harness.assertions import contains, equal
+from harness.cli import Cli
+from harness.cluster import Cluster
 from harness.local import LocalCluster
 
 pytestmark = pytest.mark.targets("kafka")
 
 
-def _directory(world: World, topic: str) -> Path:
+def _directory(shared_cluster: Cluster, topic: str) -> Path:
     """Copies a topic's partition 0 from a broker's data directory and returns the path of the copy."""
-    assert isinstance(world.cluster, LocalCluster)
-    for node in world.cluster.broker_ids:
-        found = list(world.cluster.data_dir(node).rglob(f"{topic}-0"))
+    assert isinstance(shared_cluster, LocalCluster)
+    for node in shared_cluster.broker_ids:
+        found = list(shared_cluster.data_dir(node).rglob(f"{topic}-0"))
         if found:
             copy = Path(tempfile.mkdtemp(prefix="ottla-dump-")) / found[0].name
             shutil.copytree(found[0], copy)
@@ -27,54 +28,54 @@ def _directory(world: World, topic: str) -> Path:
     raise AssertionError(f"{topic}-0 is on no disk")
 
 
-def _items(world: World, *arguments: object, exit: int = 0) -> list[dict]:
-    out = world.run("dump-log", "-o", "json", *arguments, exit=exit).out
+def _items(cli: Cli, *arguments: object, code: int = 0) -> list[dict]:
+    out = cli.run("dump-log -o json", *arguments, code=code).out
     return [json.loads(line) for line in out.splitlines()]
 
 
-def test_every_record_is_found_in_the_files(world: World) -> None:
-    if not isinstance(world.cluster, LocalCluster):
+def test_every_record_is_found_in_the_files(cli: Cli, shared_cluster: Cluster) -> None:
+    if not isinstance(shared_cluster, LocalCluster):
         print("     SKIPPED: the nodes' data directories are not accessible", flush=True)
         return
-    topic = world.topic("dump", 1, segment_bytes=1048576, index_interval_bytes=10000)
+    topic = cli.topic("dump", 1, segment_bytes=1048576, index_interval_bytes=10000)
     padding = ("-H", f"padding={'x' * 1500}")
-    lines = world.fill(topic, 1000, *padding)
-    world.fill(topic, 500, *padding, "-z", "lz4")
-    directory = _directory(world, topic)
+    lines = cli.fill(topic, 1000, *padding)
+    cli.fill(topic, 500, *padding, "-z", "lz4")
+    directory = _directory(shared_cluster, topic)
     segments = sorted(directory.glob("*.log"))
-    items = _items(world, "--print-records", "--deep", *segments)
+    items = _items(cli, "--print-records", "--deep", *segments)
     values = [item["value"] for item in items if item["type"] == "record"]
     equal(values, lines + lines[:500], "values")
     equal({item["crc_ok"] for item in items if item["type"] == "batch"}, {True}, "crc")
     equal({item["codec"] for item in items if item["type"] == "batch"}, {"uncompressed", "lz4"}, "codecs")
     equal(len([item for item in items if item["type"] == "summary"]), len(segments), "summaries")
     equal(len(segments) > 1, True, "more than one segment")
-    text = world.run("dump-log", *sorted(directory.glob("*"))[:1], directory / "leader-epoch-checkpoint").out
+    text = cli.run("dump-log", *sorted(directory.glob("*"))[:1], directory / "leader-epoch-checkpoint").out
     contains(text, ["epoch 0 from offset 0", "valid"], "text")
-    kinds = {item["type"] for item in _items(world, "--deep", *directory.iterdir())}
+    kinds = {item["type"] for item in _items(cli, "--deep", *directory.iterdir())}
     equal({"batch", "offset_entry", "time_entry"} <= kinds, True, f"{kinds}")
 
 
-def test_corruption_is_reported_with_an_exit_code(world: World) -> None:
-    if not isinstance(world.cluster, LocalCluster):
+def test_corruption_is_reported_with_an_exit_code(cli: Cli, shared_cluster: Cluster) -> None:
+    if not isinstance(shared_cluster, LocalCluster):
         print("     SKIPPED: the nodes' data directories are not accessible", flush=True)
         return
-    topic = world.topic("damage", 1)
-    world.fill(topic, 300, "--batch-bytes", 1000)
-    directory = _directory(world, topic)
+    topic = cli.topic("damage", 1)
+    cli.fill(topic, 300, "--batch-bytes", 1000)
+    directory = _directory(shared_cluster, topic)
     (segment,) = directory.glob("*.log")
     valid = segment.read_bytes()
     flipped, torn = directory / f"1{segment.name}", directory / f"2{segment.name}"
     flipped.write_bytes(valid[:100] + bytes([valid[100] ^ 1]) + valid[101:])
     torn.write_bytes(valid[:-10])
-    items = _items(world, flipped, exit=1)
+    items = _items(cli, flipped, code=1)
     equal(sum(not item["crc_ok"] for item in items if item["type"] == "batch"), 1, "one batch is damaged")
-    contains(world.run("dump-log", "-q", torn, exit=1).out, ["DAMAGED", "ends after"], "a torn end")
-    world.run("dump-log", segment, torn, exit=4)
-    world.run("dump-log", directory / "00000000000000000001.log", exit=3)
-    world.run("dump-log", directory, exit=2)
+    contains(cli.run("dump-log -q", torn, code=1).out, ["DAMAGED", "ends after"], "a torn end")
+    cli.run("dump-log", segment, torn, code=4)
+    cli.run("dump-log", directory / "00000000000000000001.log", code=3)
+    cli.run("dump-log", directory, code=2)
     shortened = subprocess.run(
-        ["bash", "-c", f"{world.binary} dump-log --print-records {segment} | head -n 1; exit ${{PIPESTATUS[0]}}"],
+        ["bash", "-c", f"{cli.binary} dump-log --print-records {segment} | head -n 1; exit ${{PIPESTATUS[0]}}"],
         capture_output=True, text=True, check=False,
     )
     equal((shortened.returncode, shortened.stderr), (0, ""), "broken pipe")

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import LIMIT_S, World
+from features.cli import LIMIT_S
 from harness.assertions import contains, equal
+from harness.cli import Cli
 from harness.cluster import Cluster
 from harness.names import unique
 from harness.ports import free_block
@@ -17,32 +18,32 @@ from harness.process import spawned
 from harness.waiting import until
 
 
-def test_a_deletion_without_a_terminal_needs_yes(world: World) -> None:
-    topic = world.topic("unasked")
+def test_a_deletion_without_a_terminal_needs_yes(cli: Cli) -> None:
+    topic = cli.topic("unasked")
     for line in (f"topic delete-records {topic} --all", "group delete g", "topic delete __consumer_offsets"):
-        contains(world.run(*line.split(), stdin="y\n", exit=2).err, ["--yes"], line)
+        contains(cli.run(*line.split(), stdin="y\n", code=2).err, ["--yes"], line)
 
 
-def test_templates_patterns_properties_and_units(world: World) -> None:
+def test_templates_patterns_properties_and_units(cli: Cli) -> None:
     topic = unique("short") + "x"
-    world.run("topic", "create", topic, "--partitions", 1, "--config", "retention.ms=7d")
-    contains(world.run("config", "describe", f"topic/{topic}").out, ["604800000"], "retention.ms")
-    world.run("produce", topic, "--key", "one", "-H", "h=x", "-X", "client.id=me", stdin="a\n")
-    shown = world.run("consume", f"{topic}*", "--from-beginning", "-e", "-f", r"%o %k=%v %h\n").out
+    cli.run("topic create", topic, "--partitions", 1, "--config", "retention.ms=7d")
+    contains(cli.run("config describe", f"topic/{topic}").out, ["604800000"], "retention.ms")
+    cli.run("produce", topic, "--key", "one", "-H", "h=x", "-X", "client.id=me", stdin="a\n")
+    shown = cli.run("consume", f"{topic}*", "--from-beginning", "-e", "-f", r"%o %k=%v %h\n").out
     equal(shown, "0 one=a h=x\n", "the template")
-    contains(world.run("consume", f"{topic}-none*", exit=3).err, ["no topic matches"], "a pattern")
-    refused = world.run("produce", topic, "-X", "linger.ms=1", exit=2).err
+    contains(cli.run("consume", f"{topic}-none*", code=3).err, ["no topic matches"], "a pattern")
+    refused = cli.run("produce", topic, "-X", "linger.ms=1", code=2).err
     contains(refused, ["linger.ms is not a connection setting"], "a property")
 
 
-def test_a_terminal_is_asked_before_a_deletion(world: World) -> None:
-    topic = world.topic("asked")
+def test_a_terminal_is_asked_before_a_deletion(cli: Cli) -> None:
+    topic = cli.topic("asked")
     for answer, code in ((b"\n", 1), (b"y\n", 0)):
         ours, theirs = pty.openpty()
         with open(ours, "r+b", buffering=0) as terminal, open(theirs, "r+b", buffering=0) as end:
             terminal.write(answer)
-            command = [world.binary, "topic", "delete", topic]
-            done = subprocess.run(command, stdin=end, stderr=end, env=world.environment(), timeout=LIMIT_S, check=False)
+            command = cli.command("topic delete", topic)
+            done = subprocess.run(command, stdin=end, stderr=end, env=cli.environment(), timeout=LIMIT_S, check=False)
             equal(done.returncode, code, f"after {answer!r}")
             shown = b""
             while b"[y/N]" not in shown:
@@ -51,16 +52,16 @@ def test_a_terminal_is_asked_before_a_deletion(world: World) -> None:
 
 
 @pytest.mark.full
-def test_commands_keep_their_timeouts_without_a_quorum(cluster: Cluster, binary: Path, target: str) -> None:
-    world = World(cluster, binary, is_kafka=target == "kafka")
-    topic = world.topic("outage", 1)
-    survivor = world.json("topic", "describe-partition", topic, 0)["leader"]
+def test_commands_keep_their_timeouts_without_a_quorum(cluster: Cluster) -> None:
+    cli = cluster.cli.with_limit(LIMIT_S)
+    topic = cli.topic("outage", 1)
+    survivor = cli.json("topic describe-partition", topic, 0)["leader"]
     # The survivor gets a block of producer ids, so that a later record is sent and then waits for its replicas.
     for _ in range(8):
-        world.fill(topic, 1)
+        cli.fill(topic, 1)
     for node in {1, 2, 3} - {survivor}:
         cluster.kill(node)
-    # Each would otherwise outlast the limit of `World.run`.
+    # Each would otherwise outlast the limit of `Cli.run`.
     lines = (
         f"produce {topic} --delivery-timeout 2s --timeout 5m",
         f"produce {topic} --timeout 2s",
@@ -68,7 +69,7 @@ def test_commands_keep_their_timeouts_without_a_quorum(cluster: Cluster, binary:
         f"consume {topic} --group g --timeout 2s",
     )
     with ThreadPoolExecutor() as pool:
-        for done in pool.map(lambda line: world.run(*line.split(), stdin="1\n", exit=1), lines):
+        for done in pool.map(lambda line: cli.run(*line.split(), stdin="1\n", code=1), lines):
             assert "in time" in done.err or "timed out" in done.err, str(done)
 
 

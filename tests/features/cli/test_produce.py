@@ -11,66 +11,66 @@ from pathlib import Path
 
 import pytest
 
-from features.cli.world import World
 from harness.assertions import contains, equal
+from harness.cli import Cli
 from harness.names import unique
 
 pytestmark = pytest.mark.targets("kafka")
 
 
-def test_lines_of_standard_input_and_of_files_become_records(world: World) -> None:
-    topic = world.topic("lines", 1)
-    done = world.run("produce", topic, stdin="a\n\nlast without an end")
+def test_lines_of_standard_input_and_of_files_become_records(cli: Cli) -> None:
+    topic = cli.topic("lines", 1)
+    done = cli.run("produce", topic, stdin="a\n\nlast without an end")
     contains(done.err, ["3 records", "0 failed"], "the report")
     equal(done.out, "", "standard output")
     with tempfile.TemporaryDirectory() as directory:
         one, two = Path(directory) / "one", Path(directory) / "two"
         one.write_text("b\n")
         two.write_text("c\nd\n")
-        report = world.json("produce", topic, one, two)
+        report = cli.json("produce", topic, one, two)
         equal((report["delivered"], report["failed"], report["bytes"]), (3, 0, 3), f"{report}")
-        world.run("produce", topic, one, Path(directory) / "three", exit=3)
-    equal(world.lines(topic), ["a", "", "last without an end", "b", "c", "d"], "the topic")
+        cli.run("produce", topic, one, Path(directory) / "three", code=3)
+    equal(cli.lines(topic), ["a", "", "last without an end", "b", "c", "d"], "the topic")
 
 
-def test_keys_headers_and_partitions_are_set(world: World) -> None:
-    topic = world.topic("keys")
-    world.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
-    world.run("produce", topic, "--key", "fixed", "--partition", 2, stdin="v3\n")
-    found = world.run("consume", topic, "--from-beginning", "--until-end", "-o", "json").out.splitlines()
+def test_keys_headers_and_partitions_are_set(cli: Cli) -> None:
+    topic = cli.topic("keys")
+    cli.run("produce", topic, "-K", ":", "-H", "source=test", "--null", "NULL", stdin="k1:v:1\nk2:NULL\n")
+    cli.run("produce", topic, "--key", "fixed", "--partition", 2, stdin="v3\n")
+    found = cli.run("consume", topic, "--from-beginning", "--until-end", "-o", "json").out.splitlines()
     records = {record["key"]: record for record in map(json.loads, found)}
     equal((records["k1"]["value"], records["k2"]["value"]), ("v:1", None), "values")
     equal(records["k1"]["headers"], [{"key": "source", "value": "test"}], "headers")
     equal((records["fixed"]["partition"], records["fixed"]["value"]), (2, "v3"), "partition")
-    world.run("produce", topic, "-K", ":", stdin="no separator\n", exit=1)
-    world.run("produce", topic, "--partition", 9, stdin="x\n", exit=3)
+    cli.run("produce", topic, "-K", ":", stdin="no separator\n", code=1)
+    cli.run("produce", topic, "--partition", 9, stdin="x\n", code=3)
 
 
-def test_every_acknowledgement_and_every_codec_works(world: World) -> None:
-    topic = world.topic("codecs", 1)
+def test_every_acknowledgement_and_every_codec_works(cli: Cli) -> None:
+    topic = cli.topic("codecs", 1)
     lines = "".join(f"{'compressible ' * 20}{n}\n" for n in range(200))
     expected = 0
     for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
-        equal(world.json("produce", topic, "-z", codec, stdin=lines)["delivered"], 200, codec)
+        equal(cli.json("produce", topic, "-z", codec, stdin=lines)["delivered"], 200, codec)
         expected += 200
     for acks in ("0", "1", "all"):
-        equal(world.json("produce", topic, "--acks", acks, stdin="x\n")["delivered"], 1, acks)
+        equal(cli.json("produce", topic, "--acks", acks, stdin="x\n")["delivered"], 1, acks)
         expected += 1
-    equal(len(world.lines(topic)), expected, "records")
+    equal(len(cli.lines(topic)), expected, "records")
 
 
-def test_binary_records_survive_base64_and_json(world: World) -> None:
-    topic, copy = world.topic("binary", 1), world.topic("copy")
-    world.run("produce", topic, "--base64", "-K", ":", stdin="AP8=:AAECCg==\n")
-    shown = world.run("consume", topic, "--from-beginning", "--until-end", "-o", "key-value", "-k", ":", "--base64")
+def test_binary_records_survive_base64_and_json(cli: Cli) -> None:
+    topic, copy = cli.topic("binary", 1), cli.topic("copy")
+    cli.run("produce", topic, "--base64", "-K", ":", stdin="AP8=:AAECCg==\n")
+    shown = cli.run("consume", topic, "--from-beginning", "--until-end", "-o", "key-value", "-k", ":", "--base64")
     equal(shown.out, "AP8=:AAECCg==\n", "base64")
     line = {"key": None, "value": "snow ☃ \u0000", "headers": [{"key": "h", "value_base64": "/w=="}],
             "timestamp": 1_600_000_000_123}
-    world.run("produce", topic, "-i", "json", stdin=json.dumps(line) + "\n")
+    cli.run("produce", topic, "-i", "json", stdin=json.dumps(line) + "\n")
     everything = ("--from-beginning", "--until-end", "-o", "json")
-    original = world.run("consume", topic, *everything).out
-    world.run("produce", copy, "-i", "json", stdin=original)
-    copied = world.run("consume", copy, *everything).out
+    original = cli.run("consume", topic, *everything).out
+    cli.run("produce", copy, "-i", "json", stdin=original)
+    copied = cli.run("consume", copy, *everything).out
 
     def content(text: str) -> list[dict]:
         return [{k: v for k, v in json.loads(one).items() if k not in ("topic", "leader_epoch")}
@@ -80,45 +80,43 @@ def test_binary_records_survive_base64_and_json(world: World) -> None:
     equal(content(copied)[1]["timestamp"], 1_600_000_000_123, "timestamp")
 
 
-def test_a_malformed_line_stops_the_command(world: World) -> None:
-    topic = world.topic("broken", 1)
-    done = world.run("produce", topic, "-i", "json", stdin='{"value":"a"}\n{"vlaue":"b"}\n{"value":"c"}\n', exit=1)
+def test_a_malformed_line_stops_the_command(cli: Cli) -> None:
+    topic = cli.topic("broken", 1)
+    done = cli.run("produce", topic, "-i", "json", stdin='{"value":"a"}\n{"vlaue":"b"}\n{"value":"c"}\n', code=1)
     contains(done.err, ["line 2 of standard input", "vlaue"], "the message")
-    equal(world.lines(topic), ["a"], "what came before was delivered")
+    equal(cli.lines(topic), ["a"], "what came before was delivered")
 
 
-def test_rejected_records_are_counted_and_reported(world: World) -> None:
-    topic = world.topic("small", 1, max_message_bytes=1000)
-    report = world.json("produce", topic, stdin=f"small\n{'x' * 5000}\n", exit=1)
+def test_rejected_records_are_counted_and_reported(cli: Cli) -> None:
+    topic = cli.topic("small", 1, max_message_bytes=1000)
+    report = cli.json("produce", topic, stdin=f"small\n{'x' * 5000}\n", code=1)
     # If both records share a batch, the small one may be rejected too, or retried separately.
     equal((report["delivered"] + report["failed"], report["failed"] >= 1), (2, True), f"{report}")
-    done = world.run("produce", topic, "--max-record-bytes", 1000, stdin="x" * 2000, exit=1)
+    done = cli.run("produce", topic, "--max-record-bytes", 1000, stdin="x" * 2000, code=1)
     contains(done.err, ["line 1 of standard input", "--max-record-bytes"], "the client's own limit")
-    done = world.run("produce", unique("none"), stdin="x\n", exit=3)
+    done = cli.run("produce", unique("none"), stdin="x\n", code=3)
     contains(done.err, ["ottla topic create"], "a topic that does not exist is not created")
 
 
-def test_an_interrupt_flushes_the_lines_read_so_far(world: World) -> None:
-    topic = world.topic("interrupt", 1)
-    running = world.start("produce", topic, stdin=subprocess.PIPE)
+def test_an_interrupt_flushes_the_lines_read_so_far(cli: Cli) -> None:
+    topic = cli.topic("interrupt", 1)
+    running = cli.start("produce", topic, stdin=subprocess.PIPE)
     assert running.stdin is not None
     running.stdin.write(b"one\ntwo\n")
     running.stdin.flush()
     deadline = time.monotonic() + 10
-    while world.lines(topic) != ["one", "two"] and time.monotonic() < deadline:
+    while cli.lines(topic) != ["one", "two"] and time.monotonic() < deadline:
         pass
     running.send_signal(signal.SIGINT)
     equal(running.wait(10), 130, "exit code")
     running.stdin.close()
-    equal(world.lines(topic), ["one", "two"], "lines typed are sent without waiting for more")
+    equal(cli.lines(topic), ["one", "two"], "lines typed are sent without waiting for more")
 
 
-def test_a_long_run_shows_its_progress_on_a_terminal_only(world: World) -> None:
-    topic = world.topic("bar", 1)
+def test_a_long_run_shows_its_progress_on_a_terminal_only(cli: Cli) -> None:
+    topic = cli.topic("bar", 1)
     ours, theirs = pty.openpty()
-    running = subprocess.Popen(
-        [world.binary, "produce", topic], stdin=subprocess.PIPE, stderr=theirs, env=world.environment()
-    )
+    running = cli.start("produce", topic, stdin=subprocess.PIPE, stderr=theirs)
     os.close(theirs)
     assert running.stdin is not None
     for _ in range(8):

@@ -7,8 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from features.cli.world import LIMIT_S, World
+from features.cli import LIMIT_S
 from harness.assertions import contains
+from harness.cli import Cli
 from harness.names import unique
 from harness.waiting import until
 
@@ -16,109 +17,109 @@ pytestmark = pytest.mark.targets("kafka")
 
 
 @contextmanager
-def open_transaction(world: World, topic: str, name: str) -> Iterator[subprocess.Popen[bytes]]:
+def open_transaction(cli: Cli, topic: str, name: str) -> Iterator[subprocess.Popen[bytes]]:
     """Runs `ottla produce` with one uncommitted record in partition 0. Closing its input commits."""
-    with world.start("produce", topic, "-p", 0, "--transactional-id", name, stdin=subprocess.PIPE) as producer:
+    with cli.start("produce", topic, "-p", 0, "--transactional-id", name, stdin=subprocess.PIPE) as producer:
         try:
             producer.stdin.write(b"pending\n")
             producer.stdin.flush()
-            until("the uncommitted record", LIMIT_S, lambda: "pending" in world.lines(topic))
+            until("the uncommitted record", LIMIT_S, lambda: "pending" in cli.lines(topic))
             yield producer
         finally:
             producer.kill()
 
 
-def committed_lines(world: World, topic: str) -> list[str]:
+def committed_lines(cli: Cli, topic: str) -> list[str]:
     """Waits until all markers are replicated, and returns the sorted values that read_committed consumers get."""
-    until("the markers", LIMIT_S, lambda: world.attempt("transaction", "list", "--open", "--topic", topic).code == 3)
+    until("the markers", LIMIT_S, lambda: cli.attempt("transaction list --open --topic", topic).code == 3)
     for partition in range(3):  # An acknowledged write implies that the earlier markers are replicated.
-        world.run("produce", topic, "-p", partition, stdin="end\n")
-    lines = world.lines(topic, "--read-committed")
+        cli.run("produce", topic, "-p", partition, stdin="end\n")
+    lines = cli.lines(topic, "--read-committed")
     assert lines.count("end") == 3
     return sorted(line for line in lines if line != "end")
 
 
-def test_produce_commits_all_lines_or_none(world: World) -> None:
-    topic, name = world.topic("atomic"), unique("import")
+def test_produce_commits_all_lines_or_none(cli: Cli) -> None:
+    topic, name = cli.topic("atomic"), unique("import")
     malformed = '{"value":"aborted"}\n' * 3000 + "not JSON\n"
-    failed = world.run("produce", topic, "--transactional-id", name, "-i", "json", stdin=malformed, exit=1)
+    failed = cli.run("produce", topic, "--transactional-id", name, "-i", "json", stdin=malformed, code=1)
     contains(failed.err, ["nothing was committed"], "malformed input")
-    lines = world.fill(topic, 3000, "--transactional-id", name)
-    assert committed_lines(world, topic) == sorted(lines)
+    lines = cli.fill(topic, 3000, "--transactional-id", name)
+    assert committed_lines(cli, topic) == sorted(lines)
 
 
-def test_an_interrupt_aborts_the_transaction(world: World) -> None:
-    topic = world.topic("interrupted")
-    with open_transaction(world, topic, unique("import")) as producer:
+def test_an_interrupt_aborts_the_transaction(cli: Cli) -> None:
+    topic = cli.topic("interrupted")
+    with open_transaction(cli, topic, unique("import")) as producer:
         producer.send_signal(signal.SIGINT)
         assert producer.wait(LIMIT_S) == 130
-    assert committed_lines(world, topic) == []
+    assert committed_lines(cli, topic) == []
 
 
-def test_an_open_transaction_can_be_found_and_aborted(world: World) -> None:
-    topic, name = world.topic("open"), unique("stuck")
-    before = world.fill(topic, 2, "-p", 0)
-    with open_transaction(world, topic, name) as producer:
-        assert world.lines(topic, "--read-committed") == before
-        (listed,) = world.run("transaction", "list", "--id", name, "--state", "ongoing").rows
-        (described,) = world.json("transaction", "describe", name)
+def test_an_open_transaction_can_be_found_and_aborted(cli: Cli) -> None:
+    topic, name = cli.topic("open"), unique("stuck")
+    before = cli.fill(topic, 2, "-p", 0)
+    with open_transaction(cli, topic, name) as producer:
+        assert cli.lines(topic, "--read-committed") == before
+        (listed,) = cli.run("transaction list --id", name, "--state", "ongoing").rows
+        (described,) = cli.json("transaction describe", name)
         assert (described["state"], described["partitions"]) == ("Ongoing", [f"{topic}:0"])
         assert described["coordinator"] == int(listed["COORDINATOR"])
         assert described["open_ms"] >= 0
-        (row,) = world.run("transaction", "list", "--open", "--topic", topic).rows
+        (row,) = cli.run("transaction list --open --topic", topic).rows
         assert (row["START-OFFSET"], row["TRANSACTIONAL-ID"], row["HANGING"]) == ("2", name, "no")
-        world.run("transaction", "list", "--hanging", "--topic", topic, exit=3)
-        world.run("transaction", "abort", name)
+        cli.run("transaction list --hanging --topic", topic, code=3)
+        cli.run("transaction abort", name)
         producer.stdin.close()
         assert producer.wait(LIMIT_S) == 1
-    assert committed_lines(world, topic) == before
-    world.run("transaction", "abort", name, exit=3)
+    assert committed_lines(cli, topic) == before
+    cli.run("transaction abort", name, code=3)
 
 
 @pytest.mark.full
-def test_a_group_names_the_transaction_that_blocks_it(world: World) -> None:
-    topic, name, group = world.topic("blocked", 1), unique("stuck"), unique("group")
-    world.fill(topic, 2)
-    world.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
-    with open_transaction(world, topic, name):
+def test_a_group_names_the_transaction_that_blocks_it(cli: Cli) -> None:
+    topic, name, group = cli.topic("blocked", 1), unique("stuck"), unique("group")
+    cli.fill(topic, 2)
+    cli.run("consume", topic, "--group", group, "--from-beginning", "--until-end")
+    with open_transaction(cli, topic, name):
         (found,) = until(
-            "the hint", LIMIT_S, lambda: world.json("group", "describe", group)[0]["blocking_transactions"]
+            "the hint", LIMIT_S, lambda: cli.json("group describe", group)[0]["blocking_transactions"]
         )
         assert (found["transactional_id"], found["partitions"]) == (name, {f"{topic}:0": 2})
-        contains(world.run("group", "describe", group).out, [f"of {name} is open since", f"{topic}:0 at 2"], "the hint")
+        contains(cli.run("group describe", group).out, [f"of {name} is open since", f"{topic}:0 at 2"], "the hint")
 
 
-def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(world: World) -> None:
-    topic = world.topic("forced")
+def test_a_tracked_transaction_is_aborted_on_one_partition_only_by_force(cli: Cli) -> None:
+    topic = cli.topic("forced")
     abort = ("transaction", "abort", "--partition", f"{topic}:0", "--start-offset")
-    with open_transaction(world, topic, unique("stuck")):
-        contains(world.run(*abort, 0, exit=1).err, ["not hanging"], "without --force")
-        world.run(*abort, 1, "--force", exit=3)
-        world.run(*abort, 0, "--force")
-        assert committed_lines(world, topic) == []
+    with open_transaction(cli, topic, unique("stuck")):
+        contains(cli.run(*abort, 0, code=1).err, ["not hanging"], "without --force")
+        cli.run(*abort, 1, "--force", code=3)
+        cli.run(*abort, 0, "--force")
+        assert committed_lines(cli, topic) == []
 
 
-def test_misuse_is_reported(world: World) -> None:
-    produce = ("produce", world.topic("misuse"), "--transactional-id")
-    world.run(*produce, "id", "--acks", 1, exit=2)
-    world.run(*produce, "", exit=2)
-    too_long = world.run(*produce, unique("id"), "--transaction-timeout", "24h", exit=1)
+def test_misuse_is_reported(cli: Cli) -> None:
+    produce = ("produce", cli.topic("misuse"), "--transactional-id")
+    cli.run(*produce, "id", "--acks", 1, code=2)
+    cli.run(*produce, "", code=2)
+    too_long = cli.run(*produce, unique("id"), "--transaction-timeout", "24h", code=1)
     contains(too_long.err, ["transaction.max.timeout.ms"], "timeout")
     for command in ("describe", "abort"):
-        world.run("transaction", command, unique("unknown"), exit=3)
-    world.run("transaction", "list", "--topic", "orders", exit=2)
+        cli.run("transaction", command, unique("unknown"), code=3)
+    cli.run("transaction list --topic orders", code=2)
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_the_benchmark_commits_whole_transactions(world: World, version: int) -> None:
-    topic, prefix = world.topic("bench"), unique("bench")
-    report = world.json(
+def test_the_benchmark_commits_whole_transactions(cli: Cli, version: int) -> None:
+    topic, prefix = cli.topic("bench"), unique("bench")
+    report = cli.json(
         "bench", "transactions", "--topic", topic, "--clients", 2, "--duration", "1s", "--warm-up", "0s",
         "--record-bytes", 10, "--transaction-version", version, "--transactional-id", prefix,
     )
     assert (report["failed"], report["records"]) == (0, 10 * report["commits"])
     assert 0 < report["p50_ms"] <= report["longest_gap_ms"] * 1.01
     # Each producer's last transaction may commit after the end of the measurement.
-    assert len(committed_lines(world, topic)) - report["records"] in (0, 10, 20)
-    (described,) = world.json("transaction", "describe", f"{prefix}-0")
+    assert len(committed_lines(cli, topic)) - report["records"] in (0, 10, 20)
+    (described,) = cli.json("transaction describe", f"{prefix}-0")
     assert (described["producer_epoch"] > 0) == (version == 2)

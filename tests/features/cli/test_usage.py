@@ -1,6 +1,5 @@
 """Tests of help, usage errors, connection failures and shell completion."""
 
-import os
 import resource
 import shlex
 import socket
@@ -9,8 +8,8 @@ import time
 
 import pytest
 
-from features.cli.world import World
 from harness.assertions import contains, equal
+from harness.cli import Cli
 
 pytestmark = pytest.mark.targets("kafka")
 
@@ -26,11 +25,11 @@ COMMANDS = (
 )
 
 
-def test_help_is_fast(world: World) -> None:
+def test_help_is_fast(cli: Cli) -> None:
     wall, cpu = [], []
     for _ in range(10):
         began, before = time.monotonic(), resource.getrusage(resource.RUSAGE_CHILDREN)
-        world.run("--help")
+        cli.run("--help")
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
         wall.append((time.monotonic() - began) * 1000)
         cpu.append((after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000)
@@ -39,27 +38,27 @@ def test_help_is_fast(world: World) -> None:
     equal(min(cpu) < 50, True, f"--help within 50 ms of work: {cpu}")
 
 
-def test_every_command_explains_itself_with_an_example(world: World) -> None:
+def test_every_command_explains_itself_with_an_example(cli: Cli) -> None:
     for command in COMMANDS:
-        text = world.run(*command.split(), "--help").out
+        text = cli.run(*command.split(), "--help").out
         contains(text, ["Usage: ottla " + command, "Examples:"], command)
 
 
-def test_examples_in_the_help_are_accepted(world: World) -> None:
-    topic = world.topic("example")
-    shown = [world.run(*command.split(), "--help").out for command in ("config", *COMMANDS)]
+def test_examples_in_the_help_are_accepted(cli: Cli, target: str) -> None:
+    topic = cli.topic("example")
+    shown = [cli.run(*command.split(), "--help").out for command in ("config", *COMMANDS)]
     lines = {line.strip() for text in shown for line in text.splitlines()}
     changes = ["ottla config set ", "ottla config append "]
-    if not world.is_kafka:  # Kafka has different feature levels.
+    if target != "kafka":  # Kafka has different feature levels.
         changes.append("ottla cluster features --")
     examples = sorted(line for line in lines if line.startswith(tuple(changes)))
     equal(len(examples) >= 5, True, f"examples: {examples}")
     for example in examples:
         words = shlex.split(example.replace("orders", topic))[1:]
-        world.run(*words, *([] if "--dry-run" in words else ["--dry-run"]))
+        cli.run(*words, *([] if "--dry-run" in words else ["--dry-run"]))
 
 
-def test_invalid_arguments_are_usage_errors(world: World) -> None:
+def test_invalid_arguments_are_usage_errors(cli: Cli) -> None:
     for line in (
         "nonsense", "topic", "topic create", "topic create t -p 0", "topic describe-partition t x",
         "group reset-offsets g --topic t", "group reset-offsets g --to-latest",
@@ -68,56 +67,56 @@ def test_invalid_arguments_are_usage_errors(world: World) -> None:
         "topic list -o xml", "topic list --topic /(/", "topic list -b :9092",
         "bench", "bench produce --rate 0", "bench produce --topic t -p 3", "bench replay --in-flight 1001",
     ):
-        done = world.run(*line.split(), exit=2)
+        done = cli.run(*line.split(), code=2)
         equal(done.out, "", f"{line}: standard output")
 
 
-def test_a_secured_address_needs_matching_settings(world: World) -> None:
-    done = world.run("topic", "list", "-b", "SASL_SSL://localhost:9093", exit=2)
+def test_a_secured_address_needs_matching_settings(cli: Cli) -> None:
+    done = cli.run("topic list -b", "SASL_SSL://localhost:9093", code=2)
     contains(done.err, ["TLS", "SASL", "PLAINTEXT"], str(done))
 
 
-def test_unreachable_brokers_are_reported_quickly(world: World) -> None:
+def test_unreachable_brokers_are_reported_quickly(cli: Cli) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
         began = time.monotonic()
         for command in (("topic", "list"), ("consume", "t"), ("produce", "t")):
-            done = world.run(*command, "-b", address, "--timeout", "2s", exit=1)
+            done = cli.run(*command, "-b", address, "--timeout", "2s", code=1)
             contains(done.err, [address, "is the cluster up?"], str(done))
     equal(time.monotonic() - began < 15, True, "soon")
 
 
-def test_an_unresponsive_server_is_reported(world: World) -> None:
+def test_an_unresponsive_server_is_reported(cli: Cli) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
-        done = world.run("topic", "list", "-b", f"127.0.0.1:{silent.getsockname()[1]}", "--timeout", "2s", exit=1)
+        done = cli.run("topic list -b", f"127.0.0.1:{silent.getsockname()[1]}", "--timeout", "2s", code=1)
         contains(done.err, ["no broker responded"], str(done))
 
 
-def test_completion_scripts_are_generated(world: World) -> None:
+def test_completion_scripts_are_generated(cli: Cli) -> None:
     for shell in ("bash", "zsh", "fish", "elvish", "powershell"):
-        script = world.run("completion", shell).out
+        script = cli.run("completion", shell).out
         contains(script, ["describe-partition", "bootstrap-server"], shell)
-    script = f'source <({world.binary} completion bash) && complete -p ottla'
+    script = f'source <({cli.binary} completion bash) && complete -p ottla'
     done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=False)
     contains(done.stdout, ["ottla"], done.stderr)
 
 
-def test_one_live_bootstrap_broker_is_enough(world: World) -> None:
-    first = world.cluster.bootstrap.split(",")[0]
+def test_one_live_bootstrap_broker_is_enough(cli: Cli) -> None:
+    first = cli.bootstrap.split(",")[0]
     identities = {
-        world.run("cluster", "id", "-b", brokers).out
-        for brokers in (first, f"127.0.0.1:1,{first}", f"PLAINTEXT://{first}", world.cluster.bootstrap)
+        cli.run("cluster id -b", brokers).out
+        for brokers in (first, f"127.0.0.1:1,{first}", f"PLAINTEXT://{first}", cli.bootstrap)
     }
     equal(len(identities), 1, f"{identities}")
 
 
-def test_a_broken_pipe_is_not_an_error(world: World) -> None:
-    command = f"{world.binary} cluster api-versions | head -n 1; exit ${{PIPESTATUS[0]}}"
+def test_a_broken_pipe_is_not_an_error(cli: Cli) -> None:
+    command = f"{cli.binary} cluster api-versions | head -n 1; exit ${{PIPESTATUS[0]}}"
     done = subprocess.run(
         ["bash", "-c", command], capture_output=True, text=True, check=False,
-        env={**os.environ, "OTTLA_BOOTSTRAP": world.cluster.bootstrap},
+        env=cli.environment(),
     )
     equal((done.returncode, done.stderr), (0, ""), "exit code and standard error")

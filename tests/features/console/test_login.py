@@ -12,7 +12,7 @@ from requests.adapters import HTTPAdapter
 from features.console import proxy
 from features.console.browser import Browser
 from features.console.messages import search
-from features.security.generated import Cli
+from harness.cli import Cli
 from harness.clients.web_console import Site
 from harness.credentials import Credentials, plain_users, settings
 from harness.ottla import OttlaProcesses
@@ -36,7 +36,7 @@ class Secured:
 
     def user(self, name: str, operations: str) -> Site:
         """Creates a SCRAM user with permissions on `orders`, and logs in through the form."""
-        password = self.admin.run(f"user set {name}").strip()
+        password = self.admin.run(f"user set {name}").out.strip()
         self.admin.run(f"acl add {name} {operations} --topic orders")
         site = Site(self.cluster.nodes[1].http)
         assert site.get("topics").submit("Log in", user=name, password=password).url.endswith("/topics")
@@ -53,10 +53,10 @@ def secured(
     credentials = Credentials(binary, tmp_path_factory.mktemp("console")).generate()
     cluster = OttlaProcesses(binary, extra=settings(credentials, mechanism="PLAIN") | _HTTP_LOGIN)
     with running(cluster, request.session):
-        admin = Cli(binary, cluster.bootstrap, credentials.admin)
+        admin = cluster.cli.with_config(credentials.admin)
         admin.run("topic create orders -p 3")
         for partition in range(3):
-            admin.run(f"produce orders --partition {partition}", f"confidential-{partition}\n")
+            admin.run(f"produce orders --partition {partition}", stdin=f"confidential-{partition}\n")
         yield Secured(cluster, credentials, admin)
 
 
@@ -123,7 +123,7 @@ def test_connections_survive_a_certificate_rotation(secured: Secured) -> None:
 
 def test_one_user_cannot_take_every_download(secured: Secured) -> None:
     secured.admin.run("topic create large -p 1")
-    secured.admin.run("produce large", f"{'x' * 99_999}\n" * 200)
+    secured.admin.run("produce large", stdin=f"{'x' * 99_999}\n" * 200)
     greedy, modest = secured.user("greedy", "read"), secured.user("modest", "read")
     secured.admin.run("acl add greedy read --topic large")
     with ExitStack() as stack:
@@ -135,7 +135,7 @@ def test_one_user_cannot_take_every_download(secured: Secured) -> None:
 
 def test_a_throttled_search_can_be_stopped_and_resumed(secured: Secured, browser: Browser) -> None:
     secured.admin.run("topic create slow -p 1")
-    secured.admin.run("produce slow", "needle\n" + f"{'x' * 9999}\n" * 2000)
+    secured.admin.run("produce slow", stdin="needle\n" + f"{'x' * 9999}\n" * 2000)
     secured.admin.run("acl add alice read --topic slow")
     secured.admin.run("quota set --user alice consumer_byte_rate=700000")
     browser.open(f"{Site(secured.cluster.nodes[1].http).url}topics/slow/messages?q=needle")

@@ -1,13 +1,11 @@
 """Rebalances and administrative changes, and who may see them."""
 
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from features.cli.world import World
 from features.events.test_failures import events, wait_for
 from harness import http, requests
 from harness.authorized import AuthorizedNode
@@ -32,10 +30,10 @@ def join(group: str) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, binary: Path, protocol: str) -> None:
-    world = World(shared_cluster, binary, is_kafka=False)
-    first, second, group = world.topic("first", 1), world.topic("second", 1), f"billing-{protocol}"
-    world.fill(first, 3)
+def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, protocol: str) -> None:
+    cli = shared_cluster.cli.with_limit(40)
+    first, second, group = cli.topic("first", 1), cli.topic("second", 1), f"billing-{protocol}"
+    cli.fill(first, 3)
     consumer = Consumer({"bootstrap.servers": shared_cluster.bootstrap, "group.id": group, "group.protocol": protocol,
                          "auto.offset.reset": "earliest"})
 
@@ -51,20 +49,20 @@ def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, bin
         poll_until({first}, 1)
         for offset in (2, 0):
             consumer.commit(offsets=[TopicPartition(first, 0, offset)], asynchronous=False)
-        wait_for(world, "moved 1 committed offset back", "--group", group)
+        wait_for(cli, "moved 1 committed offset back", "--group", group)
         consumer.subscribe([first, second])
         poll_until({first, second}, 2)
         if protocol == "consumer":
-            world.run("topic", "alter", second, "--partitions", 2)
+            cli.run("topic alter", second, "--partitions", 2)
             poll_until({first, second}, 3)
-            wait_for(world, "their partitions", "--group", group)
+            wait_for(cli, "their partitions", "--group", group)
     finally:
         consumer.close()
     for cause in (" joined", " changed its subscription", " left"):
-        wait_for(world, cause, "--group", group, "--kind", "rebalance")
-    assert events(world, "--group", group, "--kind", "admin") == []
-    world.run("group", "reset-offsets", group, "--topic", first, "--to-earliest", "--execute")
-    wait_for(world, f"reset 1 offset of group {group}", "--kind", "admin")
+        wait_for(cli, cause, "--group", group, "--kind", "rebalance")
+    assert events(cli, "--group", group, "--kind", "admin") == []
+    cli.run("group reset-offsets", group, "--topic", first, "--to-earliest", "--execute")
+    wait_for(cli, f"reset 1 offset of group {group}", "--kind", "admin")
     assert any(f"group {group}: member" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
 
 
@@ -112,8 +110,9 @@ def test_a_flood_evicts_only_its_own_events(node: AuthorizedNode) -> None:
     assert (node.data_dir(1) / "events.jsonl").stat().st_size <= 4 << 20
 
 
-def test_a_flood_hides_no_failure(shared_cluster: Cluster, binary: Path) -> None:
-    world, node = World(shared_cluster, binary, is_kafka=False), shared_cluster.nodes[1]
+def test_a_flood_hides_no_failure(shared_cluster: Cluster) -> None:
+    cli = shared_cluster.cli.with_limit(40)
+    node = shared_cluster.nodes[1]
     with Client((node.host, node.kafka_port)) as client:
         until("a coordinator", 30, lambda: not errors(client.call("FindCoordinator", 1, Key="flood")))
         node = shared_cluster.nodes[client.succeed("FindCoordinator", 1, Key="flood")["NodeId"]]
@@ -123,7 +122,7 @@ def test_a_flood_hides_no_failure(shared_cluster: Cluster, binary: Path) -> None
             member = client.succeed("JoinGroup", 3, **join("flood"))["MemberId"]
             client.call("LeaveGroup", 1, GroupId="flood", MemberId=member)
         assert "started" in str(client.succeed("DescribeEvents", 0, Limit=100, Node=-1))
-    shown = world.json("cluster", "events")
+    shown = cli.json("cluster events")
     assert shown["has_older"] and len(shown["events"]) == 100
     assert any(f"broker {node.id} started" in event["message"] for event in shown["events"])
     pages = (http.get(node.http, f"/events?page={page}", 30)[1] for page in range(1, 5))
@@ -139,34 +138,34 @@ def test_a_share_group_reports_its_members(node: AuthorizedNode) -> None:
     assert "group queue: member worker joined" in seen_by(node.admin)
 
 
-def test_names_are_escaped(shared_cluster: Cluster, binary: Path) -> None:
-    world, name = World(shared_cluster, binary, is_kafka=False), "<b>\x1b[2J"
-    world.run("consume", world.topic("any", 1), "--group", name, "--until-end")
-    wait_for(world, name)
-    assert "<b>\\u{1b}[2J" in world.run("cluster", "events").out
+def test_names_are_escaped(shared_cluster: Cluster) -> None:
+    cli = shared_cluster.cli.with_limit(40)
+    name = "<b>\x1b[2J"
+    cli.run("consume", cli.topic("any", 1), "--group", name, "--until-end")
+    wait_for(cli, name)
+    assert "<b>\\u{1b}[2J" in cli.run("cluster events").out
     status, page = http.get(shared_cluster.nodes[1].http, "/events?kind=rebalance", 30)
     assert status == 200 and "[2J" in page and "<b>" not in page
     assert not any("\x1b[2J" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
 
 
-def test_a_name_cannot_pass_for_another_event(shared_cluster: Cluster, binary: Path) -> None:
-    world = World(shared_cluster, binary, is_kafka=False)
+def test_a_name_cannot_pass_for_another_event(shared_cluster: Cluster) -> None:
+    cli = shared_cluster.cli.with_limit(40)
     name = "odd\x9b\u202e\u2028" + " " * 9 + "\u3000padded"
-    world.run("consume", world.topic("any", 1), "--group", name, "--until-end")
-    assert wait_for(world, "padded", "--group", name)[0]["group"] == name
-    table = world.run("cluster", "events", "--group", name).out
+    cli.run("consume", cli.topic("any", 1), "--group", name, "--until-end")
+    assert wait_for(cli, "padded", "--group", name)[0]["group"] == name
+    table = cli.run("cluster events --group", name).out
     assert table.isascii() and "   " not in table.partition("group odd")[2].partition("padded")[0]
-    assert "\x9b" not in world.run("cluster", "events", "-o", "json").out
+    assert "\x9b" not in cli.run("cluster events -o json").out
 
 
-def test_a_flood_of_changes_hides_none_of_another_principal(node: AuthorizedNode, binary: Path) -> None:
+def test_a_flood_of_changes_hides_none_of_another_principal(node: AuthorizedNode) -> None:
     node.ensure_topic("noisy")
     node.set_acls(acl("alice", Op.ALL, Kind.TOPIC, "noisy"))
     alice, topics = node.connect("alice"), [dict(Name="noisy", Partitions=[dict(Offset=0)])]
     for _ in range(1_100):
         alice.succeed("DeleteRecords", 1, Topics=topics, TimeoutMs=10_000)
-    command = [binary, "cluster", "events", "--kind", "admin", *node.connection_arguments()]
-    shown = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+    shown = node.admin_cli().run("cluster events --kind admin").out
     assert "create topic noisy (by User:admin)" in shown and "(by User:alice)" in shown
 
 

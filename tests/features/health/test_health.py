@@ -1,16 +1,14 @@
 """Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (P-55)."""
 
-import json
 import os
-import subprocess
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import NewTopic
 
 from features.console import data
 from harness import http, topics
+from harness.cli import Cli
 from harness.clients.web_console import Site
 from harness.cluster import Cluster
 from harness.codec import Client, errors
@@ -20,18 +18,6 @@ from harness.waiting import until
 STALE = "ottla_metadata_stale_seconds"
 UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 LOST, BACK = "no contact with the controller quorum", "in contact with the controller quorum again"
-Ottla = Callable[..., subprocess.CompletedProcess[str]]
-
-
-@pytest.fixture
-def ottla(binary: Path) -> Ottla:
-    def run(cluster: Cluster, command: str, code: int, via: int | None = None) -> subprocess.CompletedProcess[str]:
-        servers = cluster.bootstrap if via is None else cluster.bootstrap.split(",")[via - 1]
-        done = subprocess.run([binary, *command.split(), "-b", servers], capture_output=True, text=True, timeout=120)
-        assert done.returncode == code, done
-        return done
-
-    return run
 
 
 def _wait_for_log(cluster: OttlaProcesses, node: int, text: str) -> None:
@@ -42,10 +28,10 @@ def _wait_for_log(cluster: OttlaProcesses, node: int, text: str) -> None:
     ("fault", "leader_survives"), [("kill", True), pytest.param("pause", False, marks=pytest.mark.full)]
 )
 def test_the_last_of_three_nodes_says_that_it_is_stale(
-    cluster: OttlaProcesses, ottla: Ottla, fault: str, leader_survives: bool
+    cluster: OttlaProcesses, fault: str, leader_survives: bool
 ) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
-    ottla(cluster, "cluster health --wait 60s", 0)
+    cluster.cli.run("cluster health --wait 60s")
     active = until("an active controller", 30, cluster.active_controller)
     survivor = active if leader_survives else active % 3 + 1
     victims, address = [node for node in cluster.nodes if node != survivor], cluster.nodes[survivor].http
@@ -55,15 +41,16 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
     if fault == "kill":
         cluster.kill(*victims)
 
-    assert "state is unknown" in ottla(cluster, "topic list --under-replicated", 1, survivor).stderr
+    remaining = Cli(cluster.binary, cluster.bootstrap.split(",")[survivor - 1])
+    assert "state is unknown" in remaining.run("topic list --under-replicated", code=1).err
     _wait_for_log(cluster, survivor, LOST)
-    report = ottla(cluster, "cluster health", 1, survivor).stdout
+    report = remaining.run("cluster health", code=1).out
     assert "quorum is unavailable" in report and "brokers {} and {} are unreachable".format(*victims) in report
-    ottla(cluster, f"cluster health --safe-to-stop {survivor}", 1, survivor)
-    listed = ottla(cluster, "topic list -o json", 0, survivor)
-    assert LOST in listed.stderr and {row["under_replicated"] for row in json.loads(listed.stdout)} == {None}
-    assert ottla(cluster, "cluster describe", 1, survivor).stdout.count("unreachable") == 2
-    assert "quorum is unavailable" in ottla(cluster, "quorum describe", 1, survivor).stderr
+    remaining.run(f"cluster health --safe-to-stop {survivor}", code=1)
+    listed = remaining.run("topic list -o json")
+    assert LOST in listed.err and {row["under_replicated"] for row in listed.json} == {None}
+    assert remaining.run("cluster describe", code=1).out.count("unreachable") == 2
+    assert "quorum is unavailable" in remaining.run("quorum describe", code=1).err
     assert LOST in until("/readyz", 30, lambda: http.get(address, "/readyz"))[1]
     metrics = until("/metrics", 30, lambda: http.get(address, "/metrics"))[1]
     assert f"\n{STALE} " in metrics and f"\n{STALE} 0.0\n" not in metrics
@@ -78,7 +65,7 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 
     for node in victims:
         (cluster.start_node if fault == "kill" else cluster.resume)(node)
-    ottla(cluster, "cluster health --wait 90s", 0)
+    cluster.cli.run("cluster health --wait 90s")
     _wait_for_log(cluster, survivor, BACK)
     log = cluster.log_path(survivor).read_text().splitlines()
     assert sum("internal topic creation failed" in line and "__transaction_state" in line for line in log) == 1
@@ -89,56 +76,53 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 @pytest.mark.full
 @pytest.mark.targets("kafka")
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_one_failed_node_is_named_and_protects_the_others(
-    cluster: Cluster, ottla: Ottla, binary: Path, fault: str
-) -> None:
+def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, fault: str) -> None:
     topics.create(cluster.bootstrap, "orders", 3, {"min.insync.replicas": "2"})
-    ottla(cluster, "cluster health --wait 60s", 0)
-    ottla(cluster, "cluster health --safe-to-stop 1 --wait 60s", 0)
-    assert "no such node" in ottla(cluster, "cluster health --safe-to-stop 9", 1).stdout
+    cluster.cli.run("cluster health --wait 60s")
+    cluster.cli.run("cluster health --safe-to-stop 1 --wait 60s")
+    assert "no such node" in cluster.cli.run("cluster health --safe-to-stop 9", code=1).out
     reader, writer = os.pipe()
     os.close(reader)
     with open(writer, "w") as unread:
-        command = [binary, "cluster", "health", "--safe-to-stop=9", "-b", cluster.bootstrap]
-        assert subprocess.run(command, stdout=unread, check=False).returncode == 1
+        assert cluster.cli.start("cluster health --safe-to-stop=9", stdout=unread).wait() == 1
     getattr(cluster, fault)(3)
     # The cluster has not noticed yet, and the failed node is a bootstrap server.
-    ottla(cluster, "cluster health --safe-to-stop 1", 1)
+    cluster.cli.run("cluster health --safe-to-stop 1", code=1)
 
     def settled() -> dict | None:
-        report = json.loads(ottla(cluster, "cluster health --safe-to-stop 1 -o json", 1).stdout)
+        report = cluster.cli.run("cluster health --safe-to-stop 1 -o json", code=1).json
         problems = [problem["message"] for problem in report["problems"]]
         return report if problems == ["broker 3 is down", "3 partitions are under-replicated"] else None
 
     majority, min_isr = until("broker 3 is fenced", 90, settled)["risks"]
     assert "lose its majority" in majority["message"]
     assert min_isr == dict(message="3 partitions would be below min ISR", partitions=[f"orders-{n}" for n in range(3)])
-    ottla(cluster, "cluster health --safe-to-stop 3 --wait 60s", 0)
-    described = json.loads(ottla(cluster, "cluster describe -o json", 0).stdout)
+    cluster.cli.run("cluster health --safe-to-stop 3 --wait 60s")
+    described = cluster.cli.run("cluster describe -o json").json
     assert [(row["id"], row["state"]) for row in described["fenced_brokers"]] == [(3, "down")]
-    assert "broker 3 is down" in ottla(cluster, "cluster log-dirs", 0).stderr
-    assert "waiting: " in ottla(cluster, "cluster health --wait 5s", 1).stderr
+    assert "broker 3 is down" in cluster.cli.run("cluster log-dirs").err
+    assert "waiting: " in cluster.cli.run("cluster health --wait 5s", code=1).err
     (cluster.start_node if fault == "kill" else cluster.resume)(3)
-    ottla(cluster, "cluster health --wait 110s", 0)
+    cluster.cli.run("cluster health --wait 110s")
 
 
 @pytest.mark.full
-def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., OttlaProcesses], ottla: Ottla) -> None:
+def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({}, brokers=2, controllers=3)
     client = topics.admin(cluster.bootstrap)
     client.create_topics([NewTopic("single", 1, replica_assignment=[[2]])])["single"].result(30)
-    ottla(cluster, "cluster health --wait 60s", 0)
-    assert "would be offline: single-0" in ottla(cluster, "cluster health --safe-to-stop 2", 1).stdout
+    cluster.cli.run("cluster health --wait 60s")
+    assert "would be offline: single-0" in cluster.cli.run("cluster health --safe-to-stop 2", code=1).out
     cluster.kill(2)
-    until("an offline partition", 30, lambda: "is offline: single-0" in ottla(cluster, "cluster health", 1).stdout)
+    until("an offline partition", 30, lambda: "is offline: single-0" in cluster.cli.run("cluster health", code=1).out)
     cluster.restart(2)
     cluster.kill(103)
     named = "controller 103 is unreachable"
-    until(named, 30, lambda: named in ottla(cluster, "cluster health", 1).stdout)
-    ottla(cluster, "cluster health --safe-to-stop 1 --wait 60s", 0)
-    ottla(cluster, "cluster health --safe-to-stop 101", 1)
+    until(named, 30, lambda: named in cluster.cli.run("cluster health", code=1).out)
+    cluster.cli.run("cluster health --safe-to-stop 1 --wait 60s")
+    cluster.cli.run("cluster health --safe-to-stop 101", code=1)
     cluster.kill(102)
-    assert "quorum is unavailable" in ottla(cluster, "cluster health", 1).stdout
+    assert "quorum is unavailable" in cluster.cli.run("cluster health", code=1).out
     _wait_for_log(cluster, 101, LOST)
     assert not http.is_serving(cluster.nodes[101].http)
     until("the gauge", 30, lambda: http.metric(cluster.nodes[101].http, STALE))
@@ -153,10 +137,10 @@ def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., Ot
 
 @pytest.mark.full
 def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
-    start_cluster: Callable[..., OttlaProcesses], ottla: Ottla
+    start_cluster: Callable[..., OttlaProcesses]
 ) -> None:
     cluster = start_cluster({}, brokers=1, controllers=3)
-    ottla(cluster, "cluster health --wait 60s", 0)
+    cluster.cli.run("cluster health --wait 60s")
     # A controller with a new disk leaves the voters first. If it fails before it is back, two are left.
     # A fourth one that is listed but has never started is in the same state.
     cluster.stop(1)
@@ -164,14 +148,14 @@ def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
     cluster.launch[1] = Launch(env={"KAFKA_CONTROLLER_QUORUM_VOTERS": f"{voters},104@127.0.0.1:1"})
     cluster.start_node(1)
     cluster.wait_ready(1)
-    assert "controller 104 is not voting" in ottla(cluster, "cluster health", 1).stdout
-    ottla(cluster, "cluster health --safe-to-stop 101 --wait 60s", 0)
+    assert "controller 104 is not voting" in cluster.cli.run("cluster health", code=1).out
+    cluster.cli.run("cluster health --safe-to-stop 101 --wait 60s")
 
 
 @pytest.mark.full
-def test_a_list_without_some_coordinators_says_so(start_cluster: Callable[..., OttlaProcesses], ottla: Ottla) -> None:
+def test_a_list_without_some_coordinators_says_so(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"offsets.topic.replication.factor": "1"})
     data.lagging_group(cluster, "billing", "orders")
-    assert ottla(cluster, "group list", 0).stderr == ""
+    assert cluster.cli.run("group list").err == ""
     cluster.kill(3)
-    until("the warning", 30, lambda: "may be incomplete" in ottla(cluster, "group list", 0).stderr)
+    until("the warning", 30, lambda: "may be incomplete" in cluster.cli.run("group list").err)

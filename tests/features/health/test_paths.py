@@ -1,7 +1,6 @@
 """Health names the node, the disk or the link that makes no progress, without any traffic (P-55)."""
 
 import json
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -17,30 +16,25 @@ from harness.waiting import until
 Start = Callable[..., OttlaProcesses]
 
 
-def _run(binary: Path, cluster: OttlaProcesses, command: str) -> subprocess.CompletedProcess[str]:
-    arguments = [binary, *command.split(), "-b", cluster.bootstrap]
-    return subprocess.run(arguments, capture_output=True, text=True, timeout=120, check=False)
-
-
-def _expect(binary: Path, cluster: OttlaProcesses, command: str, code: int, text: str = "") -> str:
+def _expect(cluster: OttlaProcesses, command: str, code: int, text: str = "") -> str:
     def output() -> str | None:
-        done = _run(binary, cluster, command)
-        return done.stdout if done.returncode == code and text in done.stdout else None
+        done = cluster.cli.attempt(command)
+        return done.out if done.code == code and text in done.out else None
 
     return until(f"`{command}` exits with {code} and says {text!r}", 60, output, poll_s=0.2)
 
 
-def test_a_healthy_cluster_lists_its_links(cluster: OttlaProcesses, binary: Path) -> None:
-    report = json.loads(_expect(binary, cluster, "cluster health --wait 60s --brokers 3 -o json", 0))
+def test_a_healthy_cluster_lists_its_links(cluster: OttlaProcesses) -> None:
+    report = json.loads(_expect(cluster, "cluster health --wait 60s --brokers 3 -o json", 0))
     pairs = [(one, other) for one in (1, 2, 3) for other in (1, 2, 3) if one != other]
     expected = [(role, *pair, "up") for role in ("broker", "controller") for pair in pairs]
     assert [(link["role"], link["from"], link["to"], link["state"]) for link in report["links"]] == expected
-    _expect(binary, cluster, "cluster health --brokers 4", 1, "3 of 4 brokers have registered")
+    _expect(cluster, "cluster health --brokers 4", 1, "3 of 4 brokers have registered")
     assert len(Site(cluster.nodes[1].http).get("brokers/2").texts("#links .badge")) == 4
 
 
 @pytest.mark.full
-def test_a_slow_disk_is_named_everywhere(cluster: OttlaProcesses, binary: Path, workspace: Path) -> None:
+def test_a_slow_disk_is_named_everywhere(cluster: OttlaProcesses, workspace: Path) -> None:
     shim, address = Shim(workspace, cluster.data_dir(3)), cluster.nodes[3].http
     cluster.stop(3)
     cluster.launch[3] = shim.launch
@@ -48,22 +42,22 @@ def test_a_slow_disk_is_named_everywhere(cluster: OttlaProcesses, binary: Path, 
     topics.create(cluster.bootstrap, "orders", 3)
     shim.plan("sync-delay=600")
     evidence = f"a sync of {cluster.data_dir(3)} takes"
-    assert "full" not in _expect(binary, cluster, "cluster health", 1, f"broker 3 is demoted: {evidence}")
-    _expect(binary, cluster, "cluster events", 0, f"broker 3 is demoted (slow disk): {evidence}")
-    _expect(binary, cluster, "cluster health --safe-to-stop 3", 0)
-    _expect(binary, cluster, "cluster health --safe-to-stop 1", 1, "would be below min ISR")
+    assert "full" not in _expect(cluster, "cluster health", 1, f"broker 3 is demoted: {evidence}")
+    _expect(cluster, "cluster events", 0, f"broker 3 is demoted (slow disk): {evidence}")
+    _expect(cluster, "cluster health --safe-to-stop 3", 0)
+    _expect(cluster, "cluster health --safe-to-stop 1", 1, "would be below min ISR")
     until("/readyz", 30, lambda: evidence in http.get(address, "/readyz", 30)[1])
     until("a serving broker", 30, lambda: http.is_serving(address))
     assert 'ottla_broker_impaired{kind="demoted"} 1' in http.get(address, "/metrics", 30)[1]
     for path in ("", "brokers/3"):
         until("the console", 30, lambda path=path: evidence in str(Site(address).get(path).texts(".evidence")))
     shim.clear()
-    _expect(binary, cluster, "cluster health --wait 60s", 0)
-    _expect(binary, cluster, "cluster events", 0, "broker 3 is no longer demoted")
+    _expect(cluster, "cluster health --wait 60s", 0)
+    _expect(cluster, "cluster events", 0, "broker 3 is no longer demoted")
 
 
 @pytest.mark.full
-def test_a_stalled_disk_of_a_single_broker_is_named(start_cluster: Start, binary: Path, workspace: Path) -> None:
+def test_a_stalled_disk_of_a_single_broker_is_named(start_cluster: Start, workspace: Path) -> None:
     data = workspace / "logs"
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), "log.dirs": str(data)}, brokers=1)
     shim = Shim(workspace, data)
@@ -72,12 +66,12 @@ def test_a_stalled_disk_of_a_single_broker_is_named(start_cluster: Start, binary
     cluster.restart(1)
     shim.plan("sync-delay=600000")
     try:
-        _expect(binary, cluster, "cluster health", 1, f"broker 1 is on a stalled disk: a sync of {data} has not ended")
-        _expect(binary, cluster, "cluster events", 0, f"broker 1 has a stalled disk: {data}")
+        _expect(cluster, "cluster health", 1, f"broker 1 is on a stalled disk: a sync of {data} has not ended")
+        _expect(cluster, "cluster events", 0, f"broker 1 has a stalled disk: {data}")
         assert not http.is_ready(cluster.nodes[1].http)
     finally:
         shim.clear()
-    _expect(binary, cluster, "cluster health --wait 60s", 0)
+    _expect(cluster, "cluster health --wait 60s", 0)
 
 
 @pytest.mark.full
@@ -87,16 +81,16 @@ def test_a_cut_between_two_standby_controllers_protects_the_active_one(binary: P
     cluster = OttlaProcesses(binary, brokers=1, controllers=3, hosts=network.hosts)
     cluster.launch = {node: network.launch(node) for node in network.hosts}
     with cluster:
-        _expect(binary, cluster, "cluster health --wait 60s", 0)
+        _expect(cluster, "cluster health --wait 60s", 0)
         active = until("an active controller", 30, cluster.active_controller)
         one, other = (node for node in (101, 102, 103) if node != active)
         network.cut_from(one, other)
         named = f"controller {one} cannot reach controller {other} at {network.hosts[other]}:"
-        _expect(binary, cluster, "cluster health", 1, named)
-        assert "lose its majority" in _expect(binary, cluster, f"cluster health --safe-to-stop {active}", 1, named)
-        _expect(binary, cluster, f"cluster health --safe-to-stop {one}", 0)
+        _expect(cluster, "cluster health", 1, named)
+        assert "lose its majority" in _expect(cluster, f"cluster health --safe-to-stop {active}", 1, named)
+        _expect(cluster, f"cluster health --safe-to-stop {one}", 0)
         network.heal(one)
-        _expect(binary, cluster, "cluster health --wait 60s", 0)
+        _expect(cluster, "cluster health --wait 60s", 0)
 
 
 @pytest.mark.full
@@ -111,9 +105,9 @@ def test_a_new_cluster_waits_for_the_broker_of_every_voter(binary: Path) -> None
     try:
         for node in cluster.nodes:
             cluster.start_node(node)
-        _expect(binary, cluster, "cluster health", 1, "broker 3 is not registered")
+        _expect(cluster, "cluster health", 1, "broker 3 is not registered")
         shim.clear()
-        _expect(binary, cluster, "cluster health --wait 60s", 0)
+        _expect(cluster, "cluster health --wait 60s", 0)
     finally:
         shim.clear()
         cluster.close(failed=False)

@@ -2,12 +2,10 @@
 
 import itertools
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from threading import Event
 
 import pytest
 
-from features.cli.world import World
 from harness import requests
 from harness.codec import Client
 from harness.ottla import OttlaProcesses
@@ -15,20 +13,21 @@ from harness.ottla import OttlaProcesses
 pytestmark = pytest.mark.full
 
 
-def test_a_config_value_may_be_padded(cluster: OttlaProcesses, binary: Path) -> None:
-    world = World(cluster, binary, is_kafka=False)
-    world.run("topic", "create", "padded", "-p", 1, "-r", 3)
+def test_a_config_value_may_be_padded(cluster: OttlaProcesses) -> None:
+    cli = cluster.cli.with_limit(40)
+    cli.run("topic create padded -p", 1, "-r", 3)
     with Client((cluster.nodes[1].host, cluster.nodes[1].kafka_port)) as client:
         client.succeed("IncrementalAlterConfigs", 1, **requests.set_config(2, "padded", "min.insync.replicas", " 3"))
-    world.run("cluster", "health", "--wait", "60s")
-    assert "would be below min ISR" in world.attempt("cluster", "health", "--safe-to-stop", 3).out
+    cli.run("cluster health --wait 60s")
+    assert "would be below min ISR" in cli.attempt("cluster health --safe-to-stop", 3).out
     cluster.stop(3)
-    assert "padded" in world.run("topic", "list", "--under-min-isr").out
+    assert "padded" in cli.run("topic list --under-min-isr").out
 
 
-def test_topics_may_be_deleted_during_a_check(cluster: OttlaProcesses, binary: Path) -> None:
-    world, done = World(cluster, binary, is_kafka=False), Event()
-    world.run("cluster", "health", "--wait", "60s")
+def test_topics_may_be_deleted_during_a_check(cluster: OttlaProcesses) -> None:
+    cli = cluster.cli.with_limit(40)
+    done = Event()
+    cli.run("cluster health --wait 60s")
 
     def create_and_delete(prefix: str) -> None:
         with Client((cluster.nodes[1].host, cluster.nodes[1].kafka_port)) as client:
@@ -40,8 +39,8 @@ def test_topics_may_be_deleted_during_a_check(cluster: OttlaProcesses, binary: P
         tenants = pool.map(create_and_delete, "abc")
         try:
             for _ in range(25):
-                assert "DESCRIBE_CONFIGS" not in world.attempt("cluster", "health", "--safe-to-stop", 3).out
-                assert "UNKNOWN_TOPIC" not in world.attempt("topic", "list", "--under-min-isr").err
+                assert "DESCRIBE_CONFIGS" not in cli.attempt("cluster health --safe-to-stop", 3).out
+                assert "UNKNOWN_TOPIC" not in cli.attempt("topic list --under-min-isr").err
         finally:
             done.set()
         list(tenants)

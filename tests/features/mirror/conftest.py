@@ -1,7 +1,6 @@
 """Fixtures of the mirror tests. Most share one target, and one source of each kind, which `of(...)` selects."""
 
 import functools
-import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -10,7 +9,6 @@ import pytest
 
 from features.mirror.rig import KAFKA, OTTLA, Kafka, Start
 from harness import stores
-from harness.bucket.mirror import ottla
 from harness.bucket.rig import SETTINGS, Rig, Site
 from harness.clients.applications import Applications
 from harness.ottla import OttlaProcesses
@@ -53,10 +51,10 @@ def source(request: pytest.FixtureRequest, shared_cluster: Callable[[str, int], 
 def here(shared_cluster: Callable[[str, int], Site]) -> Iterator[Site]:
     """The shared target, with three nodes. Its mirrors are deleted after the test."""
     yield (site := shared_cluster(OTTLA, 3))
-    for mirror in json.loads(ottla(site, f"mirror status -o json -b {site.bootstrap}").stdout):
+    for mirror in site.cli.attempt("mirror status -o json").json:
         if mirror["state"] == "promoting":
-            site.attempt(f"mirror resume {mirror['name']}")
-        site.operator.run(f"mirror delete {mirror['name']} --yes")
+            site.cli.attempt(f"mirror resume {mirror['name']}")
+        site.cli.run(f"mirror delete {mirror['name']} --yes")
 
 
 @pytest.fixture

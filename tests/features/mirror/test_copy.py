@@ -1,6 +1,5 @@
 """A copy equals its source, follows it, and is read-only. If it cannot follow, it stops and says so."""
 
-import json
 import os
 import shutil
 from pathlib import Path
@@ -9,9 +8,10 @@ import pytest
 
 from features.mirror.rig import COPY_AGAIN, KAFKA, OTTLA, SETTINGS_LIMIT_S, Start, described, of
 from harness import requests, topics, waiting
-from harness.bucket.mirror import Mirror, contents, ottla
+from harness.bucket.mirror import Mirror, contents
 from harness.bucket.rig import Rig, Site, until
 from harness.bucket.topic import PLAIN, TIERED, Topic, await_retention
+from harness.cli import Cli
 from harness.clients import librdkafka
 from harness.codec import errors
 from harness.codes import Code
@@ -70,8 +70,8 @@ def test_new_topics_partitions_and_configs_follow_but_own_configs_stay(source: S
     mirror = Mirror(source, here, topic)
     copy, own = mirror.check(topic), {"max.message.bytes": "1000", "retention.bytes": "1"}
     copy.configure(own)
-    source.operator.run(f"topic create {topic.topic}-new -p 1 -c cleanup.policy=compact")
-    source.operator.run(f"topic alter {topic.topic} -p 2 --yes")
+    source.cli.run(f"topic create {topic.topic}-new -p 1 -c cleanup.policy=compact")
+    source.cli.run(f"topic alter {topic.topic} -p 2 --yes")
     topic.configure({"retention.ms": "987654321", "max.message.bytes": "654321"})
     topic.fill(2500)
     (new := topic.at(source, f"{topic.topic}-new")).fill(1)
@@ -164,31 +164,29 @@ def test_records_in_the_bucket_of_a_source_are_copied(rig: Rig, here: Site) -> N
 
 
 @of(KAFKA, OTTLA)
-def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Site, here: Site) -> None:
+def test_check_reports_what_would_move_and_create_overwrites_nothing(source: Site, here: Site, binary: Path) -> None:
     topic = Topic(source)
     topic.fill(200)
     topic.delete_records(50)
     selection = f"--source {source.bootstrap} --topics {topic.topic}"
-    done = ottla(here, f"mirror check {selection} -o json")
-    assert done.returncode == 0, done
-    report = json.loads(done.stdout)
+    report = Cli(binary).json(f"mirror check {selection}")
     (row,) = report["topics"]
     assert (row["name"], row["partitions"], row["records"], report["problems"]) == (topic.topic, 1, 150, [])
     assert row["bytes"] > 150_000 and report["cluster_id"]
 
-    here.operator.run(f"topic create {topic.topic} -p 1")
-    assert f"this cluster has a topic {topic.topic}" in here.operator.run(f"mirror create taken {selection}", 1)
-    assert "this cluster itself" in here.operator.run(f"mirror create own --source {here.bootstrap}", 1)
-    assert "reserved" in here.operator.run("topic create __mirror_taken_consumer_offsets -p 1", 1)
-    assert "on the source" in here.operator.run("mirror create unreachable --source 127.0.0.1:1", 1)
-    assert here.operator.json("mirror status") == []
+    here.cli.run(f"topic create {topic.topic} -p 1")
+    assert f"this cluster has a topic {topic.topic}" in here.cli.run(f"mirror create taken {selection}", code=1).err
+    assert "this cluster itself" in here.cli.run(f"mirror create own --source {here.bootstrap}", code=1).err
+    assert "reserved" in here.cli.run("topic create __mirror_taken_consumer_offsets -p 1", code=1).err
+    assert "on the source" in here.cli.run("mirror create unreachable --source 127.0.0.1:1", code=1).err
+    assert here.cli.json("mirror status") == []
 
 
-def test_check_notices_a_dead_letter_topic_that_would_be_missing(source: Site, here: Site) -> None:
-    source.operator.run("config set group/failing errors.deadletterqueue.topic.name=dlq.later")
-    done = ottla(here, f"mirror check --source {source.bootstrap} --topics {Topic(source).topic}")
-    source.operator.run("config unset group/failing errors.deadletterqueue.topic.name")
-    assert "need topic dlq.later, which is not copied" in done.stdout + done.stderr
+def test_check_notices_a_dead_letter_topic_that_would_be_missing(source: Site, here: Site, binary: Path) -> None:
+    source.cli.run("config set group/failing errors.deadletterqueue.topic.name=dlq.later")
+    done = Cli(binary).attempt(f"mirror check --source {source.bootstrap} --topics {Topic(source).topic}")
+    source.cli.run("config unset group/failing errors.deadletterqueue.topic.name")
+    assert "need topic dlq.later, which is not copied" in done.all
 
 
 def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[str]) -> None:
@@ -197,7 +195,7 @@ def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[st
     until("the metric", lambda: mirror.here.metric("ottla_mirror_problems") > 0)
     assert mirror.name in mirror.here.health()
     assert topic.at(mirror.here).read() == kept
-    mirror.here.operator.run(f"topic delete {topic.topic} --yes")
+    mirror.here.cli.run(f"topic delete {topic.topic} --yes")
     mirror.check(topic)
 
 
@@ -242,7 +240,7 @@ def test_a_source_that_lost_its_groups_is_a_problem(start: Start, here: Site) ->
     source = start(KAFKA, brokers=1)
     GroupOffset(topic := Topic(source)).commit(0)
     mirror = Mirror(source, here, topic).wait()
-    source.operator.run("topic delete __consumer_offsets --yes")
+    source.cli.run("topic delete __consumer_offsets --yes")
     mirror.reports("problems", "the source has lost __consumer_offsets")
 
 
@@ -252,7 +250,7 @@ def test_an_undeleted_copy_has_all_records_and_no_open_transaction(source: Site,
     topic.append("plain")
     Mirror(source, here, topic).wait().run("delete", "--yes")
     producer.abort()
-    here.operator.run(f"topic undelete {topic.topic}")
+    here.cli.run(f"topic undelete {topic.topic}")
     (copy := topic.at(here)).wait_stable()
     copy.append("new")
     assert copy.read() == ["plain", "new"]
@@ -291,10 +289,10 @@ def test_a_recreated_topic_stops_the_mirror(source: Site, here: Site) -> None:
     topic.append("old")
     (group := GroupOffset(topic)).commit(1)
     mirror = Mirror(source, here, topic, other).wait()
-    source.operator.run(f"topic delete {topic.topic} --yes")
+    source.cli.run(f"topic delete {topic.topic} --yes")
     mirror.reports("notices", "its copy stays")
     mirror.wait().wait()
-    source.operator.run(f"topic create {topic.topic} -p 1 -c retention.ms=60000")
+    source.cli.run(f"topic create {topic.topic} -p 1 -c retention.ms=60000")
     topic.append("new", "newer")
     other.configure({"retention.ms": "987654321"})
     waiting.until(
@@ -332,5 +330,5 @@ def test_an_idle_topic_is_copied_again_each_time_it_is_deleted(source: Site, her
     assert (row["ErrorCode"], len(row["Records"])) == (0, 0)
     mirror = Mirror(source, here, topic).wait()
     for _ in range(5):
-        here.operator.run(f"topic delete {topic.topic} --yes")
+        here.cli.run(f"topic delete {topic.topic} --yes")
         assert topic.at(mirror.wait().here).read() == ["first", "second"]

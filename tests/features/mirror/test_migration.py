@@ -79,7 +79,7 @@ def _catch_up(mirror: Mirror) -> Mirror:
         if gaps := [it for it in mirror.status()["problems"] if "accept-gaps" in it]:
             assert all("-repartition" in it for it in gaps), gaps
             mirror.run("accept-gaps")
-        return mirror.here.attempt(f"mirror status {mirror.name} --wait=25s")
+        return mirror.here.cli.attempt(f"mirror status {mirror.name} --wait=25s").code == 0
 
     waiting.until("the mirror to catch up", 100, attempt)
     return mirror

@@ -56,10 +56,10 @@ def test_retries_are_stored_once_zombies_stay_fenced_and_no_id_is_reused(source:
     mirror.reports("problems", f"1 records in {topic.topic}")
     (group := GroupOffset(topic)).commit(1)
     late = f"{topic.topic}-late"
-    source.operator.run(f"topic create {late} -p 1")
+    source.cli.run(f"topic create {late} -p 1")
     mirror.reports("problems", f"not copied before the promotion: {group.group}")
     mirror.reports("problems", f"a topic {late} that was not promoted")
-    assert not here.attempt(f"mirror delete {mirror.name}")
+    assert here.cli.attempt(f"mirror delete {mirror.name}").code != 0
 
 
 @of(KAFKA, OTTLA)
@@ -185,7 +185,7 @@ def test_the_copy_of_a_deleted_topic_is_promoted_whole(source: Site, here: Site)
     mirror = Mirror(source, here, topic, other, options="--throttle 30000")
     until("the first records", lambda: 0 < (mirror.status()["lag_records"] or 0) < 3000)
     keys = topic.at(here).keys()
-    source.operator.run(f"topic delete {topic.topic} --yes")
+    source.cli.run(f"topic delete {topic.topic} --yes")
     mirror.promote()
     assert topic.at(here).keys()[: len(keys)] == keys != []
 
@@ -195,14 +195,14 @@ def test_force_leaves_no_group_beyond_the_records(source: Site, here: Site, opti
     topic, unwanted = Topic(source), Topic(source)
     topic.fill(10)
     mirror, copy = Mirror(source, here, topic, unwanted, options="--throttle 30000").wait(), topic.at(here)
-    source.operator.run(f"topic delete {unwanted.topic} --yes")
+    source.cli.run(f"topic delete {unwanted.topic} --yes")
     mirror.reports("notices", "its copy stays")
     (producer := Producer(source, V2).start()).send(topic, "open")
     topic.fill(3000)
     until("records beyond the cut", lambda: copy.offset(committed=False) >= 300)
     (group := GroupOffset(copy)).commit(300)
     mirror.pause()
-    here.operator.run(f"topic delete {unwanted.topic} --yes")
+    here.cli.run(f"topic delete {unwanted.topic} --yes")
     mirror.promote(options)
     producer.abort()
     copy.wait_stable()
@@ -213,7 +213,7 @@ def test_force_leaves_no_group_beyond_the_records(source: Site, here: Site, opti
 def test_the_registry_serves_the_sources_schemas(source: Site, start: Start) -> None:
     schema, here = rest.record(id="long"), start(extra=REGISTRY, brokers=1)
     if isinstance(source.cluster, kafka.KafkaNodes):
-        source.operator.run(f"topic create {rest.TOPIC} -p 1 -c cleanup.policy=compact")
+        source.cli.run(f"topic create {rest.TOPIC} -p 1 -c cleanup.policy=compact")
         stored = rest.stored("SCHEMA", "orders-value", version=1, id=(number := 7), deleted=False, **schema)
         librdkafka.produce(source.bootstrap, rest.TOPIC, [stored])
     else:
@@ -313,7 +313,7 @@ def test_a_promoted_standby_is_mirrored_back(start: Start) -> None:
     mirror.run("delete", "--yes")
     work(second)
     first.cluster.start()
-    first.operator.run(f"topic delete {topic.topic} --yes")
+    first.cli.run(f"topic delete {topic.topic} --yes")
     back = Mirror(second, first, topic)
     back.check(topic.at(second))
     back.promote()
@@ -345,7 +345,7 @@ def test_a_copy_that_missed_what_compaction_removed_is_not_promoted(source: Site
     topic.configure({"delete.retention.ms": "86400000"})
     mirror.run("promote", "--no-wait")
     mirror.reports("problems", "has missed a deletion or the end of a transaction")
-    here.operator.run(f"topic delete {topic.topic} --yes")
+    here.cli.run(f"topic delete {topic.topic} --yes")
     mirror.reports("state", "promoted")
     assert "a=gone" not in topic.at(here).read()
 
@@ -371,15 +371,15 @@ def test_a_missed_abort_is_noticed_although_its_key_was_written_again(source: Si
     mirror.run("promote", "--no-wait")
     mirror.reports("problems", "before its end was copied")
     mirror.reports("waiting_for", "the problems to be solved")
-    here.operator.run(f"topic delete {topic.topic} --yes")
+    here.cli.run(f"topic delete {topic.topic} --yes")
     mirror.reports("state", "promoted")
     assert "a=aborted" not in topic.at(here).read()
 
 
 def _hold_cut(mirror: Mirror, scratch: Topic) -> None:
     """Recreates a topic on the source, after which the partitions that transactions tie to it get no further cut."""
-    scratch.brokers.operator.run(f"topic delete {scratch.topic} --yes")
-    scratch.brokers.operator.run(f"topic create {scratch.topic} -p 1")
+    scratch.brokers.cli.run(f"topic delete {scratch.topic} --yes")
+    scratch.brokers.cli.run(f"topic create {scratch.topic} -p 1")
     mirror.reports("problems", "recreated")
 
 
@@ -401,13 +401,13 @@ def test_a_stuck_topic_holds_back_only_the_partitions_of_its_transactions(source
     assert plain.at(here).keys()[:2000] == keys[:2000]
     early.at(here).wait_stable()
     assert early.at(here).read() == late.at(here).read() == []
-    assert {it["topic"] for it in here.operator.json("stray list")} >= {early.topic, late.topic}
+    assert {it["topic"] for it in here.cli.json("stray list")} >= {early.topic, late.topic}
 
 
 def test_a_share_group_that_read_beyond_the_cut_gets_all_new_records(source: Site, here: Site) -> None:
     topic, scratch, group, producer = Topic(source), Topic(source), unique("queue"), Producer(source, V2).start()
     mirror = Mirror(source, here, topic, scratch).wait()
-    here.operator.run(f"config set group/{group} share.auto.offset.reset=earliest")
+    here.cli.run(f"config set group/{group} share.auto.offset.reset=earliest")
     _hold_cut(mirror, scratch)
     producer.send(scratch, "tied")
     topic.fill(5, "lost", producer)
@@ -435,12 +435,12 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
 @pytest.mark.parametrize("is_promoted", [False, True])
 def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_promoted: bool) -> None:
     source, here = start(brokers=1), start(brokers=1)
-    source.operator.run("quota set --user alice consumer_byte_rate=5000000")
+    source.cli.run("quota set --user alice consumer_byte_rate=5000000")
     first, second = (Mirror(source, here, Topic(source)).wait() for _ in range(2))
     if is_promoted:
         second.promote("--force")
     first.run("delete", "--yes")
-    assert here.operator.json("quota list") == source.operator.json("quota list")
+    assert here.cli.json("quota list") == source.cli.json("quota list")
 
 
 def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start: Start) -> None:
@@ -457,7 +457,7 @@ def test_a_group_that_does_not_fit_in_memory_prevents_no_forced_promotion(start:
 
 def test_force_moves_back_a_group_whose_offsets_exceed_one_batch(start: Start) -> None:
     source, here, name = start(brokers=1), start(brokers=1), unique("wide")
-    source.operator.run(f"topic create {name} -p 50")
+    source.cli.run(f"topic create {name} -p 50")
     mirror = Mirror(source, here, topic := Topic(source, topic=name)).wait()
     group = GroupOffset(copy := topic.at(here), "g" * 30_000)
     for index in range(50):

@@ -1,6 +1,5 @@
 """A source with SASL and an authorizer: its ACLs, quotas and users, the mirror's password, and blocked writers."""
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,9 +8,10 @@ import pytest
 from features.mirror.rig import KAFKA, OTTLA, SETTINGS_LIMIT_S
 from harness import requests
 from harness.authorized import AuthorizedNode
-from harness.bucket.mirror import Mirror, ottla
+from harness.bucket.mirror import Mirror
 from harness.bucket.rig import Site, until
 from harness.bucket.topic import Topic
+from harness.cli import Cli
 from harness.codec import errors
 from harness.plugins.failures import running
 from harness.protocol.partition import GroupOffset
@@ -34,7 +34,7 @@ class _Secured(AuthorizedNode):
             f"listener.name.users.{_SCRAM.lower()}.sasl.jaas.config": jaas(_SCRAM),
             "super.users": "User:admin;User:ANONYMOUS", "allow.everyone.if.no.acl.found": str(is_open).lower(),
         })
-        self.binary, self.users = binary, self.bootstrap
+        self.users = self.bootstrap
         self.bootstrap, self.controller = (f"127.0.0.1:{self._port + it}" for it in (1, 2))
 
     def login(self, user: str, password: str = "") -> Path:
@@ -59,15 +59,14 @@ def source(shared_cluster: _Secured) -> Site:
     """Kafka, where `mirror` may do what a mirror needs, and `viewer` may not read."""
     site = Site(shared_cluster)
     for user in ("mirror", "viewer"):
-        done = ottla(site, f"user set {user} --password-stdin -b {site.bootstrap}", user + _SECRET)
-        assert done.returncode == 0, done.stderr
-        site.operator.run(f"acl add {user} describe,describe-configs --topic * --group * --cluster")
+        site.cli.run(f"user set {user} --password-stdin", stdin=user + _SECRET)
+        site.cli.run(f"acl add {user} describe,describe-configs --topic * --group * --cluster")
     for line in (
         "acl add mirror read --topic *", "acl add alice write --topic *",
         "quota set --user viewer consumer_byte_rate=5000000",
     ):
-        site.operator.run(line)
-    until("the last change", lambda: site.operator.json("quota list"))
+        site.cli.run(line)
+    until("the last change", lambda: site.cli.json("quota list"))
     return site
 
 
@@ -77,7 +76,7 @@ def here(request: pytest.FixtureRequest, binary: Path) -> Iterator[Site]:
         yield Site(cluster)
 
 
-def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, here: Site) -> None:
+def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, here: Site, binary: Path) -> None:
     topic, theirs = Topic(source), source.cluster
     topic.fill(10)
     selection, config = f"--source {theirs.users} --topics {topic.topic}", f"--source-config {theirs.login('mirror')}"
@@ -86,11 +85,11 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
         (theirs.login("viewer"), "authoriz"), (theirs.login("mirror", f"wrong{_SECRET}"), "authenticat")
     ):
         for line in (f"create refused -b {here.bootstrap}", "check"):
-            done = ottla(here, f"mirror {line} {selection} --source-config {login}")
-            assert done.returncode == 1 and error in (done.stdout + done.stderr).lower(), done
-            shown += done.stdout + done.stderr
+            done = Cli(binary).attempt(f"mirror {line} {selection} --source-config {login}")
+            assert done.code == 1 and error in done.all.lower(), done
+            shown += done.all
     controllers = f"{config} --source-controllers {theirs.controller}"
-    report = json.loads(ottla(here, f"mirror check {selection} {controllers} -o json").stdout)
+    report = Cli(binary).attempt(f"mirror check {selection} {controllers} -o json").json
     assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 2, []]
 
     mirror = Mirror(theirs.users, here, topic, options=config)
@@ -99,9 +98,9 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
     mirror.run("alter", controllers)
     mirror.promote()
     for line in ("acl list", "quota list", "user list"):
-        assert here.operator.json(line) == source.operator.json(line)
-    done = ottla(here, f"topic list -b {here.cluster.users} --command-config {theirs.login('viewer')}")
-    assert topic.topic in done.stdout, done
+        assert here.cli.json(line) == source.cli.json(line)
+    done = Cli(binary).attempt(f"topic list -b {here.cluster.users} --command-config {theirs.login('viewer')}")
+    assert topic.topic in done.out, done
     shown += mirror.run("status") + str(mirror.status()) + here.logs()
     assert _SECRET not in shown and "admin-secret" not in shown
 
@@ -119,7 +118,7 @@ def test_the_acl_that_stops_the_writers_of_the_source_is_not_copied(source: Site
     mirror.reports("waiting_for", "an open transaction")
     mirror.run("resume")
     producer.commit()
-    source.operator.run(f"acl add * write --deny --topic {topic.topic}")
+    source.cli.run(f"acl add * write --deny --topic {topic.topic}")
     until("the block", lambda: write(source) == _DENIED)
     mirror.promote()
     assert topic.at(here).read() == topic.read()
@@ -137,7 +136,7 @@ def test_a_tenant_can_neither_create_a_mirror_nor_harm_one(
         assert cluster.count_acls() == 0
         deleted = alice.call("DeleteTopics", 5, TopicNames=[topic.topic], TimeoutMs=20_000)
         assert errors(deleted) == _CLUSTER_DENIED
-        here.operator.run("acl add bob describe --topic __consumer_offsets")
+        here.cli.run("acl add bob describe --topic __consumer_offsets")
         wanted = requests.metadata(f"__mirror.{mirror.name}.consumer_offsets")
         assert errors(alice.call("Metadata", 12, **wanted)) == _DENIED
         assert cluster.connect("bob").call("Metadata", 12, **wanted)["Topics"][0]["IsInternal"]

@@ -1,6 +1,5 @@
 """Consumers with `client.rack` read from their rack, and miss no record when that replica goes away."""
 
-import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -87,11 +86,10 @@ def test_p58_a_consumer_leaves_a_follower_that_goes_away(
         check(group, load)
 
 
-def test_the_command_reads_from_its_rack(start_cluster: Callable[..., OttlaProcesses], binary: Path) -> None:
+def test_the_command_reads_from_its_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start(start_cluster)
     with SteadyLoad(cluster.bootstrap, "t", PARTITIONS, 500) as load:
         until("records", 60, lambda: load.acks.acked >= 300)
-    command = [binary, "consume", "t", "-b", cluster.bootstrap, "--rack", "c", "--from-beginning", "--until-end"]
-    lines = subprocess.run(command, capture_output=True, check=True, timeout=60).stdout.splitlines()
+    lines = cluster.cli.run("consume t --rack c --from-beginning --until-end").out.splitlines()
     assert sorted(int(line[:12]) for line in lines) == list(range(len(load.acks)))
     assert share_of(cluster, 3) >= 0.95

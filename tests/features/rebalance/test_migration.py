@@ -1,6 +1,5 @@
 """A group under load moves to the consumer protocol (KIP-848) and back, and loses its coordinator on the way."""
 
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -21,17 +20,14 @@ NAME, PARTITIONS, LIMIT_S = "migration", 12, 60
 
 
 @pytest.mark.parametrize("assignor", ["range", "cooperative-sticky"])
-def test_migration_with_failovers(
-    start_cluster: Callable[..., LocalCluster], workspace: Path, binary: Path, assignor: str
-) -> None:
+def test_migration_with_failovers(start_cluster: Callable[..., LocalCluster], workspace: Path, assignor: str) -> None:
     java.classes()  # Compile before any time limit runs.
     cluster = start_cluster(server_timeouts(30_000) | {"offsets.topic.num.partitions": "1"})
     topics.create(cluster.bootstrap, NAME, PARTITIONS)
 
     def settle(group_type: str) -> None:
         group.settle(LIMIT_S)
-        command = [binary, "group", "describe", NAME, "--bootstrap-server", cluster.bootstrap]
-        assert f"{group_type} protocol" in subprocess.check_output(command, text=True)
+        assert f"{group_type} protocol" in cluster.cli.run("group describe", NAME).out
 
     with (
         Group(NAME, cluster.bootstrap, NAME, PARTITIONS, workspace, session_ms=30_000) as group,

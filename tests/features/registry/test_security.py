@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 
-from features.security.generated import Cli
 from harness import http
 from harness.clients.rest import Rest, avro, record
 from harness.credentials import Credentials
@@ -22,13 +21,13 @@ def test_subjects_follow_the_acls_of_their_topics(
     credentials = Credentials(binary, workspace).generate()
     monkeypatch.setattr(http, "TLS", credentials.context())
     cluster = start_cluster(REGISTRY | credentials.server())
-    cli = Cli(binary, cluster.bootstrap, credentials.admin)
+    cli = cluster.cli.with_config(credentials.admin)
 
     def login(node: int, user: str) -> Rest:
         header = {"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"}
         return Rest(cluster.nodes[node].registry, header, http.TLS)
 
-    user = f"bob:{cli.run('user set bob').strip()}"
+    user = f"bob:{cli.run('user set bob').out.strip()}"
     admin, bob = login(1, f"admin:{credentials.librdkafka()['sasl.password']}"), login(2, user)
     assert Rest(bob.address, tls=http.TLS).error("GET /subjects") == login(3, "bob:wrong").error("GET /") == 401
     secret, number = admin.register("secret-value", record("Secret")), admin.register("orders-value", avro("int"))

@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from fastavro.read import SchemaResolutionError
 
-from features.cli.world import World
 from features.schemas import records
 from features.schemas.avro_pairs import Generator, values
+from harness.cli import Cli
 
 #: Avro's specification promotes bytes to string, although not all bytes are UTF-8.
 NOT_UTF8 = "compatible, but fastavro cannot read bytes that are not UTF-8 as a string"
@@ -53,7 +53,7 @@ def test_verdicts_match_real_reads(client: SchemaRegistryClient, count: int) -> 
     assert min(outcomes["compatible"], outcomes["incompatible"]) > count / 4
 
 
-def test_decoding_matches_fastavro(world: World, client: SchemaRegistryClient) -> None:
+def test_decoding_matches_fastavro(cli: Cli, client: SchemaRegistryClient) -> None:
     written, expected = [], []
     for seed in range(40):
         schema, _ = Generator(seed).pair()
@@ -61,7 +61,7 @@ def test_decoding_matches_fastavro(world: World, client: SchemaRegistryClient) -
         for payload in (encode(schema, value) for value in values(schema)):
             written.append(schema_id.to_bytes(5, "big") + payload)
             expected.append(fastavro.schemaless_reader(io.BytesIO(payload), schema))
-    records.create(world, "generated")
-    records.write(world, "generated", written)
+    records.create(cli, "generated")
+    records.write(cli, "generated", written)
     as_json = json.dumps(expected, default=lambda data: data.decode("latin-1"))
-    assert records.decoded(world, "generated") == json.loads(as_json)
+    assert records.decoded(cli, "generated") == json.loads(as_json)

@@ -16,9 +16,9 @@ from typing import Any
 import avro
 import pytest
 
-from features.cli.world import World
 from features.schemas.avro_pairs import Generator, kind, slots
 from features.schemas.differential import Registry, Tally, collections, damage
+from harness.ottla import OttlaProcesses
 
 pytestmark = pytest.mark.full
 
@@ -48,8 +48,8 @@ def java() -> Iterator[Java]:
 
 
 @pytest.fixture
-def registry(world: World) -> Registry:
-    return Registry(world.cluster.registry_url(1), "AVRO")
+def registry(node: OttlaProcesses) -> Registry:
+    return Registry(node.registry_url(1), "AVRO")
 
 
 def check(java: Java, registry: Registry, tally: Tally, texts: list[str]) -> None:

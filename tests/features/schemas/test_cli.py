@@ -11,10 +11,9 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import SerializationContext
 
-from features.cli.world import World
 from features.schemas import records
-from features.security.generated import Cli
 from harness import http
+from harness.cli import Cli
 from harness.credentials import Credentials
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -30,74 +29,74 @@ def record(name: str, **fields: str) -> str:
     return json.dumps({"type": "record", "name": name, "fields": [{"name": n, "type": t} for n, t in fields.items()]})
 
 
-def register(world: World, subject: str, text: str, *options: str) -> dict:
-    return world.json("schema", "register", subject, "-", "--type", "avro", *options, stdin=text)
+def register(cli: Cli, subject: str, text: str, *options: str) -> dict:
+    return cli.json("schema register", subject, "-", "--type", "avro", *options, stdin=text)
 
 
-def test_a_subject_from_registration_to_deletion(world: World) -> None:
+def test_a_subject_from_registration_to_deletion(cli: Cli) -> None:
     subject = "life/cycle value"
-    first = register(world, subject, record("R", seats="int"))
+    first = register(cli, subject, record("R", seats="int"))
     for command in ("check", "register"):
-        done = world.run("schema", command, subject, "-", "--type", "avro", stdin=record("R", seats="bytes"), exit=1)
+        done = cli.run("schema", command, subject, "-", "--type", "avro", stdin=record("R", seats="bytes"), code=1)
         assert "seats: reader type bytes cannot read int" in done.out + done.err
-    world.run("schema", "check", subject, "-", "--type", "avro", stdin=record("R", seats="long"))
-    second = register(world, subject, record("R", seats="long"))
+    cli.run("schema check", subject, "-", "--type", "avro", stdin=record("R", seats="long"))
+    second = register(cli, subject, record("R", seats="long"))
     row = {"SUBJECT": subject, "VERSION": "2", "ID": str(second["id"]), "TYPE": "AVRO"}
-    assert world.run("schema", "list", "life").rows == [row]
-    assert [row["version"] for row in world.json("schema", "list", "life", "--all-versions")] == [1, 2]
-    assert world.run("schema", "get", f"{subject}@1").json == json.loads(record("R", seats="int"))
-    world.run("schema", "delete", f"{subject}@1")
-    world.run("schema", "get", f"{subject}@1", exit=3)
-    world.run("schema", "get", "--id", first["id"])
-    world.run("schema", "delete", subject, "absent", "--permanent", exit=4)
-    world.run("schema", "get", "--id", first["id"], exit=3)
+    assert cli.run("schema list life").rows == [row]
+    assert [row["version"] for row in cli.json("schema list life --all-versions")] == [1, 2]
+    assert cli.run("schema get", f"{subject}@1").json == json.loads(record("R", seats="int"))
+    cli.run("schema delete", f"{subject}@1")
+    cli.run("schema get", f"{subject}@1", code=3)
+    cli.run("schema get --id", first["id"])
+    cli.run("schema delete", subject, "absent", "--permanent", code=4)
+    cli.run("schema get --id", first["id"], code=3)
 
 
 @pytest.mark.full
-def test_listing_reads_every_page(world: World, client: SchemaRegistryClient) -> None:
+def test_listing_reads_every_page(cli: Cli, client: SchemaRegistryClient) -> None:
     subjects = [f"page-{number:03}" for number in range(101)]
     for subject in subjects:
         client.register_schema(subject, Schema('"int"', "AVRO"))
-    assert [row["subject"] for row in world.json("schema", "list", "page-")] == subjects
+    assert [row["subject"] for row in cli.json("schema list page-")] == subjects
 
 
-def test_the_next_url_is_tried(world: World) -> None:
+def test_the_next_url_is_tried(cli: Cli, node: OttlaProcesses) -> None:
     dead = "http://127.0.0.1:1"
-    assert "no schema registry responded" in world.run("schema", "list", "--schema-registry", dead, exit=1).err
-    world.run("schema", "list", "none", "--schema-registry", f"{dead},{world.cluster.registry_url(1)}")
+    assert "no schema registry responded" in cli.run("schema list --schema-registry", dead, code=1).err
+    cli.run("schema list none --schema-registry", f"{dead},{node.registry_url(1)}")
 
 
-def test_keys_values_and_tombstones_round_trip(world: World, client: SchemaRegistryClient) -> None:
-    records.create(world, "trips")
-    world.run("schema", "register", "trips-value", SAMPLES / "trip.avsc")
-    register(world, "trips-key", '"string"')
+def test_keys_values_and_tombstones_round_trip(cli: Cli, client: SchemaRegistryClient) -> None:
+    records.create(cli, "trips")
+    cli.run("schema register trips-value", SAMPLES / "trip.avsc")
+    register(cli, "trips-key", '"string"')
     produce = ["produce", "trips", "--key-schema", "trips-key", "--value-schema", "trips-value@1"]
     lines = f'"a"\t{TRIP}\n"b"\t\n'
-    world.run(*produce, "--key-separator", "\\t", "--null", "", stdin=lines)
-    world.run(*produce, "--input", "json", stdin=records.consume(world, "trips", "--decode", "-o", "json"))
-    assert records.consume(world, "trips", "--decode", "-o", "key-value") == 2 * lines
-    read = AvroDeserializer(client)(records.read(world, "trips")[0], SerializationContext("trips", "value"))
+    cli.run(*produce, "--key-separator", "\\t", "--null", "", stdin=lines)
+    cli.run(*produce, "--input", "json", stdin=records.consume(cli, "trips", "--decode", "-o", "json"))
+    assert records.consume(cli, "trips", "--decode", "-o", "key-value") == 2 * lines
+    read = AvroDeserializer(client)(records.read(cli, "trips")[0], SerializationContext("trips", "value"))
     assert read == json.loads(TRIP) | {"fare": Decimal("-12345678901234567890.05"), "code": b"UA"}
-    rejected = world.run(*produce, stdin=TRIP.replace('"EWR"', "1"), exit=1)
+    rejected = cli.run(*produce, stdin=TRIP.replace('"EWR"', "1"), code=1)
     assert "line 1 of standard input: value: legs[0].origin: expected string" in rejected.err
 
 
-def test_a_topic_with_mixed_encodings(world: World, client: SchemaRegistryClient) -> None:
-    records.create(world, "mixed")
-    register(world, "inner", record("Inner", n="int"))
-    register(world, "middle", record("Middle", inner="Inner"), "--reference", "Inner=inner")
-    register(world, "outer", '["Middle"]', "--reference", "Middle=middle@1")
-    world.run("produce", "mixed", "--value-schema", "outer", stdin='{"inner": {"n": 1}}')
-    world.run("schema", "register", "document", SAMPLES / "trip.json")
-    world.run("produce", "mixed", "--value-schema", "document", stdin='{"id": 2}\n{"id": 0}', exit=1)
+def test_a_topic_with_mixed_encodings(cli: Cli, client: SchemaRegistryClient) -> None:
+    records.create(cli, "mixed")
+    register(cli, "inner", record("Inner", n="int"))
+    register(cli, "middle", record("Middle", inner="Inner"), "--reference", "Inner=inner")
+    register(cli, "outer", '["Middle"]', "--reference", "Middle=middle@1")
+    cli.run("produce mixed --value-schema outer", stdin='{"inner": {"n": 1}}')
+    cli.run("schema register document", SAMPLES / "trip.json")
+    cli.run("produce mixed --value-schema document", stdin='{"id": 2}\n{"id": 0}', code=1)
 
     context = SerializationContext("mixed", "value", headers=[])
     value = AvroSerializer(client, '"long"', conf={"schema.id.serializer": header_schema_id_serializer})(3, context)
     headers = [{"key": key, "value_base64": base64.b64encode(data).decode()} for key, data in context.headers]
-    world.run("produce", "mixed", "--input", "json", stdin=json.dumps({"value": value.decode(), "headers": headers}))
-    records.write(world, "mixed", [b"plain", b"\0zzzz"])
+    cli.run("produce mixed --input json", stdin=json.dumps({"value": value.decode(), "headers": headers}))
+    records.write(cli, "mixed", [b"plain", b"\0zzzz"])
 
-    done = world.run("consume", "mixed", "--from-beginning", "--until-end", "--decode")
+    done = cli.run("consume mixed --from-beginning --until-end --decode")
     assert done.out.splitlines() == ['{"inner":{"n":1}}', '{"id":2}', "3", "plain", "\0zzzz"]
     assert done.err.count("not decoded") == 1
     assert "offset 4" in done.err
@@ -110,8 +109,9 @@ def test_the_command_config_supplies_tls_and_credentials(
     credentials = Credentials(binary, workspace).generate()
     monkeypatch.setattr(http, "TLS", credentials.context())
     cluster = start_cluster(REGISTRY | credentials.server(), brokers=1)
-    cli = Cli(binary, cluster.bootstrap, credentials.admin).using({"schema.registry.url": cluster.nodes[1].registry})
-    cli.run("schema register numbers - --type avro", stdin='"int"')
+    secured = cluster.cli.with_config(credentials.admin).using({"schema.registry.url": cluster.nodes[1].registry})
+    secured.run("schema register numbers - --type avro", stdin='"int"')
     password = credentials.librdkafka()["sasl.password"]
-    assert cli.using({"basic.auth.user.info": f"admin:{password}"}).run("schema get numbers") == '"int"\n'
-    assert "check the credentials" in cli.using({"basic.auth.user.info": "admin:wrong"}).run("schema list", code=1)
+    assert secured.using({"basic.auth.user.info": f"admin:{password}"}).run("schema get numbers").out == '"int"\n'
+    stranger = secured.using({"basic.auth.user.info": "admin:wrong"})
+    assert "check the credentials" in stranger.run("schema list", code=1).all

@@ -13,8 +13,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Message
 from google.rpc.context.attribute_context_pb2 import AttributeContext
 
-from features.cli.world import World
 from features.schemas import records
+from harness.cli import Cli
 
 CONFLUENT = "confluent_kafka.schema_registry.confluent"
 
@@ -71,14 +71,14 @@ def test_built_in_imports_are_compatible_with_the_originals(client: SchemaRegist
         assert client.test_compatibility(f"uses-{file.name}", original), file.name
 
 
-def test_a_nested_message_passes_between_the_serializer_and_the_cli(world: World, client: SchemaRegistryClient) -> None:
+def test_a_nested_message_passes_between_the_serializer_and_the_cli(cli: Cli, client: SchemaRegistryClient) -> None:
     peer, context = AttributeContext.Peer(port=2**63 - 1, labels={"a": "é"}), SerializationContext("peers", "value")
-    records.create(world, "peers")
-    records.write(world, "peers", [ProtobufSerializer(type(peer), client)(peer, context)])
+    records.create(cli, "peers")
+    records.write(cli, "peers", [ProtobufSerializer(type(peer), client)(peer, context)])
     expected = {"ip": "", "port": peer.port, "labels": {"a": "é"}, "principal": "", "region_code": ""}
-    assert records.decoded(world, "peers") == [expected]
+    assert records.decoded(cli, "peers") == [expected]
     encoding = ["--value-schema", "peers-value", "--value-message", "AttributeContext.Peer"]
-    world.run("produce", "peers", *encoding, stdin=records.consume(world, "peers", "--decode"))
-    theirs, ours = records.read(world, "peers")
+    cli.run("produce peers", *encoding, stdin=records.consume(cli, "peers", "--decode"))
+    theirs, ours = records.read(cli, "peers")
     assert ours == theirs
     assert ProtobufDeserializer(type(peer), schema_registry_client=client)(ours, context) == peer

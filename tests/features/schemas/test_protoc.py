@@ -16,10 +16,10 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
 from grpc_tools import protoc
 
-from features.cli.world import World
 from features.schemas import records
 from features.schemas.differential import Registry, Tally, collections, damage
 from features.schemas.proto_files import IMPORTS, KEYWORDS, Generator, fill
+from harness.cli import Cli
 
 STANDARD = Path(grpc_tools.__file__).parent / "_proto"
 GOOGLEAPIS = Path(http_pb2.__file__).parents[2]
@@ -28,9 +28,9 @@ UNENFORCED = ["features.enforce_naming_style"]
 
 
 class Comparison(Tally):
-    def __init__(self, world: World, directory: Path, capture: pytest.CaptureFixture[str]) -> None:
+    def __init__(self, cli: Cli, directory: Path, capture: pytest.CaptureFixture[str]) -> None:
         super().__init__()
-        self.registry = Registry(world.cluster.registry_url(1), "PROTOBUF")
+        self.registry = Registry(cli.env["OTTLA_SCHEMA_REGISTRY"], "PROTOBUF")
         self.directory, self.capture, self.error = directory, capture, ""
         self.roots = [STANDARD]
         #: The subject of each file that may be imported.
@@ -133,8 +133,8 @@ def without_spelling(element: Message) -> Message:
 
 
 @pytest.fixture
-def comparison(world: World, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Comparison:
-    return Comparison(world, tmp_path, capfd)
+def comparison(cli: Cli, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Comparison:
+    return Comparison(cli, tmp_path, capfd)
 
 
 @pytest.mark.parametrize("count", [12, pytest.param(400, marks=pytest.mark.full)])
@@ -170,10 +170,10 @@ def test_real_files(comparison: Comparison) -> None:
 
 
 @pytest.mark.parametrize("count", [4, pytest.param(120, marks=pytest.mark.full)])
-def test_payloads_match_googles_library(world: World, comparison: Comparison, count: int) -> None:
+def test_payloads_match_googles_library(cli: Cli, comparison: Comparison, count: int) -> None:
     comparison.add_imports()
     topic, messages, subjects = f"messages-{count}", [], []
-    records.create(world, topic)
+    records.create(cli, topic)
     for seed in range(count):
         text = Generator(seed).file()
         if "userId" in text:  # Google's library rejects or confuses conflicting JSON names.
@@ -184,11 +184,11 @@ def test_payloads_match_googles_library(world: World, comparison: Comparison, co
         subjects.append(comparison.register(text, list(IMPORTS)))
         assert subjects[-1], comparison.registry.error
     prefixes = [comparison.registry.get(each)["id"].to_bytes(5, "big") + b"\0" for each in subjects]
-    records.write(world, topic, [a + b.SerializeToString() for a, b in zip(prefixes, messages, strict=True)])
-    for message, subject, value in zip(messages, subjects, records.decoded(world, topic), strict=True):
+    records.write(cli, topic, [a + b.SerializeToString() for a, b in zip(prefixes, messages, strict=True)])
+    for message, subject, value in zip(messages, subjects, records.decoded(cli, topic), strict=True):
         assert json_format.ParseDict(value, type(message)()) == message
-        world.run("produce", topic, "--value-schema", subject, stdin=json.dumps(value))
-    for message, written in zip(messages, records.read(world, topic)[len(messages) :], strict=True):
+        cli.run("produce", topic, "--value-schema", subject, stdin=json.dumps(value))
+    for message, written in zip(messages, records.read(cli, topic)[len(messages) :], strict=True):
         assert type(message).FromString(written[6:]) == message
     print(len(messages), "messages")
     assert len(messages) > count / 2

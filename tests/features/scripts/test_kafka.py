@@ -95,11 +95,11 @@ def test_output_and_exit_codes_equal_kafkas(scripts: Scripts, jvm: Jvm, scenario
         for (code, our_code, flag, user, line, stdin), real in zip(lines, theirs, strict=True):
             ours = scripts.attempt(line.replace("@", prefixes[1]), _unescaped(stdin), user or "admin")
             expected = re.sub("|".join(_ONLY_KAFKA), "", real.out, flags=re.MULTILINE)
-            is_equal = _normal(expected, prefixes, flag) == _normal(ours.stdout, prefixes, flag)
-            if not is_equal or (real.exit, ours.returncode) != (int(code), int(our_code or code)):
+            is_equal = _normal(expected, prefixes, flag) == _normal(ours.out, prefixes, flag)
+            if not is_equal or (real.exit, ours.code) != (int(code), int(our_code or code)):
                 differences.append(
                     f"{line}\n  Kafka: {real.exit} {expected!r} {real.err[:300]!r}\n"
-                    f"  Ottla: {ours.returncode} {ours.stdout!r} {ours.stderr[:300]!r}"
+                    f"  Ottla: {ours.code} {ours.out!r} {ours.err[:300]!r}"
                 )
     if differences:
         pytest.fail("\n".join(differences), pytrace=False)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.cli import Cli
 from harness.clients.scripts import LIMIT_S, NAMES, Scripts, link
 from harness.cluster import Cluster
 from harness.ports import free_block
@@ -25,7 +26,7 @@ def test_a_tutorial_works(scripts: Scripts) -> None:
     assert row.split() == ["quick", "quick", "0", "2", "3", "1", "-", "-", "-"]
     assert scripts.run("get-offsets --topic quick") == "quick:0:3\n"
     scripts.run("configs --alter --topic quick --add-config max.message.bytes=100")
-    until("the limit", LIMIT_S, lambda: scripts.attempt("console-producer --topic quick", "x" * 200).returncode == 1)
+    until("the limit", LIMIT_S, lambda: scripts.attempt("console-producer --topic quick", "x" * 200).code == 1)
     assert "\tProduce(0): " in scripts.run("broker-api-versions")
 
 
@@ -42,7 +43,7 @@ def test_what_is_not_supported_is_named(scripts: Scripts, binary: Path) -> None:
     ):
         assert expected in scripts.run(line, code=1)
     for name in NAMES:
-        assert subprocess.check_output([binary, f"kafka-{name}", "--version"], text=True).startswith("ottla ")
+        assert Cli(binary).run(f"kafka-{name} --version").out.startswith("ottla ")
 
 
 def test_acls_are_removed_only_after_a_yes_at_a_terminal(scripts: Scripts) -> None:
@@ -156,7 +157,7 @@ def test_reports_show_the_partitions_of_a_stopped_broker(cluster: Cluster, binar
         ("at-min-isr", ["one 0", "two 0"]),
     ):
         def shown(report: str = report) -> list[str]:
-            lines = scripts.attempt(f"topics --describe --{report}-partitions").stdout.splitlines()
+            lines = scripts.attempt(f"topics --describe --{report}-partitions").out.splitlines()
             return [" ".join(line.split()[1:4:2]) for line in lines]
 
         until(report, LIMIT_S, lambda expected=expected: shown() == expected)

@@ -3,7 +3,6 @@
 import re
 import shutil
 import socket
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,9 +10,9 @@ import pytest
 import requests
 
 from features.security import grpc
-from features.security.generated import Cli
 from features.security.identity_provider import AUDIENCE, IdentityProvider
 from harness import containers, http
+from harness.cli import Cli
 from harness.codec import Client
 from harness.credentials import Credentials, settings
 from harness.ottla import OttlaProcesses
@@ -33,17 +32,17 @@ def credentials(binary: Path, workspace: Path) -> Credentials:
     return Credentials(binary, workspace).generate()
 
 
-def _admin(binary: Path, credentials: Credentials, cluster: OttlaProcesses) -> Cli:
-    return Cli(binary, cluster.bootstrap, credentials.admin).using({"security.protocol": "SASL_PLAINTEXT"})
+def _admin(credentials: Credentials, cluster: OttlaProcesses) -> Cli:
+    return cluster.cli.with_config(credentials.admin).using({"security.protocol": "SASL_PLAINTEXT"})
 
 
 def _url(cluster: OttlaProcesses, path: str) -> str:
     return "http://{}:{}/{}".format(*cluster.nodes[1].http, path)
 
 
-def test_the_fallback_lets_nobody_act_as_another(binary: Path, credentials: Credentials, start_cluster: Start) -> None:
+def test_the_fallback_lets_nobody_act_as_another(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | _FALLBACK, brokers=1)
-    node, alice = cluster.nodes[1], _admin(binary, credentials, cluster).login("alice")
+    node, alice = cluster.nodes[1], _admin(credentials, cluster).login("alice")
     assert not any(grpc.admits(port, user="alice") for port in (node.kafka_port, node.controller_port))
     client = Client(("127.0.0.1", node.kafka_port))
     client.succeed("SaslHandshake", 1, Mechanism="PLAIN")
@@ -51,18 +50,16 @@ def test_the_fallback_lets_nobody_act_as_another(binary: Path, credentials: Cred
     with pytest.raises(ConnectionError):
         client.call("ApiVersions", 3, ClientSoftwareName="t", ClientSoftwareVersion="1", tags={20_309: b'"Node"'})
     for command in ("user set admin", "acl add alice cluster_action --cluster"):
-        assert "CLUSTER_AUTHORIZATION_FAILED" in alice.run(command, code=1)
+        assert "CLUSTER_AUTHORIZATION_FAILED" in alice.run(command, code=1).all
     alice.run("topic create open")
     alice.run("acl add alice all --topic open")
 
 
-def test_the_fallback_lets_nobody_choose_a_trust_store(
-    binary: Path, credentials: Credentials, start_cluster: Start
-) -> None:
+def test_the_fallback_lets_nobody_choose_a_trust_store(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials) | _FALLBACK, brokers=1)
-    admin = Cli(binary, cluster.bootstrap, credentials.admin)
+    admin = cluster.cli.with_config(credentials.admin)
     change = f"config set broker/1 listener.name.plaintext.ssl.truststore.location={credentials.ca}"
-    assert "CLUSTER_AUTHORIZATION_FAILED" in admin.login("alice").run(change, code=1)
+    assert "CLUSTER_AUTHORIZATION_FAILED" in admin.login("alice").run(change, code=1).all
     admin.run(change)
 
 
@@ -80,8 +77,8 @@ def test_a_node_that_relies_on_the_fallback_names_its_principal(
         "log.dirs": credentials.directory / "data",
     }
     config.write_text("".join(f"{key}={value}\n" for key, value in values.items()))
-    done = subprocess.run([binary, "server", "--config", config], capture_output=True, timeout=20, check=False)
-    assert done.returncode == 2 and f"must list {principal} on every node" in done.stderr.decode(), done
+    done = Cli(binary, limit_s=20).run("server --config", config, code=2)
+    assert f"must list {principal} on every node" in done.err, done
 
 
 def test_a_changed_password_disconnects_a_peer_unless_it_is_the_nodes_own(
@@ -93,7 +90,7 @@ def test_a_changed_password_disconnects_a_peer_unless_it_is_the_nodes_own(
     server["ottla.scram.initial.users"] += ",SCRAM-SHA-512=[name=two,password=two-secret]"
     login = {f"listener.name.{name}.scram-sha-512.sasl.jaas.config": entry for name in ("plaintext", "controller")}
     with OttlaProcesses(binary, brokers=2, controllers=1, extra=server, only={2: login}) as cluster:
-        admin = _admin(binary, credentials, cluster)
+        admin = _admin(credentials, cluster)
         admin.run("user set node")
         admin.run("user set two")
         until("broker 2 is disconnected", 30, lambda: not cluster.is_serving(2))
@@ -112,12 +109,12 @@ def test_an_empty_controller_admits_only_its_own_initial_user(binary: Path, cred
         until("the refusal", 30, lambda: "only its own SCRAM user, not User:admin" in cluster.log_path(101).read_text())
 
 
-def test_metrics_name_nothing_without_a_login(binary: Path, credentials: Credentials, start_cluster: Start) -> None:
+def test_metrics_name_nothing_without_a_login(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | _HTTP_LOGIN, brokers=1)
-    admin, login = _admin(binary, credentials, cluster), ("node", "node-secret")
+    admin, login = _admin(credentials, cluster), ("node", "node-secret")
     admin.run("topic create hidden")
     admin.run("quota set --user admin producer_byte_rate=1000000")
-    admin.run("produce hidden", "x\n")
+    admin.run("produce hidden", stdin="x\n")
     page = requests.get(_url(cluster, "metrics"), auth=login, timeout=20).text
     assert 'topic="hidden"' in page and 'user="admin"' in page
     page = requests.get(_url(cluster, "metrics"), timeout=20).text
@@ -161,8 +158,7 @@ def test_http_binds_where_kafka_does(binary: Path, workspace: Path) -> None:
 
 def test_a_host_gets_only_its_own_secrets(binary: Path, credentials: Credentials) -> None:
     hosts = credentials.directory / "hosts"
-    command = [binary, "dev-credentials", credentials.directory, "--hosts=a,b", f"--per-host={hosts}"]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=60)
+    Cli(binary).run("dev-credentials", credentials.directory, "--hosts=a,b", f"--per-host={hosts}")
     mounted = "".join(file.read_text() for file in (hosts / "a").iterdir())
     for name in ("admin.password", "ca.key", "node.pem", "hosts/b/node.pem"):
         assert (credentials.directory / name).read_text().strip() not in mounted, name

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from features.security.generated import Cli
+from harness.cli import Cli
 from harness.credentials import Credentials, plain_users
 from harness.ports import free_block
 from harness.process import spawned
@@ -37,36 +37,36 @@ def _http(admin: Cli) -> str:
 
 
 def test_users_are_created_and_deleted(admin: Cli) -> None:
-    password = admin.run("user set bob").strip()
+    password = admin.run("user set bob").out.strip()
     assert {"user": "bob", "mechanism": "SCRAM-SHA-256", "iterations": 4096} in admin.json("user list")
     logins = [admin.login("bob", password, f"SCRAM-SHA-{bits}") for bits in (256, 512)]
     for bob in logins:
-        assert "CLUSTER_AUTHORIZATION_FAILED" in bob.run("user list", code=1)
+        assert "CLUSTER_AUTHORIZATION_FAILED" in bob.run("user list", code=1).all
     admin.run("user delete bob")
     admin.run("user delete bob", code=3)
     for bob in logins:
-        assert "SASL_AUTHENTICATION_FAILED" in bob.run("topic list", code=1)
+        assert "SASL_AUTHENTICATION_FAILED" in bob.run("topic list", code=1).all
 
 
 def test_acl_check_names_the_deciding_rule(admin: Cli) -> None:
     alice, check = admin.login("alice"), "acl check alice write --topic team.a"
     admin.run("topic create team.a")
-    assert "denied" in admin.run(check, code=1)
-    assert "`ottla acl add USER write --topic team.a`" in alice.run("produce team.a", "no\n", code=1)
+    assert "denied" in admin.run(check, code=1).all
+    assert "`ottla acl add USER write --topic team.a`" in alice.run("produce team.a", stdin="no\n", code=1).all
     admin.run("acl add alice read,write --topic team. --prefixed")
     assert admin.json(check)[0]["acl"]["resource_name"] == "team."
-    alice.run("produce team.a", "yes\n")
+    alice.run("produce team.a", stdin="yes\n")
     deny = "* write --topic team.a --deny --host 127.0.0.1"
     admin.run(f"acl add {deny}")
-    assert "DENY" in admin.run(f"{check} --host 127.0.0.1", code=1)
-    alice.run("produce team.a", "no\n", code=1)
+    assert "DENY" in admin.run(f"{check} --host 127.0.0.1", code=1).all
+    alice.run("produce team.a", stdin="no\n", code=1)
     assert len(admin.json("acl list alice --topic team.a")) == 3
     admin.run(f"acl delete {deny}")
     admin.run(f"acl delete {deny}", code=3)
-    assert "super" in admin.run("acl check admin alter --cluster")
-    assert alice.run("consume team.a --from-beginning --until-end") == "yes\n"
-    assert "`ottla acl add USER read --group billing`" in alice.run("consume team.a -g billing", code=1)
-    assert "SASL_AUTHENTICATION_FAILED" in alice.run("topic list -X sasl.mechanism=SCRAM-SHA-256", code=1)
+    assert "super" in admin.run("acl check admin alter --cluster").out
+    assert alice.run("consume team.a --from-beginning --until-end").out == "yes\n"
+    assert "`ottla acl add USER read --group billing`" in alice.run("consume team.a -g billing", code=1).all
+    assert "SASL_AUTHENTICATION_FAILED" in alice.run("topic list -X sasl.mechanism=SCRAM-SHA-256", code=1).all
 
 
 def test_quotas_are_set_and_deleted(admin: Cli) -> None:
@@ -82,18 +82,18 @@ def test_quotas_are_set_and_deleted(admin: Cli) -> None:
 
 def test_client_properties_may_use_config_providers(admin: Cli) -> None:
     indirect = admin.login("admin", f"${{dir:{admin.config.parent}:admin.password}}", "SCRAM-SHA-512")
-    assert "config.providers" in indirect.run("user list", code=2)
+    assert "config.providers" in indirect.run("user list", code=2).all
     provider = "org.apache.kafka.common.config.provider.DirectoryConfigProvider"
     indirect.using({"config.providers": "dir", "config.providers.dir.class": provider}).run("user list")
 
 
 def test_wrong_client_settings_are_explained(admin: Cli, tmp_path: Path) -> None:
     foreign = Credentials(admin.binary, tmp_path).generate()
-    assert "certificate" in Cli(admin.binary, admin.bootstrap, foreign.admin).run("topic list", code=1)
-    assert "sasl.mechanism" in admin.using({"sasl.mechanism": "GSSAPI"}).run("topic list", code=2)
+    assert "certificate" in admin.with_config(foreign.admin).run("topic list", code=1).all
+    assert "sasl.mechanism" in admin.using({"sasl.mechanism": "GSSAPI"}).run("topic list", code=2).all
     for protocol in ("PLAINTEXT", "SSL"):
         wrong = admin.using({"security.protocol": protocol})
-        assert "--command-config" in wrong.run("topic list --timeout 300ms", code=1)
+        assert "--command-config" in wrong.run("topic list --timeout 300ms", code=1).all
 
 
 def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
@@ -102,15 +102,15 @@ def test_http_has_the_same_users_and_acls(admin: Cli) -> None:
     for path in ("healthz", "readyz"):
         anonymous.run(f"{get}/{path}")
     for path in ("metrics", "metrics/cluster", "healthz/../metrics"):
-        assert " 401: " in anonymous.run(f"{get}/{path}", code=1)
+        assert " 401: " in anonymous.run(f"{get}/{path}", code=1).all
         # Dot segments are not resolved, so the last path is an unknown page of the console.
-        assert (" 404: " if ".." in path else " 403: ") in monitor.run(f"{get}/{path}", code=1)
-    assert " 401: " in admin.login("admin", "wrong").run(f"{get}/metrics", code=1)
+        assert (" 404: " if ".." in path else " 403: ") in monitor.run(f"{get}/{path}", code=1).all
+    assert " 401: " in admin.login("admin", "wrong").run(f"{get}/metrics", code=1).all
     admin.run(f"healthcheck --url http://{_http(admin)}/readyz", code=1)
     admin.run("acl add monitor describe --cluster")
     monitor.run(f"{get}/metrics")
     monitor.run("scrub --status")
-    assert "CLUSTER_AUTHORIZATION_FAILED" in monitor.run("scrub", code=1)
+    assert "CLUSTER_AUTHORIZATION_FAILED" in monitor.run("scrub", code=1).all
     admin.run("scrub")
 
 
@@ -123,10 +123,9 @@ def test_generated_files_are_private(admin: Cli) -> None:
 def test_the_client_reauthenticates_on_the_same_connection(admin: Cli) -> None:
     """With acks=0, a record that is sent on an expired session would be lost."""
     admin.run("topic create renewed -p 1")
-    command = [admin.binary, "produce", "renewed", "--acks=0", "-b", admin.bootstrap]
-    command += ["--command-config", admin.login("node").config]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, text=True) as producer:
+    node = admin.login("node")
+    with node.start("produce renewed --acks=0", stdout=None, stdin=subprocess.PIPE, text=True) as producer:
         for number in range(3):
             print(number, file=producer.stdin, flush=True)
             time.sleep(1.25 * _SESSION_MS / 1000)
-    assert admin.run("consume renewed --from-beginning --until-end").split() == ["0", "1", "2"]
+    assert admin.run("consume renewed --from-beginning --until-end").out.split() == ["0", "1", "2"]

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from features.security import grpc
-from features.security.generated import Cli
 from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness import http
 from harness.credentials import Credentials, settings
@@ -37,9 +36,7 @@ def _log(cluster: OttlaProcesses, node: int = 1) -> str:
 
 
 @pytest.mark.parametrize("protocol", ["SASL_SSL", pytest.param("SASL_PLAINTEXT", marks=pytest.mark.full)])
-def test_a_peer_needs_a_login_and_cluster_action(
-    binary: Path, credentials: Credentials, start_cluster: Start, protocol: str
-) -> None:
+def test_a_peer_needs_a_login_and_cluster_action(credentials: Credentials, start_cluster: Start, protocol: str) -> None:
     cluster = start_cluster(settings(credentials, protocol), brokers=1)
     # A super user's certificate does not replace the SASL login.
     tls = credentials.context(credentials.node) if protocol == "SASL_SSL" else None
@@ -53,7 +50,7 @@ def test_a_peer_needs_a_login_and_cluster_action(
     assert ("PLAIN without TLS" in _log(cluster)) == (tls is None)
     assert "-secret" not in _log(cluster)
 
-    admin = Cli(binary, cluster.bootstrap, credentials.admin).using({"security.protocol": protocol})
+    admin = cluster.cli.with_config(credentials.admin).using({"security.protocol": protocol})
     admin.run("acl add alice cluster_action --cluster")
     revoked, kept = ([grpc.connect(port, tls, user) for port in _ports(cluster)] for user in ("alice", "node"))
     assert all(map(grpc.ping, revoked))
@@ -88,7 +85,7 @@ def test_transactions_replicate_after_a_cold_start(
     servers = ",".join(f"127.0.0.1:{node.controller_port}" for node in cluster.nodes.values())
     for node in cluster.node_ids:
         cluster.reconfigure(node, {"controller.quorum.voters": "", "controller.quorum.bootstrap.servers": servers})
-    admin = Cli(binary, cluster.bootstrap, credentials.admin).using(
+    admin = cluster.cli.with_config(credentials.admin).using(
         {"security.protocol": protocol, "ssl.keystore.type": "PEM", "ssl.keystore.location": credentials.node}
     )
     with cluster:
@@ -96,17 +93,15 @@ def test_transactions_replicate_after_a_cold_start(
         cluster.kill(1, 2, 3)
         cluster.start()
         for partition in range(3):
-            admin.run(f"produce t --partition {partition} --transactional-id tx", f"{partition}\n")
-        assert sorted(admin.run("consume t --from-beginning --max-messages 3").split()) == ["0", "1", "2"]
+            admin.run(f"produce t --partition {partition} --transactional-id tx", stdin=f"{partition}\n")
+        assert sorted(admin.run("consume t --from-beginning --max-messages 3").out.split()) == ["0", "1", "2"]
         page = http.get(cluster.nodes[1].http, "/metrics/cluster", 10)[1]
         assert page.count('kafka_topic_partition_current_offset{topic="t"') == 3
         assert not re.search("login failed|access denied|does not authenticate", _log(cluster))
 
 
 @pytest.mark.full
-def test_nodes_the_cli_and_http_log_in_with_oauth(
-    binary: Path, credentials: Credentials, start_cluster: Start, pki: Pki
-) -> None:
+def test_nodes_the_cli_and_http_log_in_with_oauth(credentials: Credentials, start_cluster: Start, pki: Pki) -> None:
     provider = IdentityProvider(pki.directory)
     trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(pki.ca)}
     entry = jaas("OAUTHBEARER", clientId="node", clientSecret="secret", **trust)
@@ -121,9 +116,9 @@ def test_nodes_the_cli_and_http_log_in_with_oauth(
             server |= for_listener(name, {"oauthbearer.sasl.jaas.config": entry})
         cluster = start_cluster(server)
         client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.jaas.config": entry}
-        admin = Cli(binary, cluster.bootstrap, credentials.admin).using(client | endpoint)
+        admin = cluster.cli.with_config(credentials.admin).using(client | endpoint)
         admin.run("topic create t -p 1 --replication-factor 3 --config min.insync.replicas=3")
-        admin.run("produce t", "x\n")
+        admin.run("produce t", stdin="x\n")
         url = f"http://127.0.0.1:{cluster.nodes[1].http[1]}/metrics/cluster"
         admin.run(f"healthcheck --timeout-ms 20000 --url {url}")
         assert http.get(cluster.nodes[1].http, "/metrics/cluster", 10)[0] == 401
@@ -134,12 +129,12 @@ def test_a_broker_joins_once_it_has_a_password_and_an_acl(binary: Path, credenti
     entry = jaas("SCRAM-SHA-512", username="two", password="two-secret")
     login = {f"listener.name.{name}.scram-sha-512.sasl.jaas.config": entry for name in ("plaintext", "controller")}
     with OttlaProcesses(binary, brokers=2, controllers=1, extra=settings(credentials)) as cluster:
-        admin = Cli(binary, cluster.bootstrap, credentials.admin)
+        admin = cluster.cli.with_config(credentials.admin)
         cluster.stop(2)
         cluster.reconfigure(2, login)
         cluster.start_node(2)
         until("the broker reports its rejection", 30, lambda: "cannot log in to another node" in _log(cluster, 2))
-        admin.run("user set two --password-stdin", "two-secret\n")
+        admin.run("user set two --password-stdin", stdin="two-secret\n")
         until("the controller denies it", 30, lambda: re.search("access denied.*User:two", _log(cluster, 101)))
         assert not cluster.is_serving(2)
         admin.run("acl add two cluster_action --cluster")
@@ -148,15 +143,13 @@ def test_a_broker_joins_once_it_has_a_password_and_an_acl(binary: Path, credenti
         cluster.kill(*cluster.node_ids)
         cluster.start()
         for partition in range(2):
-            admin.run(f"produce t --partition {partition}", "x\n")
+            admin.run(f"produce t --partition {partition}", stdin="x\n")
 
 
 @pytest.mark.full
-def test_sessions_expire_unless_the_node_renews_them(
-    binary: Path, credentials: Credentials, start_cluster: Start
-) -> None:
+def test_sessions_expire_unless_the_node_renews_them(credentials: Credentials, start_cluster: Start) -> None:
     cluster = start_cluster(settings(credentials, mechanism="PLAIN") | {"connections.max.reauth.ms": "2000"})
-    admin = Cli(binary, cluster.bootstrap, credentials.admin)
+    admin = cluster.cli.with_config(credentials.admin)
     admin.run("topic create t -p 3 --replication-factor 3")
     admin.run("acl add alice cluster_action --cluster")
     before = cluster.active_controller(), admin.json("topic describe t")
@@ -164,7 +157,7 @@ def test_sessions_expire_unless_the_node_renews_them(
         with grpc.connect(port, credentials.context(), "alice") as peer:
             until("the session expires", 10, lambda peer=peer: not grpc.ping(peer), poll_s=0.1)
     assert (cluster.active_controller(), admin.json("topic describe t")) == before
-    admin.run("produce t", "x\n")
+    admin.run("produce t", stdin="x\n")
 
 
 @pytest.mark.full
@@ -210,18 +203,18 @@ def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, crede
 
 @pytest.mark.full
 def test_an_administrator_cannot_lock_the_nodes_out(
-    binary: Path, credentials: Credentials, start_cluster: Start, tmp_path: Path
+    credentials: Credentials, start_cluster: Start, tmp_path: Path
 ) -> None:
     cluster = start_cluster(settings(credentials), brokers=1)
-    admin, other, both = Cli(binary, cluster.bootstrap, credentials.admin), Pki(tmp_path / "other"), tmp_path / "both"
-    assert "switch all nodes to another user" in admin.run("user delete node", code=1)
+    admin, other, both = cluster.cli.with_config(credentials.admin), Pki(tmp_path / "other"), tmp_path / "both"
+    assert "switch all nodes to another user" in admin.run("user delete node", code=1).all
 
     change = "config set broker/1 listener.name.plaintext.ssl.{}.location={}".format
     successor = other.issue("node").store
     for wrong in change("truststore", other.ca), change("keystore", successor):
-        assert "could no longer connect" in admin.run(wrong, code=1)
+        assert "could no longer connect" in admin.run(wrong, code=1).all
     both.write_text(credentials.ca.read_text() + other.ca.read_text())
     admin.run(change("truststore", both))
     elsewhere = other.issue("elsewhere", hosts="DNS:elsewhere").store
-    assert "not valid for name" in admin.run(change("keystore", elsewhere), code=1)
+    assert "not valid for name" in admin.run(change("keystore", elsewhere), code=1).all
     admin.run(change("keystore", successor))

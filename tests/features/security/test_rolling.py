@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from features.security import grpc
-from features.security.generated import Cli
 from harness import http, topics
 from harness.audit import audit
 from harness.credentials import Credentials
@@ -67,11 +66,11 @@ def test_a_plaintext_cluster_is_secured_by_rolling_restarts(
         procedure.roll(old, monkeypatch)
         procedure.roll(old, monkeypatch)
 
-    plaintext = Cli(binary, cluster.bootstrap, credentials.admin).using({"security.protocol": "PLAINTEXT"})
-    plaintext.run("user set admin --password-stdin", credentials.librdkafka()["sasl.password"])
-    app = {"sasl.username": "app", "sasl.password": plaintext.run("user set app").strip()}
+    plaintext = cluster.cli.with_config(credentials.admin).using({"security.protocol": "PLAINTEXT"})
+    plaintext.run("user set admin --password-stdin", stdin=credentials.librdkafka()["sasl.password"])
+    app = {"sasl.username": "app", "sasl.password": plaintext.run("user set app").out.strip()}
     cluster.bootstrap = ",".join(f"127.0.0.1:{ports[9094]}" for ports in procedure.ports.values())
-    admin = Cli(binary, cluster.bootstrap, credentials.admin)
+    admin = cluster.cli.with_config(credentials.admin)
     admin.run("acl add app write --topic after")
     for key, value in credentials.librdkafka().items():
         monkeypatch.setitem(topics.CLIENT, key, value)
@@ -81,7 +80,7 @@ def test_a_plaintext_cluster_is_secured_by_rolling_restarts(
     assert not procedure.steps
     _check(cluster, old)
     _check(cluster, new)
-    admin.login(*app.values(), "SCRAM-SHA-512").run("produce before", "x\n", code=1)
+    admin.login(*app.values(), "SCRAM-SHA-512").run("produce before", stdin="x\n", code=1)
     for ports in procedure.ports.values():
         for port in (9092, 9093):
             with pytest.raises(ConnectionRefusedError):

@@ -1,6 +1,5 @@
 """Sources of credentials, and settings that must stop the start."""
 
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from confluent_kafka.admin import ScramMechanism, UserScramCredentialDeletion
 
 from features.security.identity_provider import AUDIENCE, IdentityProvider
 from features.security.listeners import AUTHENTICATION_FAILED, PASSWORD, Listeners, upsertion
+from harness.cli import Cli
 from harness.ottla import Launch, OttlaProcesses
 from harness.security import Pki, jaas
 
@@ -46,9 +46,8 @@ def test_x13_a_wrong_setting_stops_the_start(binary: Path, pki: Pki, tmp_path: P
         ("ottla.scram.initial.users", f"admin:{PASSWORD}", "expected"),
     ]:
         file.write_text("".join(f"{name}={text}\n" for name, text in (valid | {key: value}).items()))
-        done = subprocess.run([binary, "server", "--config", file], capture_output=True, timeout=20, check=False)
-        output = (done.stdout + done.stderr).decode()
-        assert done.returncode == 2 and key in output and reason in output and PASSWORD not in output, output
+        output = Cli(binary, limit_s=20).run("server --config", file, code=2).all
+        assert key in output and reason in output and PASSWORD not in output, output
 
 
 def test_passwords_come_from_a_jaas_file_and_from_providers(binary: Path, tmp_path: Path) -> None:

@@ -1,10 +1,7 @@
 """Share state and dead letters through failovers, and the commands of `ottla group`. These run only on Ottla."""
 
-import json
-import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -160,23 +157,19 @@ def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
         assert errors(member.send("ShareFetch")) == {later}
 
 
-def test_group_commands(binary: Path, brokers: Brokers, partition: Partition) -> None:
+def test_group_commands(brokers: Brokers, partition: Partition) -> None:
     queue = Queue(partition, 10)
-
-    def run(command: str, *arguments: str) -> bytes:
-        server = f"--bootstrap-server={brokers.cluster.bootstrap}"
-        return subprocess.check_output([binary, "group", command, queue.group, *arguments, server, "--output=json"])
-
-    run("reset-offsets", "--share", "--topic", partition.topic, "--to-offset=3", "--execute")
+    cli = brokers.cluster.cli
+    cli.run(f"group reset-offsets {queue.group} --share --topic {partition.topic} --to-offset=3 --execute -o json")
     member = Member(queue)
     assert member.take() == [(3, 9, 1)]
     assert not member.acknowledge((5, 6, ACCEPT))
-    (row,) = json.loads(run("describe"))[0]["partitions"]
+    (row,) = cli.json("group describe", queue.group)[0]["partitions"]
     assert (row["committed_offset"], row["lag"]) == (3, 5)
     member.leave()
-    run("reset-offsets", "--all-topics", "--shift-by=-1", "--execute")
+    cli.run("group reset-offsets -o json", queue.group, "--all-topics", "--shift-by=-1", "--execute")
     assert queue.progress() == (2, 8)
-    run("delete-offsets", partition.topic, "--yes")
+    cli.run("group delete-offsets -o json", queue.group, partition.topic, "--yes")
     assert queue.progress() == (-1, -1)
 
 
@@ -214,16 +207,12 @@ def test_locks_survive_a_coordinator_failover(start_cluster: Callable[..., Ottla
     assert queue.progress() == (2, 0)
 
 
-def test_commands_explain_a_wrong_group_type_or_config(binary: Path, brokers: Brokers, partition: Partition) -> None:
-    def run(*arguments: str) -> tuple[int, str]:
-        server = f"--bootstrap-server={brokers.cluster.bootstrap}"
-        done = subprocess.run([binary, *arguments, server], capture_output=True, text=True, check=False)
-        return done.returncode, done.stderr
-
+def test_commands_explain_a_wrong_group_type_or_config(brokers: Brokers, partition: Partition) -> None:
+    cli = brokers.cluster.cli
     group = f"{partition.topic}-readers"
     reset = ("group", "reset-offsets", group, "--topic", partition.topic, "--to-earliest")
-    assert run(*reset, "--execute") == (0, f"{group} is a new group for consumers; share consumers need --share\n")
-    code, error = run(*reset, "--share")
-    assert code == 1 and "is a classic group, not a share group" in error
-    error = run("config", "set", f"group/{group}", "session.timeout.ms=50000")[1]
+    notice = cli.run(*reset, "--execute").err
+    assert notice == f"{group} is a new group for consumers; share consumers need --share\n"
+    assert "is a classic group, not a share group" in cli.run(*reset, "--share", code=1).err
+    error = cli.attempt("config set", f"group/{group}", "session.timeout.ms=50000").err
     assert "did you mean consumer.session.timeout.ms?" in error

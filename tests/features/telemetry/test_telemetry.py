@@ -1,7 +1,6 @@
 """What clients push appears in `/metrics` and in the console, within limits, and only for those who may see it."""
 
 import gzip
-import json
 import struct
 import subprocess
 from pathlib import Path
@@ -163,12 +162,10 @@ def test_kafkas_tool_subscribes_to_a_java_producer(shared_cluster: OttlaProcesse
 
 def test_a_user_sees_others_only_with_describe_on_the_cluster(request: pytest.FixtureRequest, binary: Path) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
-        config = node.connection_arguments()[-1]
-        config.write_text(config.read_text().replace("admin", "allow"))
+        cli = node.admin_cli().login("allow")
 
         def principals() -> set[str]:
-            command = [binary, "cluster", "clients", "-o", "json", "-b", node.bootstrap, "--command-config", config]
-            return {row["principal"] for row in json.loads(subprocess.check_output(command))}
+            return {row["principal"] for row in cli.json("cluster clients")}
 
         node.set_acls()
         assert principals() == {"User:allow"}

@@ -1,13 +1,13 @@
 """Ottla's inspection tools on a compacted log with committed, aborted and open transactions."""
 
 import json
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import invariants
+from harness.cli import Cli
 from harness.local import LocalCluster
 from harness.protocol.brokers import SETTINGS, Brokers
 from harness.protocol.partition import COMPACT, Partition
@@ -28,14 +28,14 @@ def test_debug_check_and_dump_log_accept_the_log(start_cluster: Callable[..., Lo
     second.send(partition, "k=4")
     second.abort()
     stable = partition.offset()
-    assert invariants.violated_invariants(binary, cluster.bootstrap) == []
+    assert invariants.violated_invariants(cluster) == []
 
     cluster.stop(1)
     directory = cluster.data_dir(1) / f"{partition.topic}-0"
 
     def dump(kind: str, *paths: Path) -> list[dict]:
-        result = subprocess.run([binary, "dump-log", "--deep", "-o", "json", *paths], capture_output=True, check=True)
-        return [item for item in map(json.loads, result.stdout.splitlines()) if item["type"] == kind]
+        result = Cli(binary).run("dump-log --deep -o json", *paths)
+        return [item for item in map(json.loads, result.out.splitlines()) if item["type"] == kind]
 
     aborted = dump("aborted_transaction", *sorted(directory.iterdir()))[-1]
     assert (aborted["producer_id"], aborted["last_stable_offset"]) == (second.producer_id, stable)

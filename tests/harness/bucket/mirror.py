@@ -1,7 +1,5 @@
 """A mirror as its operator sees it, and the comparison of its two sides."""
 
-import json
-import subprocess
 from typing import Any, Self
 
 from harness import waiting
@@ -22,15 +20,16 @@ class Mirror:
         self.run("create", f"--source {address} {selection} {options}")
 
     def run(self, verb: str, options: str = "", code: int = 0) -> str:
-        """Runs `ottla mirror VERB NAME OPTIONS`, like `Operator.run`."""
-        return self.here.operator.run(f"mirror {verb} {self.name} {options}", code)
+        """Runs `ottla mirror VERB NAME OPTIONS`. Returns standard output, or standard error if `code` is not 0."""
+        done = self.here.cli.run(f"mirror {verb} {self.name} {options}", code=code)
+        return done.err if code else done.out
 
     def status(self) -> dict[str, Any]:
         """Returns the status, and checks that the exit code tells of problems."""
-        done = ottla(self.here, f"mirror status {self.name} -o json -b {self.here.bootstrap}")
-        assert done.stdout, done.stderr
-        (status,) = json.loads(done.stdout)
-        assert done.returncode == bool(status["problems"]), status
+        done = self.here.cli.attempt(f"mirror status {self.name} -o json")
+        assert done.out, done.err
+        (status,) = done.json
+        assert done.code == bool(status["problems"]), status
         return status
 
     def wait(self) -> Self:
@@ -61,12 +60,6 @@ class Mirror:
         until(f"the log start offset {start}", lambda: copy.offset(EARLIEST) == start)
         assert contents(copy) == contents(topic)
         return copy
-
-
-def ottla(site: Site, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """Runs `ottla LINE`, whatever its exit code."""
-    command = [site.cluster.binary, *line.split()]
-    return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=120, check=False)
 
 
 def contents(topic: Topic) -> tuple[int, int, list[bytes]]:

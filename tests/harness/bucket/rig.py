@@ -1,9 +1,7 @@
 """Clusters that share one store: starting, destroying and restoring them, and the store's restore points."""
 
-import os
 import re
 import shutil
-import subprocess
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,8 +9,8 @@ from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
-from faults.operations.steps import Operator
 from harness import http, waiting
+from harness.cli import Cli, CommandResult
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.protocol import queues
@@ -52,18 +50,16 @@ class Site(Brokers):
 
     def __init__(self, cluster: OttlaProcesses) -> None:
         super().__init__(cluster)
-        self.bootstrap, self.operator = cluster.bootstrap, Operator(cluster.binary, cluster)
+        self.bootstrap = cluster.bootstrap
 
-    def attempt(self, line: str) -> bool:
-        """Runs `ottla LINE` and returns whether it succeeded."""
-        command = [self.cluster.binary, *line.split(), "-b", self.bootstrap]
-        return subprocess.run(command, capture_output=True, timeout=120, check=False).returncode == 0
+    @property
+    def cli(self) -> Cli:
+        """Runs `ottla` commands against the cluster."""
+        return self.cluster.cli
 
     def health(self) -> str:
         """Returns the output of `ottla cluster health`."""
-        command = [self.cluster.binary, "cluster", "health", "-b", self.bootstrap]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        return done.stdout + done.stderr
+        return self.cli.attempt("cluster health").all
 
     def metric(self, name: str) -> float:
         """Returns the sum of a metric over the running nodes."""
@@ -129,13 +125,10 @@ class Rig:
         until(f"{count} more restore points", lambda: new.update(set(self.points()) - known) or len(new) >= count)
         return max(new)
 
-    def backup(self, line: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+    def backup(self, line: str, code: int = 0) -> CommandResult:
         """Runs `ottla backup LINE` on the store, without a cluster, and expects this exit code."""
-        command = [self._binary, "backup", *line.split(), "--url", self.store.url]
-        env = os.environ | ({"OTTLA_REMOTE_STORAGE_OPTIONS": self.store.options} if self.store.options else {})
-        done = subprocess.run(command, capture_output=True, text=True, env=env, timeout=120, check=False)
-        assert done.returncode == code, f"{line}: {done.stdout}{done.stderr}"
-        return done
+        env = {"OTTLA_REMOTE_STORAGE_OPTIONS": self.store.options} if self.store.options else {}
+        return Cli(self._binary, env=env).run(f"backup {line} --url", self.store.url, code=code)
 
     def _create(self, extra: Mapping[str, str | None] | None, **layout: Any) -> OttlaProcesses:
         settings = SETTINGS | self.store.settings | dict(extra or {})
@@ -146,4 +139,4 @@ def accept_disks(rig: Rig, site: Site) -> None:
     """Deletes the heartbeat of other disks that the cluster complains of, and waits for its health."""
     name = until("the complaint", lambda: re.search(r"heartbeats/[\w.-]+", site.health()))[0]
     rig.store.delete(name)
-    site.operator.run("cluster health --wait 1m")
+    site.cli.run("cluster health --wait 1m")

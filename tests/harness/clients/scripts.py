@@ -5,6 +5,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.cli import Cli, CommandResult
+
 NAMES = (
     "topics", "console-producer", "console-consumer", "consumer-groups", "configs", "acls", "get-offsets",
     "broker-api-versions", "cluster", "storage",
@@ -26,16 +28,16 @@ class Scripts:
             words += ["--bootstrap-server", self.bootstrap, "--command-config", f"{self.directory}/{user}.properties"]
         return [f"{self.directory}/kafka-{name}.sh", *words]
 
-    def attempt(self, line: str, stdin: str = "", user: str = "admin") -> subprocess.CompletedProcess[str]:
+    def attempt(self, line: str, stdin: str = "", user: str = "admin") -> CommandResult:
         """Runs a line without checking its exit code."""
-        done = subprocess.run(self.command(line, user), input=stdin.encode(), capture_output=True, timeout=LIMIT_S)
-        return subprocess.CompletedProcess(done.args, done.returncode, done.stdout.decode(), done.stderr.decode())
+        script, *words = self.command(line, user)
+        return Cli(Path(script), limit_s=LIMIT_S).attempt("", *words, stdin=stdin)
 
     def run(self, line: str, stdin: str = "", code: int = 0) -> str:
         """Checks the exit code. Returns standard output, followed by standard error if `code` is not 0."""
         done = self.attempt(line, stdin)
-        assert done.returncode == code, done
-        return done.stdout + (done.stderr if code else "")
+        assert done.code == code, done
+        return done.all if code else done.out
 
     def start(self, line: str) -> subprocess.Popen[str]:
         """Starts a line in the background. The caller must stop it."""

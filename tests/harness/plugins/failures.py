@@ -5,6 +5,7 @@ import shlex
 import signal
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 import pytest
 
@@ -13,6 +14,7 @@ from harness.kafka import kafka_home
 from harness.local import LocalCluster, run_directory
 from harness.plugins.selection import target_of
 
+C = TypeVar("C", bound=Cluster)
 _running: list[Cluster] = []
 
 
@@ -22,7 +24,7 @@ def pytest_configure() -> None:
 
 
 @contextmanager
-def running(cluster: Cluster, session: pytest.Session) -> Iterator[Cluster]:
+def running(cluster: C, session: pytest.Session) -> Iterator[C]:
     """Runs a cluster for a fixture. Its logs and data are kept if a test fails meanwhile or is interrupted."""
     failures = session.testsfailed
     cluster.__enter__()

@@ -1,7 +1,5 @@
 """Checks that streams groups (KIP-1071) behave as in Apache Kafka. `node.is_kafka` marks deliberate differences."""
 
-import json
-import subprocess
 import time
 import uuid
 from collections.abc import Iterator
@@ -279,11 +277,10 @@ def test_offsets_by_topic_id_survive_the_conversion_of_a_classic_group(app: Appl
     assert listed in call("ListGroups", 5, TypesFilter=["streams"])["Groups"]
 
 
-def test_the_cli_shows_the_owner_of_each_input(node: AuthorizedNode, app: Application, binary: Path) -> None:
+def test_the_cli_shows_the_owner_of_each_input(node: AuthorizedNode, app: Application) -> None:
     app.topology[0]["SourceTopics"].append(small := app.create("small", 1))
     stable(app, "a")
-    command = [binary, "group", "describe", app.group, "-o", "json", *node.connection_arguments()]
-    (group,) = json.loads(subprocess.check_output(command))
+    (group,) = node.admin_cli().json("group describe", app.group)
     owned = [row["topic"] for row in group["partitions"] if row["member_id"] == "a"]
     assert (group["type"], owned) == ("streams", [app.source] * 4 + [small])
 

@@ -1,6 +1,5 @@
 """Tests ACL administration, the information that denied clients get, and the audit log."""
 
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -8,6 +7,7 @@ import pytest
 
 from harness import requests
 from harness.authorized import AuthorizedNode
+from harness.cli import Cli, CommandResult
 from harness.codec import Client, Message, errors
 from harness.ottla import OttlaProcesses
 from harness.requests import CLUSTER, DENIED, INVALID_REQUEST, UNKNOWN_TOPIC, Kind, Op, acl
@@ -247,15 +247,15 @@ def test_ten_thousand_acls_cost_under_three_percent(node: AuthorizedNode) -> Non
 @also_on_kafka
 @pytest.mark.full
 def test_a_cluster_that_the_user_cannot_see_whole_is_not_healthy(node: AuthorizedNode, binary: Path) -> None:
-    def health(*acls: Message) -> subprocess.CompletedProcess[str]:
+    def health(*acls: Message) -> CommandResult:
         node.set_acls(*acls)
         guests = f"127.0.0.1:{node.address[1] + 1}"
-        return subprocess.run([binary, "cluster", "health", "-b", guests], capture_output=True, text=True, timeout=60)
+        return Cli(binary, guests).attempt("cluster health")
 
     node.ensure_topic("present")
     cluster = acl("ANONYMOUS", Op.DESCRIBE, Kind.CLUSTER, CLUSTER)
     all_topics = acl("ANONYMOUS", Op.DESCRIBE, Kind.TOPIC, "*")
     for granted, missing in (all_topics, "the cluster"), (cluster, "all topics"):
         done = health(granted)
-        assert done.returncode == 1 and f"needs DESCRIBE on {missing}" in done.stdout, done
-    until("a healthy cluster", 30, lambda: health(cluster, all_topics).returncode == 0)
+        assert done.code == 1 and f"needs DESCRIBE on {missing}" in done.out, done
+    until("a healthy cluster", 30, lambda: health(cluster, all_topics).code == 0)

@@ -89,8 +89,7 @@ def clock_at_start(act: Injection) -> None:
     try:
         act.rig.cluster.restart(act.node)
         act.seen(shim.hits("clock") > before, f"the clock is off by {shift_s} s")
-        elect = [act.rig.binary, "topic", "elect-leaders", "--all", "-b", act.rig.cluster.bootstrap]
-        subprocess.run(elect, capture_output=True, check=False)
+        act.rig.cluster.cli.attempt("topic elect-leaders --all")
         act.hold()
     finally:
         shim.clear()
@@ -142,5 +141,4 @@ def unmounted_all(act: Injection) -> None:
     client = topics.admin(act.rig.cluster.bootstrap)
     for name, partitions in until("the topics", _REFUSAL_LIMIT_S, lambda: topics.describe_all(client)).items():
         if name.startswith(PREFIX) and partitions[0].leader < 0:
-            elect = [act.rig.binary, "topic", "elect-leaders", "--unclean", name, "-b", act.rig.cluster.bootstrap]
-            subprocess.run(elect, capture_output=True, check=False)
+            act.rig.cluster.cli.attempt("topic elect-leaders --unclean", name)
