@@ -1,18 +1,19 @@
 """MirrorMaker 2 copies from Kafka to Ottla, and then back to Kafka as in docs/guide/migration.md."""
 
 import signal
+from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Message, Producer
-from confluent_kafka.admin import NewTopic
 
 from harness import topics
 from harness.clients import librdkafka
 from harness.clients.applications import LIMIT_S, Applications
 from harness.cluster import Cluster
 from harness.flights import inputs
-from harness.ports import free_block
+from harness.kafka import kafka_home, one_kafka
+from harness.plugins.failures import running
 
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.timeout(1200)]
 
@@ -26,26 +27,17 @@ ONE_REPLICA_ON_KAFKA = dict.fromkeys([
 
 
 @pytest.fixture
-def kafka(apps: Applications) -> str:
+def kafka(request: pytest.FixtureRequest) -> Iterator[str]:
     """The address of a single-node Apache Kafka with the empty topics `flights` and `planes`."""
-    port = free_block(2)
-    broker, controller = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
-    config = apps.configure("kafka", None, {
-        "process.roles": "broker,controller", "node.id": 1, "log.dirs": apps.workspace / "kafka-data",
-        "listeners": f"PLAINTEXT://{broker},CONTROLLER://{controller}", "controller.listener.names": "CONTROLLER",
-        "controller.quorum.voters": f"1@{controller}", "log.cleaner.dedupe.buffer.size": 4 << 20,
-        "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0,
-        **{f"transaction.state.log.{key}": 1 for key in ("replication.factor", "min.isr", "num.partitions")},
-    })
-    apps.start_script("format", "kafka-storage.sh", "format", "-t", "bWlycm9yLW1ha2VyLXRlcw", "-c", config)
-    assert apps.join("format") == 0, apps.log("format")
-    apps.start_script("kafka", "kafka-server-start.sh", config)
-    admin = topics.admin(broker)
-    apps.until("Kafka to start", lambda: topics.describe_all(admin) is not None)
-    new = [NewTopic("flights", PARTITIONS, config=inputs.KEEP), NewTopic("planes", 1, config=librdkafka.COMPACT)]
-    for created in admin.create_topics(new).values():
-        created.result(LIMIT_S)
-    return broker
+    settings = {
+        "log.cleaner.dedupe.buffer.size": str(4 << 20), "group.initial.rebalance.delay.ms": "0",
+        "offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1",
+        **{f"transaction.state.log.{key}": "1" for key in ("replication.factor", "min.isr", "num.partitions")},
+    }
+    with running(one_kafka(kafka_home(), settings, heap="384m"), request.session) as node:
+        topics.assign(node.bootstrap, "flights", [[1]] * PARTITIONS, inputs.KEEP)
+        topics.assign(node.bootstrap, "planes", [[1]], librdkafka.COMPACT)
+        yield node.bootstrap
 
 
 def test_migration_to_ottla_and_failover_to_kafka(cluster: Cluster, apps: Applications, kafka: str) -> None:

@@ -91,8 +91,7 @@ def test_exactly_once_counts_each_departure_once(
 @pytest.mark.full
 def test_a_standby_takes_over_without_restoring(cluster: Cluster, apps: Applications) -> None:
     bootstrap, flights = cluster.bootstrap, inputs.flights(3_000)
-    host, port = bootstrap.split(",")[0].split(":")
-    admin = Client((host, int(port)))
+    admin = Client(cluster.address(1))
 
     def coordinator() -> Message:
         return admin.call("FindCoordinator", 1, Key=GROUP)
@@ -119,7 +118,7 @@ def test_a_standby_takes_over_without_restoring(cluster: Cluster, apps: Applicat
     cluster.kill(victim)
     process(1)
     cluster.restart(victim)
-    admin = Client((host, int(port)))
+    admin = Client(cluster.address(1))
     assert apps.until("the new coordinator", stable_epoch) == epoch
     apps.stop("first", signal.SIGKILL)
     process(2)

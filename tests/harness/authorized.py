@@ -31,7 +31,6 @@ class AuthorizedNode(LocalCluster):
         self.is_kafka, self.binary = target == "kafka", binary
         self._port = port = free_block(4)
         self.bootstrap, self.http = f"127.0.0.1:{port}", ("127.0.0.1", port + 3)
-        self.address = "127.0.0.1", port
         jaas = _LOGIN + "".join(f' user_{user}="{user}-secret"' for user in USERS) + ";"
         self._config = self.directory / "server.properties"
         self._config.write_text(f"""

@@ -8,6 +8,8 @@ from types import TracebackType
 from typing import Self
 
 from harness.cli import Cli
+from harness.codec import Address
+from harness.waiting import until
 
 READY_LIMIT_S = 60.0
 STOP_LIMIT_S = 60.0
@@ -93,10 +95,27 @@ class Cluster(abc.ABC):
     def close(self, failed: bool) -> None:
         """Stops all nodes. Keeps their logs and data if the test failed."""
 
-    def restart(self, node: int) -> None:
-        """Starts a stopped node and waits until it is ready."""
-        self.start_node(node)
-        self.wait_ready(node)
+    def address(self, broker: int) -> Address:
+        """Returns the address of a broker's client listener."""
+        host, _, port = self.bootstrap.split(",")[self.broker_ids.index(broker)].rpartition(":")
+        return host, int(port)
+
+    def wait_controller(self) -> int:
+        """Waits for an active controller, and returns its id."""
+        return until("an active controller", 30, self.active_controller)
+
+    def restart(self, *nodes: int) -> None:
+        """Starts stopped nodes together, and waits until each is ready."""
+        for node in nodes:
+            self.start_node(node)
+        for node in nodes:
+            self.wait_ready(node)
+
+    def roll(self, *nodes: int) -> None:
+        """Stops and restarts one node after the other."""
+        for node in nodes:
+            self.stop(node)
+            self.restart(node)
 
     def stop_all(self) -> None:
         """Stops the brokers, then the dedicated controllers."""

@@ -9,7 +9,7 @@ _LOGGED = "demoting a broker or a disk"
 
 def logged(cluster: LocalCluster) -> list[str]:
     """Returns the log lines in which an active controller has proposed a demotion."""
-    texts = (cluster.log_path(node).read_text(errors="replace") for node in cluster.node_ids)
+    texts = (cluster.log(node) for node in cluster.node_ids)
     return [line for text in texts for line in text.splitlines() if _LOGGED in line]
 
 

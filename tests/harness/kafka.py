@@ -7,12 +7,14 @@ import subprocess
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Literal
 
 from harness.local import LocalCluster, run_directory
 from harness.ports import free_block
 from harness.process import Process
 
 _STARTED = b"Kafka Server started"
+_CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 
 
 def kafka_home() -> Path | None:
@@ -47,8 +49,13 @@ def tool(
     return done.stdout
 
 
+def format_storage(home: Path, config: Path) -> None:
+    """Formats the directories that a node's properties file names."""
+    tool(home, "kafka-storage.sh", "format", "-t", _CLUSTER_ID, "-c", config)
+
+
 class KafkaNodes(LocalCluster):
-    """Three combined broker and controller nodes, created by `bin/three-nodes.py` in KAFKA_HOME.
+    """Combined broker and controller nodes: three, created by `bin/three-nodes.py` in KAFKA_HOME, or one.
 
     `heap` replaces the heap size in `jvm`.
     """
@@ -60,7 +67,7 @@ class KafkaNodes(LocalCluster):
 
     def __init__(
         self, home: Path, extra: Mapping[str, str] | None = None, flush: bool = False, heap: str = "512m",
-        jvm: Mapping[str, str] = FULL_JVM,
+        jvm: Mapping[str, str] = FULL_JVM, brokers: Literal[1, 3] = 3,
     ) -> None:
         # three-nodes.py requires a directory that does not exist yet.
         super().__init__(run_directory("kafka"), "cluster")
@@ -70,10 +77,32 @@ class KafkaNodes(LocalCluster):
         self._environment = {**os.environ, **jvm}
         self._port = free_block(20)
         self._log_start: dict[int, int] = {}
-        self.node_ids = self.broker_ids = (1, 2, 3)
+        self.node_ids = self.broker_ids = tuple(range(1, brokers + 1))
         self.bootstrap = ",".join(f"127.0.0.1:{self._port + n - 1}" for n in self.node_ids)
 
     def start(self) -> None:
+        if len(self.node_ids) == 1:
+            self._start_one()
+        else:
+            self._start_three()
+
+    def _start_one(self) -> None:
+        self.began = time.monotonic()
+        controller = f"127.0.0.1:{self._port + 1}"
+        values = {
+            "process.roles": "broker,controller", "node.id": 1, "log.dirs": self.data_dir(1),
+            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{controller}",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}", **self._extra,
+        }
+        self.directory.mkdir()
+        self.log_path(1).touch()
+        self.config_path(1).write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+        format_storage(self._home, self.config_path(1))
+        self.start_node(1)
+        self.wait_ready(1, limit_s=180)
+
+    def _start_three(self) -> None:
         command: list[str] = [str(self._home / "bin/three-nodes.py"), "up", str(self.directory)]
         command += ["--port", str(self._port), "--heap", self._heap, *(["--flush"] if self._flush else [])]
         for key, value in self._extra.items():
@@ -95,7 +124,7 @@ class KafkaNodes(LocalCluster):
             KAFKA_HEAP_OPTS=f"-Xms{self._heap} -Xmx{self._heap}",
             KAFKA_LOG4J_CONFIG=str(self._home / "config/server-log4j2.properties"),
         )
-        command = [self._home / "bin/kafka-server-start.sh", self.directory / f"node-{node}.properties"]
+        command = [self._home / "bin/kafka-server-start.sh", self.config_path(node)]
         self._processes[node] = Process.spawn(command, log, environment)
 
     def is_serving(self, node: int) -> bool:
@@ -114,3 +143,8 @@ class KafkaNodes(LocalCluster):
     def tool(self, name: str, arguments: Sequence[str]) -> str:
         """Runs one of Kafka's tools against the running nodes."""
         return tool(self._home, name, "--bootstrap-server", self.bootstrap, *arguments, limit_s=20)
+
+
+def one_kafka(home: Path, extra: Mapping[str, str] | None = None, heap: str = "256m", options: str = "") -> KafkaNodes:
+    """Creates, without starting it, one node with a small JVM that has these further `options`."""
+    return KafkaNodes(home, extra, heap=heap, jvm=QUICK_JVM | {"KAFKA_OPTS": options}, brokers=1)

@@ -1,6 +1,5 @@
 """Reads a node's feature levels from its metrics."""
 
-from harness import http
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -9,4 +8,4 @@ FINALIZED, SUPPORTED = "ottla_feature_level_finalized", "ottla_feature_level_sup
 
 def gauge(cluster: OttlaProcesses, node: int, name: str) -> int:
     """Waits until the node reports a level, and returns it."""
-    return int(until(name, 30, lambda: http.metric(cluster.nodes[node].http, name)))
+    return int(until(name, 30, lambda: cluster.metric(node, name)))

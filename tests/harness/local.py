@@ -50,6 +50,22 @@ class LocalCluster(Cluster):
         """Returns the file that receives the node's stdout and stderr."""
         return self.directory / f"node-{node}.log"
 
+    def log(self, node: int) -> str:
+        """Returns the node's output so far."""
+        return self.log_path(node).read_text(errors="replace")
+
+    def logs(self) -> str:
+        """Returns the output of all nodes."""
+        return "".join(map(self.log, self.node_ids))
+
+    def wait_logged(self, node: int, text: str, limit_s: float) -> None:
+        """Waits until the node's output contains `text`."""
+        until(f"node {node} logs {text!r}", limit_s, lambda: text in self.log(node))
+
+    def config_path(self, node: int) -> Path:
+        """Returns the node's properties file."""
+        return self.directory / f"node-{node}.properties"
+
     def data_dir(self, node: int) -> Path:
         """Returns the node's log directory (`log.dirs`)."""
         return self.directory / f"data-{node}"

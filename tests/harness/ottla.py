@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import http
+from harness.codec import Address
 from harness.local import LocalCluster, run_directory
 from harness.ports import free_block
 from harness.process import Process
@@ -54,18 +55,15 @@ class OttlaProcesses(LocalCluster):
         self.bootstrap = ",".join(f"{n.host}:{n.kafka_port}" for n in self.nodes.values() if n.is_broker)
         voters = [n for n in self.nodes.values() if n.is_controller]
         for node in self.nodes.values():
-            self._config(node.id).write_text(render(node, voters))
+            self.config_path(node.id).write_text(render(node, voters))
 
     def start(self) -> None:
         self.began = time.monotonic()
-        for node in self._initial:
-            self.start_node(node)
-        for node in self._initial:
-            self.wait_ready(node)
+        self.restart(*self._initial)
 
     def start_node(self, node: int) -> None:
         launch = self.launch.get(node, Launch())
-        command = [*launch.prefix, str(launch.binary or self.binary), "server", "--config", str(self._config(node))]
+        command = [*launch.prefix, str(launch.binary or self.binary), "server", "--config", str(self.config_path(node))]
         self._processes[node] = Process.spawn(command, self.log_path(node), {**os.environ, **launch.env})
 
     def add_broker(self, node: int, extra: Mapping[str, str]) -> None:
@@ -78,12 +76,18 @@ class OttlaProcesses(LocalCluster):
         added = self.nodes[node] = Node(node, ("broker",), free_block(PORTS_PER_NODE), self.directory, extra, host)
         self.node_ids, self.broker_ids = (*self.node_ids, node), (*self.broker_ids, node)
         self.bootstrap += f",{added.host}:{added.kafka_port}"
-        self._config(node).write_text(render(added, [n for n in self.nodes.values() if n.is_controller]))
+        self.config_path(node).write_text(render(added, [n for n in self.nodes.values() if n.is_controller]))
 
     def reconfigure(self, node: int, changes: Mapping[str, str]) -> None:
         """Changes properties for the node's next start."""
-        values = dict(line.split("=", 1) for line in self._config(node).read_text().splitlines()) | dict(changes)
-        self._config(node).write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+        values = dict(line.split("=", 1) for line in self.config_path(node).read_text().splitlines()) | dict(changes)
+        self.config_path(node).write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+
+    def restart_with(self, node: int, changes: Mapping[str, str]) -> None:
+        """Stops a node, and restarts it with changed properties."""
+        self.stop(node)
+        self.reconfigure(node, changes)
+        self.restart(node)
 
     def start_with_changes(self, node: int, changes: Mapping[str, str]) -> tuple[Process, Path]:
         """Starts a stopped node with changed properties.
@@ -91,7 +95,7 @@ class OttlaProcesses(LocalCluster):
         Returns the process, which the caller must stop, and its log file.
         """
         launch = self.launch.get(node, Launch())
-        lines = self._config(node).read_text().splitlines()
+        lines = self.config_path(node).read_text().splitlines()
         lines = [line for line in lines if line.partition("=")[0] not in changes]
         config, log = self.directory / f"wrong-{node}.properties", self.directory / f"wrong-{node}.log"
         config.write_text("\n".join([*lines, *(f"{key}={value}" for key, value in changes.items())]) + "\n")
@@ -102,6 +106,17 @@ class OttlaProcesses(LocalCluster):
     def registry_url(self, node: int) -> str:
         """Returns the URL of a node's schema registry, which `harness.properties.REGISTRY` turns on."""
         return f"http://{self.nodes[node].registry}"
+
+    def metric(self, node: int, name: str) -> float | None:
+        """Returns the sum of a node's metric over all label values, or None if it is unavailable."""
+        return http.metric(self.nodes[node].http, name)
+
+    def metric_sum(self, name: str) -> float:
+        """Returns the sum of a metric over the nodes that respond."""
+        return sum(self.metric(node, name) or 0 for node in self.nodes)
+
+    def address(self, broker: int) -> Address:
+        return self.nodes[broker].address
 
     def data_dir(self, node: int) -> Path:
         return self.nodes[node].data
@@ -115,6 +130,3 @@ class OttlaProcesses(LocalCluster):
             if running and http.metric(node.http, http.ACTIVE_CONTROLLER) == 1:
                 return node.id
         return None
-
-    def _config(self, node: int) -> Path:
-        return self.directory / f"node-{node}.properties"

@@ -42,6 +42,11 @@ class Node:
         return self.first_port
 
     @property
+    def address(self) -> tuple[str, int]:
+        """The address for clients."""
+        return self.host, self.kafka_port
+
+    @property
     def controller_port(self) -> int:
         """The port of the controller listener."""
         return self.first_port + 1
@@ -60,11 +65,6 @@ class Node:
     def data(self) -> Path:
         """The node's log directory (`log.dirs`)."""
         return Path(self.extra.get("log.dirs", self.directory / f"data-{self.id}"))
-
-    @property
-    def log(self) -> Path:
-        """The file that receives the node's stdout and stderr."""
-        return self.directory / f"node-{self.id}.log"
 
 
 def render(node: Node, voters: Iterable[Node]) -> str:

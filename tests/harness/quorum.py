@@ -31,5 +31,5 @@ def directory_id(data: Path) -> uuid.UUID:
 
 def recover(cluster: OttlaProcesses, node: int, *options: str, code: int = 0) -> str:
     """Runs `ottla quorum recover` on a node's files, asserts its exit code and returns its output."""
-    config = cluster.directory / f"node-{node}.properties"
+    config = cluster.config_path(node)
     return Cli(cluster.binary).run("quorum recover --config", config, *options, code=code).all

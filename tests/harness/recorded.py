@@ -109,10 +109,8 @@ class Outage:
 
     def record_down(self) -> None:
         """Probes that the node is unreachable, then records leader and ISR changes for up to 5 s."""
-        address = self._cluster.bootstrap.split(",")[self._cluster.broker_ids.index(self._node)]
-        host, _, port = address.rpartition(":")
         try:
-            socket.create_connection((host, int(port)), timeout=2).close()
+            socket.create_connection(self._cluster.address(self._node), timeout=2).close()
             seen = "accepts connections"
         except OSError as error:
             seen = str(error)

@@ -1,6 +1,6 @@
 """Creates topics and reads their leaders and ISRs through an admin client."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from confluent_kafka import KafkaException
@@ -46,6 +46,15 @@ def create(
     request = NewTopic(topic, partitions, replicas, config=settings)
     client.create_topics([request], operation_timeout=limit_s)[topic].result(limit_s)
     until(f"leaders of {topic}", limit_s, lambda: _all_led(client, topic, partitions))
+
+
+def assign(
+    bootstrap: str, topic: str, replicas: Sequence[Sequence[int]], config: Mapping[str, str] | None = None
+) -> None:
+    """Creates a topic with these replicas for each partition. Unlike `create`, it adds no config and does not wait."""
+    client = admin(bootstrap)
+    request = NewTopic(topic, len(replicas), replica_assignment=list(map(list, replicas)), config=dict(config or {}))
+    client.create_topics([request])[topic].result(30)
 
 
 def configure(bootstrap: str, topic: str, changes: Mapping[str, str], limit_s: float = 60) -> None:

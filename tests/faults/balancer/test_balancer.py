@@ -209,9 +209,7 @@ def test_growing_losing_draining_and_a_failed_disk_under_chaos(rig: Rig, workspa
                 settle([1, 2, 3, 4], before, second["log_bytes"])
                 assert log_dirs(cluster, 4)[0]["log_bytes"] >= 0.99 * before.held[4]
                 # Until the disk is taken out, the cluster does not count as healthy.
-                cluster.stop(4)
-                cluster.reconfigure(4, {"log.dirs": f"{disks.log.path}/first"})
-                cluster.restart(4)
+                cluster.restart_with(4, {"log.dirs": f"{disks.log.path}/first"})
                 # These faults can take out all replicas of a partition. An unacknowledged tail then counts as a
                 # possible loss until it is purged. Both histories are still checked for lost records.
                 if cluster.cli.json("stray list"):
@@ -250,7 +248,7 @@ def test_a_drain_is_cancelled_and_survives_a_failover(start_cluster: Start, work
     until("broker 4 is removed", 30, lambda: 4 not in conditions(cluster), poll_s=0.5)
     assert "is decommissioned" in cluster.cli.run("broker decommission 4").out
     cluster.start_node(4)
-    assert cluster.wait_for_exit(4, 60) and "was decommissioned" in cluster.log_path(4).read_text()
+    assert cluster.wait_for_exit(4, 60) and "was decommissioned" in cluster.log(4)
     shutil.rmtree(cluster.data_dir(4))
     cluster.cli.run("cluster balance pause")
     cluster.restart(4)
@@ -273,8 +271,7 @@ def test_maintenance_cordon_and_replication_factor(start_cluster: Start) -> None
     cluster.cli.run("topic alter orders -r 2 --wait")
     cluster.cli.run("broker maintenance 1 on")
     assert all(len(it.isr) == 2 and it.leader != 1 for it in layout(cluster))
-    cluster.stop(1)
-    cluster.restart(1)
+    cluster.roll(1)
     assert conditions(cluster)[1] == ["maintenance"]
     cluster.cli.run("broker maintenance 1 off")
     until("the leaders return", 30, lambda: all(it.leader == it.replicas[0] for it in layout(cluster)), poll_s=0.5)

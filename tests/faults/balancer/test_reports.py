@@ -95,8 +95,6 @@ def test_a_replica_that_awaits_its_directory_is_offline(start_cluster: Start, wo
     cluster = start_cluster({"metadata.log.dir": str(workspace / "metadata"), "log.dirs": f"{a},{b}"}, brokers=1)
     cluster.cli.run("topic create orders")
     tagged.write(cluster, "orders", "kept")
-    cluster.stop(1)
-    cluster.reconfigure(1, {"log.dirs": str(b if list(a.glob("orders-0")) else a)})
-    cluster.restart(1)
+    cluster.restart_with(1, {"log.dirs": str(b if list(a.glob("orders-0")) else a)})
     (replica,) = cluster.cli.json("topic describe-partition orders 0")["replica_logs"]
     assert not replica["in_sync"] and replica["error"].startswith("offline")

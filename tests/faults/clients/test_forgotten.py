@@ -63,7 +63,7 @@ def test_every_client_reports_a_retry_that_is_refused(
         await_progress(clients)
         cluster.pause(2)
         time.sleep(_PAUSE_S)  # The leader appends batches, and their requests time out.
-        with codec.Client((node.host, node.kafka_port)) as leader:
+        with codec.Client(node.address) as leader:
             for client in clients:
                 _flood(leader, client.name)
             until("the evictions", _LIMIT_S, lambda: all(_has_only_flood(leader, client.name) for client in clients))

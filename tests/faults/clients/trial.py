@@ -66,7 +66,8 @@ def run(rig: Rig, fault: Fault, workspace: Path) -> Outcome:
 
 def _client(rig: Rig, coordinator: int, library: Library, role: Role) -> Client:
     def find(name: str) -> int | None:
-        response = raw.try_call(rig.kafka(1), "FindCoordinator", 1, Key=name, KeyType=0 if role.is_member else 1)
+        key_type = 0 if role.is_member else 1
+        response = raw.try_call(rig.cluster.address(1), "FindCoordinator", 1, Key=name, KeyType=key_type)
         return response["NodeId"] if response and not response["ErrorCode"] else None
 
     for suffix in range(100):
@@ -98,14 +99,15 @@ def _wait_for_progress(clients: Sequence[Client]) -> list[Client]:
 
 def _have_committed(rig: Rig, clients: Sequence[Client]) -> bool:
     def has_committed(group: str) -> bool:
-        node = raw.coordinator(rig.kafka(1), group)
-        return bool(node and raw.call(rig.kafka(node), "OffsetFetch", 5, GroupId=group, Topics=None)["Topics"])
+        node = raw.coordinator(rig.cluster.address(1), group)
+        response = node and raw.call(rig.cluster.address(node), "OffsetFetch", 5, GroupId=group, Topics=None)
+        return bool(response and response["Topics"])
 
     return all(has_committed(client.name) for client in clients if client.role.is_member)
 
 
 def _is_restored(rig: Rig) -> bool:
-    views = [raw.describe([rig.kafka(node)], FEED) for node in rig.cluster.node_ids]
+    views = [raw.describe([rig.cluster.address(node)], FEED) for node in rig.cluster.node_ids]
     partitions = [partition for view in views for partition in view.values()]
     return all(views) and all(
         partition.leader == partition.replicas[0] and len(partition.isr) == len(partition.replicas)
@@ -114,7 +116,7 @@ def _is_restored(rig: Rig) -> bool:
 
 
 def _leader_epochs(rig: Rig) -> dict[int, int]:
-    response = raw.call(rig.kafka(1), "Metadata", 12, **requests.metadata(FEED))
+    response = raw.call(rig.cluster.address(1), "Metadata", 12, **requests.metadata(FEED))
     return {row["PartitionIndex"]: row["LeaderEpoch"] for row in requests.partition_rows(response)}
 
 

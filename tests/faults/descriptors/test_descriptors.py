@@ -35,16 +35,12 @@ def broker(binary: Path, limit: int, partitions: int, config: dict[str, str]) ->
         yield cluster
         assert len(os.listdir(f"/proc/{cluster.process(1).pid}/fd")) < limit * 3 // 4
         for _ in range(limit // 5):
-            assert clients.enter_context(Client(address(cluster))).served()
-        assert "Too many open files" not in cluster.log_path(1).read_text()
-
-
-def address(cluster: OttlaProcesses) -> tuple[str, int]:
-    return cluster.nodes[1].host, cluster.nodes[1].kafka_port
+            assert clients.enter_context(Client(cluster.address(1))).served()
+        assert "Too many open files" not in cluster.log(1)
 
 
 def end_offset(cluster: OttlaProcesses, partition: int) -> int:
-    return raw.end_offset(address(cluster), TOPIC, partition)[1]
+    return raw.end_offset(cluster.address(1), TOPIC, partition)[1]
 
 
 def batch(number: int) -> bytes:
@@ -53,7 +49,7 @@ def batch(number: int) -> bytes:
 
 
 def produce(cluster: OttlaProcesses, partitions: int, records: int) -> None:
-    with Client(address(cluster), limit_s=60) as client:
+    with Client(cluster.address(1), limit_s=60) as client:
         # One request at a time: batches that are appended together would share a segment.
         for number in range(records):
             entries = dict.fromkeys(range(partitions), batch(number))
@@ -126,7 +122,7 @@ def test_more_partitions_than_descriptors(binary: Path, flush_messages: str) -> 
 def test_connections_leave_the_logs_their_descriptors(binary: Path) -> None:
     with broker(binary, 256, 1, {"segment.ms": "1"}) as cluster, ExitStack() as flood:
         for _ in range(300):
-            flood.enter_context(socket.create_connection(address(cluster), 5, ("127.0.0.66", 0)))
+            flood.enter_context(socket.create_connection(cluster.address(1), 5, ("127.0.0.66", 0)))
         produce(cluster, 1, 3)
         flood.close()
         until("the connections are closed", 10, lambda: len(os.listdir(f"/proc/{cluster.process(1).pid}/fd")) < 100)

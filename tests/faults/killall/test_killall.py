@@ -51,10 +51,7 @@ def _rounds(cluster: Cluster, rounds: int, console: Console) -> int:
             acked = load.acks.acked
             killed_at = cluster.kill(*cluster.node_ids)
             down = len(load.acks) - load.acks.acked
-            for node in next(orders):
-                cluster.start_node(node)
-            for node in cluster.node_ids:
-                cluster.wait_ready(node)
+            cluster.restart(*next(orders))
             ready = time.monotonic() - killed_at
             down_from = len(load.acks)
             try:

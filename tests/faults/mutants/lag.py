@@ -61,10 +61,7 @@ def left_alone(cluster: OttlaProcesses, node: int) -> Iterator[None]:
         yield
     finally:
         cluster.kill(node)
-        for other in others:
-            cluster.start_node(other)
-        for other in others:
-            cluster.wait_ready(other)
+        cluster.restart(*others)
 
 
 def _leads_most(cluster: OttlaProcesses) -> int:

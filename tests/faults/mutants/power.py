@@ -47,7 +47,7 @@ def main() -> int:
             for node in cluster.node_ids:
                 cluster.wait_ready(node)
         except LimitExceeded:
-            logs = (cluster.log_path(node).read_text() for node in cluster.node_ids)
+            logs = (cluster.log(node) for node in cluster.node_ids)
             if any("the quorum rejected this broker" in log for log in logs):
                 return _REFUSED
             raise
@@ -60,7 +60,7 @@ def _create(rig: Rig, history: History) -> None:
     for number in range(_TOPICS):
         name = f"power-{number}"
         operation = history.invoke("creator", "admin", action="create", name=name)
-        code, message = raw.change_topic(rig.kafka(rig.cluster.node_ids[0]), name, _LIMIT_S, 1)
+        code, message = raw.change_topic(rig.cluster.address(rig.cluster.node_ids[0]), name, _LIMIT_S, 1)
         if code == 0:
             history.ok(operation)
         elif code == Code.TOPIC_ALREADY_EXISTS:

@@ -53,7 +53,7 @@ class Scene:
 
     def roles(self) -> list[int]:
         """Returns the nodes, the active controller first."""
-        active = until("an active controller", 30, self.cluster.active_controller)
+        active = self.cluster.wait_controller()
         return sorted(NODES, key=lambda node: node != active)
 
     def block(self, caller: int, callee: int) -> None:
@@ -62,8 +62,7 @@ class Scene:
 
     def partitions(self, via: Collection[int]) -> dict[int, Partition]:
         """Describes the topic through the first of these nodes that responds. Empty if none does."""
-        nodes = (self.cluster.nodes[node] for node in via)
-        return raw.describe([(node.host, node.kafka_port) for node in nodes], TOPIC)
+        return raw.describe(map(self.cluster.address, via), TOPIC)
 
     def has_left(self, node: int, among: Collection[int] = range(PARTITIONS)) -> bool:
         """Returns whether the other two nodes alone lead these partitions and form their ISRs."""
@@ -78,7 +77,7 @@ class Scene:
 
     def is_active(self, node: int) -> bool:
         """Returns whether the node says that it is the active controller."""
-        return http.metric(self.cluster.nodes[node].http, http.ACTIVE_CONTROLLER) == 1
+        return self.cluster.metric(node, http.ACTIVE_CONTROLLER) == 1
 
     def expect(self, label: str, guarantee: str, condition: Callable[[], object], since: float) -> bool:
         """Waits for `condition`, and prints how long after `since` it held. Otherwise records a violation."""

@@ -101,7 +101,7 @@ def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
     world.check(not found.violations, "P-28, P-3", f"{found.violations[:3]}")
     world.step(f"a consumer read {len(found.places):,} records")
     # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.
-    http_found = http.metric(cluster.nodes[_VICTIM].http, _FOUND)
+    http_found = cluster.metric(_VICTIM, _FOUND)
     world.measure("found by readers", f"{http_found:.0f} of {PARTITIONS}")
     cluster.cli.attempt("scrub --broker", str(_VICTIM))
 

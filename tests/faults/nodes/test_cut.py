@@ -44,8 +44,7 @@ class _Scene:
 
     def addresses(self, *nodes: int) -> list[tuple[str, int]]:
         """Returns the client addresses of the given nodes."""
-        found = [self.cluster.nodes[node] for node in nodes]
-        return [(node.host, node.kafka_port) for node in found]
+        return [self.cluster.address(node) for node in nodes]
 
     def bootstrap(self, *nodes: int) -> str:
         """Returns a `bootstrap.servers` value with only the given nodes."""
@@ -137,7 +136,7 @@ def _cut_off(scene: _Scene, active: bool) -> None:
         create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
         until("the end of the network partition", 30, lambda: time.monotonic() > began + _CUT_S, poll_s=0.1)
         with scene.network.inside(victim):
-            called = http.metric(cluster.nodes[victim].http, http.ACTIVE_CONTROLLER)
+            called = cluster.metric(victim, http.ACTIVE_CONTROLLER)
             ready = http.get(cluster.nodes[victim].http, "/readyz")
         world.check(called == 0, "C-12", f"the isolated node's active controller count is {called}")
         ready_still = ready is not None and ready[0] == 200
@@ -227,7 +226,7 @@ def _one_way(scene: _Scene, inbound: bool, outbound: bool) -> None:
 
 
 def _term(scene: _Scene, node: int) -> float:
-    return http.metric(scene.cluster.nodes[node].http, "kafka_server_raftmetrics_current_epoch") or 0
+    return scene.cluster.metric(node, "kafka_server_raftmetrics_current_epoch") or 0
 
 
 def _partial(scene: _Scene) -> None:

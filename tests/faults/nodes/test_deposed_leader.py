@@ -7,7 +7,7 @@ import pytest
 
 from harness import raw, requests, topics
 from harness.batches import valid_batch
-from harness.codec import Address, Client, errors
+from harness.codec import Client, errors
 from harness.codes import Code
 from harness.network import Network
 from harness.ottla import OttlaProcesses
@@ -32,7 +32,7 @@ def test_a_batch_that_the_successor_lacks_fails(binary: Path, acks: int) -> None
         _wait_for_leader(cluster, successor)
         # The successor commits another batch at the same offset.
         _write(cluster, successor)
-        with links.inside(leader), Client(_address(cluster, leader)) as client:
+        with links.inside(leader), Client(cluster.address(leader)) as client:
             _send(cluster, client, acks, until_on=leader)
             links.heal(leader)
             assert errors(client.receive(_LIMIT_S)) == {Code.NOT_LEADER_OR_FOLLOWER}
@@ -41,10 +41,10 @@ def test_a_batch_that_the_successor_lacks_fails(binary: Path, acks: int) -> None
 def test_a_batch_that_the_successor_committed_succeeds(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"broker.session.timeout.ms": "60000", "replica.lag.time.max.ms": "60000"}, controllers=1)
     leader, successor, laggard = _create_topic(cluster)
-    with Client(_address(cluster, leader)) as client, Client(_address(cluster, successor)) as admin:
+    with Client(cluster.address(leader)) as client, Client(cluster.address(successor)) as admin:
         reordered = [{"Name": TOPIC, "Partitions": [{"Replicas": [successor, leader, laggard]}]}]
         admin.succeed("AlterPartitionReassignments", 0, Topics=reordered, TimeoutMs=_LIMIT_S * 1000)
-        _, end_offset = raw.end_offset(_address(cluster, leader), TOPIC, 0)
+        _, end_offset = raw.end_offset(cluster.address(leader), TOPIC, 0)
         # The laggard never acknowledges the batch to the old leader.
         _pause(cluster, laggard)
         _send(cluster, client, acks=-1, until_on=successor)
@@ -67,15 +67,11 @@ def _create_topic(cluster: OttlaProcesses) -> tuple[int, ...]:
 
 def _write(cluster: OttlaProcesses, node: int) -> None:
     batches = {0: valid_batch().encode()}
-    until("a write", _LIMIT_S, lambda: raw.produce(_address(cluster, node), TOPIC, batches)[0][0] == Code.NONE)
+    until("a write", _LIMIT_S, lambda: raw.produce(cluster.address(node), TOPIC, batches)[0][0] == Code.NONE)
 
 
 def _partition(cluster: OttlaProcesses, node: int) -> topics.Partition:
-    return raw.describe([_address(cluster, node)], TOPIC)[0]
-
-
-def _address(cluster: OttlaProcesses, node: int) -> Address:
-    return cluster.nodes[node].host, cluster.nodes[node].kafka_port
+    return raw.describe([cluster.address(node)], TOPIC)[0]
 
 
 def _pause(cluster: OttlaProcesses, node: int) -> None:
@@ -87,7 +83,7 @@ def _send(cluster: OttlaProcesses, client: Client, acks: int, until_on: int) -> 
     """Sends a batch, and waits until it is in the log of node `until_on`."""
 
     def size() -> int:
-        response = raw.call(_address(cluster, until_on), "DescribeLogDirs", 1, Topics=None)
+        response = raw.call(cluster.address(until_on), "DescribeLogDirs", 1, Topics=None)
         (topic,) = (topic for topic in response["Results"][0]["Topics"] if topic["Name"] == TOPIC)
         return topic["Partitions"][0]["PartitionSize"]
 

@@ -76,7 +76,7 @@ def test_full_disk_enospc(world: World) -> None:
             world.confirm_fault(f"{disk.free_bytes} bytes are free on {disk.kind}")
             _check_available(world, cluster, load, "full")
             _leaves_the_isr(world, cluster)
-            rejections = http.metric(cluster.nodes[_VICTIM].http, _REJECTIONS)
+            rejections = cluster.metric(_VICTIM, _REJECTIONS)
             world.step(f"node {_VICTIM} rejected {rejections or 0:.0f} produces for lack of space")
             _check_recovery(world, cluster, disk, load)
         verify(world, cluster, TOPIC, load)
@@ -96,14 +96,14 @@ def test_full_disk_metadata(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
-            victim = until("an active controller", 30, cluster.active_controller)
+            victim = cluster.wait_controller()
             began = time.monotonic()
             disks[victim].fill()
             world.confirm_fault(
                 f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}"
             )
             _many_topics(world, cluster)
-            active = until("an active controller", 30, cluster.active_controller)
+            active = cluster.wait_controller()
             world.step(f"the active controller is node {active}")
             run_for(load, 1)
             flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
@@ -134,7 +134,7 @@ def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> No
 def _many_topics(world: World, cluster: OttlaProcesses) -> None:
     """Checks that topics can still be created in time, trying the nodes in turn."""
     slowest_s = 0.0
-    addresses = itertools.cycle([("127.0.0.1", node.kafka_port) for node in cluster.nodes.values()])
+    addresses = itertools.cycle([node.address for node in cluster.nodes.values()])
     for number in range(_TOPICS):
         began, name = time.monotonic(), f"meanwhile-{number}"
         try:
@@ -212,7 +212,7 @@ def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load
         world.check(False, "P-23, F-6", f"{error}, without a restart")
         return
     world.measure("time from freeing space to full ISRs, under load", f"{time.monotonic() - began:.1f} s")
-    offline = http.metric(cluster.nodes[_VICTIM].http, "kafka_log_logmanager_offlinelogdirectorycount")
+    offline = cluster.metric(_VICTIM, "kafka_log_logmanager_offlinelogdirectorycount")
     world.check(offline == 0, "P-23", f"offline log directories: {offline}")
     check_reported(world, cluster, None, f"broker {_VICTIM} can write to its disk again")
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

@@ -3,13 +3,12 @@
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
 from faults.nodes.cases import World
 from faults.nodes.verify import FAILOVER_LIMIT_S, verify
-from harness import http, topics
+from harness import topics
 from harness.flow import flows, slowest, warm_up
 from harness.hostile import noise
 from harness.load import SteadyLoad
@@ -34,7 +33,7 @@ def test_hostile(world: World) -> None:
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS, seconds=2)
             before = {node: cluster.rss_bytes(node) for node in cluster.node_ids}
-            connections = _open_connections(cluster)
+            connections = cluster.metric_sum(_CONNECTIONS)
             peak = dict(before)
             began = time.monotonic()
             for attack in noise.ATTACKS:
@@ -78,21 +77,17 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
     world.confirm_fault(f"{attack}: {output} ({time.monotonic() - began:.1f} s)")
 
 
-def _open_connections(cluster: OttlaProcesses) -> float:
-    return sum(http.metric(node.http, _CONNECTIONS) or 0 for node in cluster.nodes.values())
-
-
 def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) -> None:
     try:
         # The broker closes abandoned and half-open connections after at most 60 s.
-        until("as many connections as before", 75, lambda: _open_connections(cluster) <= before + 3, poll_s=0.2)
+        until("as many connections as before", 75, lambda: cluster.metric_sum(_CONNECTIONS) <= before + 3, poll_s=0.2)
     except LimitExceeded as error:
-        world.check(False, "connections", f"{error}: {_open_connections(cluster):.0f}, there were {before:.0f}")
+        world.check(False, "connections", f"{error}: {cluster.metric_sum(_CONNECTIONS):.0f}, there were {before:.0f}")
 
 
 def _check_logs(world: World, cluster: OttlaProcesses) -> None:
     for node in cluster.node_ids:
-        log = Path(cluster.log_path(node)).read_text(errors="replace")
+        log = cluster.log(node)
         world.check("panic" not in log, "X-2", f"node {node} logged a panic")
         lines = log.count("\n")
         world.check(lines < 20_000, "X-1", f"node {node} wrote {lines:,} lines")

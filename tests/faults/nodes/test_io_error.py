@@ -51,7 +51,7 @@ def test_io_error_metadata(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
-            victim = until("an active controller", 30, cluster.active_controller)
+            victim = cluster.wait_controller()
             began = time.monotonic()
             shims[victim].plan("sync-eio")
             create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
@@ -101,7 +101,7 @@ def _log_directory(world: World, plan: str) -> None:
             # earlier writes.
             shim.clear()
             run_for(load, 1)
-            offline = http.metric(cluster.nodes[_VICTIM].http, _OFFLINE)
+            offline = cluster.metric(_VICTIM, _OFFLINE)
             world.check(offline == 1, "S-6", f"offline log directories: {offline}")
             back = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
             world.check(not back, "P-25, S-6", f"the failed directory leads {back}")
@@ -146,7 +146,7 @@ def _is_not_ready(world: World, cluster: OttlaProcesses) -> None:
 
 
 def _check_not_active(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    active = until("an active controller", 30, cluster.active_controller)
+    active = cluster.wait_controller()
     alive = cluster.process(victim).alive
     world.step(f"node {victim} is {'alive' if alive else 'gone'}; the active controller is node {active}")
     world.check(active != victim, "S-11, C-5", f"node {victim} is active although it cannot sync")

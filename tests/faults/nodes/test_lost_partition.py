@@ -7,7 +7,7 @@ import pytest
 
 from faults.nodes.cases import World
 from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, leaders, verify
-from harness import http, raw, requests, topics
+from harness import raw, requests, topics
 from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
@@ -48,7 +48,7 @@ def test_lost_partition(world: World) -> None:
             found = topics.describe(client, TOPIC) or {}
             dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
             world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
-            offline = http.metric(cluster.nodes[victim].http, _OFFLINE)
+            offline = cluster.metric(victim, _OFFLINE)
             world.check(offline == 0, "P-25", f"offline log directories: {offline}")
             _restart(world, cluster, victim)
         verify(world, cluster, TOPIC, load)
@@ -60,7 +60,7 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     cluster.start_node(node)
     place = cluster.nodes[node]
     # The first Metadata response after a restart must already be complete (P-45).
-    address, fields = (place.host, place.kafka_port), requests.metadata(TOPIC)
+    address, fields = place.address, requests.metadata(TOPIC)
     first = until("a response after the restart", 30, lambda: raw.try_call(address, "Metadata", 4, 30, **fields))
     partitions = raw.described(first)
     world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")

@@ -110,7 +110,7 @@ def _create(client: AdminClient, cluster: OttlaProcesses, name: str) -> None:
 def _all_led(cluster: OttlaProcesses, via: list[int], names: list[str], without: int) -> bool:
     """Returns whether each queried node reports a leader other than `without` for every partition."""
     for node in via:
-        address = ("127.0.0.1", cluster.nodes[node].kafka_port)
+        address = cluster.address(node)
         for name in names:
             found = raw.describe([address], name)
             if len(found) < _TOPIC_PARTITIONS or any(p.leader in (-1, without) for p in found.values()):
@@ -119,7 +119,7 @@ def _all_led(cluster: OttlaProcesses, via: list[int], names: list[str], without:
 
 
 def _all_in_sync(cluster: OttlaProcesses, names: list[str]) -> bool:
-    address = ("127.0.0.1", cluster.nodes[1].kafka_port)
+    address = cluster.address(1)
     for name in names:
         found = raw.describe([address], name)
         if len(found) < _TOPIC_PARTITIONS or any(len(p.isr) < 3 for p in found.values()):

@@ -69,7 +69,7 @@ def _named(world: World, network: Network) -> Iterator[tuple[OttlaProcesses, _Na
 
 
 def _await_log(world: World, cluster: OttlaProcesses, nodes: tuple[int, ...], text: str) -> None:
-    until(f"{text!r} is logged", 60, lambda: any(text in cluster.log_path(node).read_text() for node in nodes))
+    until(f"{text!r} is logged", 60, lambda: any(text in cluster.log(node) for node in nodes))
     world.confirm_fault(text)
 
 
@@ -106,7 +106,7 @@ def test_names_failing(world: World) -> None:
 def test_names_failing_during_a_failover(world: World) -> None:
     """The new active controller's own broker reaches it, although it has never connected there."""
     with _named(world, Network(_NODES)) as (cluster, server):
-        active = until("an active controller", 30, cluster.active_controller)
+        active = cluster.wait_controller()
         others = tuple(node for node in _NODES if node != active)
         topics.wait_in_sync(cluster, "named")
         server.is_failing = True

@@ -28,7 +28,7 @@ def test_no_majority(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS)
-            active = until("an active controller", 30, cluster.active_controller)
+            active = cluster.wait_controller()
             gone = [active, next(n for n in cluster.node_ids if n not in (active, *cluster.broker_ids))]
             lost_at = cluster.kill(*gone)
             until("no active controller", 10, lambda: cluster.active_controller() is None)
@@ -58,7 +58,7 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, si
     whole = 0 < read == reader.total and took < _READ_LIMIT_S
     world.check(whole, "P-17", f"{read} of {reader.total} records were read in {took:.1f} s")
     first = cluster.nodes[cluster.broker_ids[0]]
-    refusal = raw.create((first.host, first.kafka_port), "never", 1, 2.0)
+    refusal = raw.create(first.address, "never", 1, 2.0)
     world.check(refusal is not None, "P-17, C-10", "a topic was created without a controller quorum")
 
 

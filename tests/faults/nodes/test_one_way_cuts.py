@@ -103,10 +103,7 @@ def _play(scene: Scene, load: SteadyLoad, combination: _Combination) -> float:
 def _restart_all(scene: Scene) -> None:
     """Makes the combinations independent: it ends demotions, relapses, grown deadlines and the backoff of TCP."""
     scene.cluster.kill(*NODES)
-    for node in NODES:
-        scene.cluster.start_node(node)
-    for node in NODES:
-        scene.cluster.wait_ready(node)
+    scene.cluster.restart(*NODES)
 
 
 def _is_balanced(scene: Scene) -> bool:

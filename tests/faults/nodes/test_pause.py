@@ -36,11 +36,11 @@ def test_pause(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
             warm_up(load, PARTITIONS)
-            active = until("an active controller", 30, cluster.active_controller)
+            active = cluster.wait_controller()
             victim = next(node for node in cluster.node_ids if node != active)
-            others = [("127.0.0.1", n.kafka_port) for n in cluster.nodes.values() if n.id != victim]
+            others = [n.address for n in cluster.nodes.values() if n.id != victim]
             led = [n for n, p in raw.describe(others, TOPIC).items() if p.leader == victim]
-            stale = Client(("127.0.0.1", cluster.nodes[victim].kafka_port))
+            stale = Client(cluster.address(victim))
             with _paused(world, cluster, victim) as began:
                 until("leader failover", 20, lambda: _is_led_without(others, victim))
                 took = time.monotonic() - began
@@ -63,7 +63,7 @@ def test_pause_controller(world: World) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
             warm_up(load, PARTITIONS)
-            victim = until("an active controller", 30, cluster.active_controller)
+            victim = cluster.wait_controller()
             others = [node for node in cluster.node_ids if node != victim]
             with _paused(world, cluster, victim) as began:
                 active = until("another active controller", 20, partial(_active_besides, cluster, victim))
@@ -85,10 +85,10 @@ def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> No
     """The controllers' session timeout is shorter than the time after which a broker gives up on its controller."""
     only = dict.fromkeys((101, 102, 103), {"broker.session.timeout.ms": "1200"})
     with world.cluster(controllers=3, only=only) as cluster:
-        victim = until("an active controller", 30, cluster.active_controller)
+        victim = cluster.wait_controller()
         with _paused(world, cluster, victim):
             active = until("another active controller", 20, partial(_active_besides, cluster, victim))
-        fencings = http.metric(cluster.nodes[active].http, http.FENCINGS)
+        fencings = cluster.metric(active, http.FENCINGS)
         world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
         world.verdict()
 
@@ -98,7 +98,7 @@ def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> 
         with _paused(world, cluster, 101):
             pass
         create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
-        fencings = http.metric(cluster.nodes[101].http, http.FENCINGS)
+        fencings = cluster.metric(101, http.FENCINGS)
         world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
         world.verdict()
 
@@ -113,7 +113,7 @@ def test_pause_coordinator(world: World) -> None:
         })
         _commit(committer, 100, 30)
         coordinator = _coordinator(cluster, 1)
-        address = ("127.0.0.1", cluster.nodes[coordinator].kafka_port)
+        address = cluster.address(coordinator)
         # Connect before the pause, so that one request can wait in the paused node's socket buffer.
         fetch = dict(GroupId=_GROUP, Topics=[dict(Name=TOPIC, PartitionIndexes=[0])])
         with Client(address) as early, Client(address) as late:
@@ -200,7 +200,7 @@ def _is_led_without(others: list[tuple[str, int]], victim: int) -> bool:
 
 
 def _active(cluster: OttlaProcesses) -> float:
-    return sum(http.metric(node.http, http.ACTIVE_CONTROLLER) or 0 for node in cluster.nodes.values())
+    return cluster.metric_sum(http.ACTIVE_CONTROLLER)
 
 
 def _active_besides(cluster: OttlaProcesses, victim: int) -> int | None:
@@ -221,5 +221,5 @@ def _commit(committer: Consumer, offset: int, limit_s: float) -> None:
 
 def _coordinator(cluster: OttlaProcesses, witness: int) -> int:
     """Returns the group's coordinator according to node `witness`."""
-    address = "127.0.0.1", cluster.nodes[witness].kafka_port
+    address = cluster.address(witness)
     return until("the group's coordinator", 20, lambda: raw.coordinator(address, _GROUP, 5))

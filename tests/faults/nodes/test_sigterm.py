@@ -95,10 +95,7 @@ def test_sigterm_alone(world: World) -> None:
             except LimitExceeded as error:
                 world.check(False, "shutdown", str(error))
                 cluster.kill(3)
-            for node in cluster.node_ids:
-                cluster.start_node(node)
-            for node in cluster.node_ids:
-                cluster.wait_ready(node)
+            cluster.restart(*cluster.node_ids)
             flows(load, range(PARTITIONS), 60)
         verify(world, cluster, TOPIC, load)
         world.verdict()

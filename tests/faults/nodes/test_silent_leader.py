@@ -33,7 +33,7 @@ def test_a_librdkafka_producer_leaves_a_frozen_leader(world: World, is_controlle
         settings = _NO_TIMEOUT | {"message.timeout.ms": 300_000}
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=settings) as load:
             warm_up(load, PARTITIONS)
-            active = until("an active controller", 30, cluster.active_controller)
+            active = cluster.wait_controller()
             victim = next(node for node in cluster.node_ids if (node == active) == is_controller)
             assert victim in {partition.leader for partition in topics.wait_in_sync(cluster, TOPIC).values()}
             cluster.pause(victim)
@@ -54,9 +54,9 @@ def test_who_is_prompted(world: World, fault: str) -> None:
         topics.create(cluster.bootstrap, "unrelated", 1)
         survivor = topics.wait_in_sync(cluster, "unrelated")[0].leader
         led = {state.leader: index for index, state in topics.wait_in_sync(cluster, TOPIC).items()}
-        active = until("an active controller", 30, cluster.active_controller)
+        active = cluster.wait_controller()
         victim = next(node for node in cluster.node_ids if node not in (survivor, active))
-        address = ("127.0.0.1", cluster.nodes[survivor].kafka_port)
+        address = cluster.address(survivor)
         names = ("consumer", "librdkafka", "unrelated", "old", "idempotent", "misdirected", "plain", "transactional")
         clients = {name: stack.enter_context(Client(address)) for name in names}
         ids = {name: _topic_id(cluster, survivor, name) for name in (TOPIC, "unrelated")}
@@ -101,14 +101,14 @@ def test_a_write_that_waited_for_the_frozen_node_carries_the_prompt(world: World
     with world.cluster() as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         led = {state.leader: index for index, state in topics.wait_in_sync(cluster, TOPIC).items()}
-        survivor = until("an active controller", 30, cluster.active_controller)
+        survivor = cluster.wait_controller()
         victim = next(node for node in cluster.node_ids if node != survivor)
         cluster.pause(victim)
         until("a stopped process", 5, lambda: cluster.is_paused(victim))
         world.confirm_fault(f"node {victim} is paused")
         batch = valid_batch(producer_id=next(_producer_ids), producer_epoch=0, base_sequence=0).encode()
         request = requests.produce_batches(TOPIC, {led[survivor]: batch}, TimeoutMs=_LIMIT_S * 1000)
-        response = raw.call(("127.0.0.1", cluster.nodes[survivor].kafka_port), "Produce", 10, _LIMIT_S, **request)
+        response = raw.call(cluster.address(survivor), "Produce", 10, _LIMIT_S, **request)
         assert not errors(response)
         assert [node["NodeId"] for node in response.get("NodeEndpoints", []) if node["Port"] == 0] == [victim]
 
@@ -119,7 +119,7 @@ def test_producers_and_consumers_see_a_fenced_broker_for_9_s(world: World, fault
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
 
         def listed(names: list[dict] | None, software: str = "other") -> set[int]:
-            with Client(("127.0.0.1", cluster.nodes[1].kafka_port)) as client:
+            with Client(cluster.address(1)) as client:
                 client.succeed("ApiVersions", 3, ClientSoftwareName=software, ClientSoftwareVersion="1")
                 return {broker["NodeId"] for broker in client.call("Metadata", 12, Topics=names)["Brokers"]}
 
@@ -134,5 +134,5 @@ def test_producers_and_consumers_see_a_fenced_broker_for_9_s(world: World, fault
 
 
 def _topic_id(cluster: OttlaProcesses, node: int, topic: str) -> bytes:
-    response = raw.call(("127.0.0.1", cluster.nodes[node].kafka_port), "Metadata", 12, **requests.metadata(topic))
+    response = raw.call(cluster.address(node), "Metadata", 12, **requests.metadata(topic))
     return response["Topics"][0]["TopicId"]

@@ -47,10 +47,10 @@ def test_slow_network_begins(world: World) -> None:
     network = Network(_NODES)
     with _cluster(world, network) as cluster:
         active = until("an active controller", _LIMIT_S, cluster.active_controller)
-        logged = len(cluster.log_path(active).read_text())
+        logged = len(cluster.log(active))
         with _delayed(world, network, (active, active % 3 + 1), 0.1):
             _serves(world, cluster, "meanwhile")
-            log = cluster.log_path(active).read_text()[logged:]
+            log = cluster.log(active)[logged:]
         for text in ("no longer the active controller", "fencing a broker"):
             world.check(text not in log, "P-66", f"the controller logged {text!r}")
         world.verdict()

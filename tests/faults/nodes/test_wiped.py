@@ -4,7 +4,6 @@ import shutil
 import time
 import uuid
 from collections.abc import Mapping
-from functools import partial
 
 import pytest
 
@@ -38,10 +37,10 @@ def _wipe(world: World, active: bool) -> None:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
             warm_up(load, PARTITIONS, seconds=2)
-            first = until("an active controller", 30, cluster.active_controller)
+            first = cluster.wait_controller()
             victim = first if active else next(node for node in cluster.node_ids if node != first)
             data = cluster.data_dir(victim)
-            before, voters_before = directory_id(data), voters(("127.0.0.1", cluster.nodes[victim].kafka_port))
+            before, voters_before = directory_id(data), voters(cluster.address(victim))
             began = cluster.kill(victim)
             shutil.rmtree(data)
             world.confirm_fault(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
@@ -61,7 +60,7 @@ def _wipe(world: World, active: bool) -> None:
 
 def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) -> None:
     """Checks that the wiped node leads only partitions whose ISR it has rejoined (R-14)."""
-    addresses = [("127.0.0.1", cluster.nodes[node].kafka_port) for node in cluster.node_ids if node != victim]
+    addresses = [cluster.address(node) for node in cluster.node_ids if node != victim]
     found = raw.describe(addresses, TOPIC)
     led = [number for number, p in found.items() if p.leader == victim]
     early = [number for number in led if victim not in found[number].isr]
@@ -72,8 +71,8 @@ def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) 
 def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[int, uuid.UUID]) -> None:
     """Checks that the wiped node is a voter again, by killing another node and requiring a quorum (C-14)."""
 
-    address = ("127.0.0.1", cluster.nodes[victim].kafka_port)
-    active = until("an active controller", 30, cluster.active_controller)
+    address = cluster.address(victim)
+    active = cluster.wait_controller()
     began = time.monotonic()
 
     def replaced() -> bool:
@@ -91,7 +90,7 @@ def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[i
     left = [node for node in cluster.node_ids if node != gone]
     world.step(f"killed node {gone}; nodes {left} must form a quorum")
     try:
-        until("an active controller", 2 * CONTROLLER_LIMIT_S, partial(cluster.active_controller))
+        until("an active controller", 2 * CONTROLLER_LIMIT_S, cluster.active_controller)
         create_topic(world, cluster, "decided", "C-14, F-3", 2 * CONTROLLER_LIMIT_S, left)
         world.step(f"metadata change committed {time.monotonic() - killed:.1f} s after the kill")
     except LimitExceeded as error:

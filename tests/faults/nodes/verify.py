@@ -76,8 +76,7 @@ def create_topic(
     through: Iterable[int] | None = None, partitions: int = 3,
 ) -> None:
     """Checks that a new topic has leaders within `limit_s`. Raw requests keep client backoffs out of the timing."""
-    nodes = [cluster.nodes[node] for node in through or cluster.broker_ids]
-    addresses = [(node.host, node.kafka_port) for node in nodes]
+    addresses = [cluster.address(node) for node in through or cluster.broker_ids]
     errors: list[str | None] = []
 
     def created() -> bool:

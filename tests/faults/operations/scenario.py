@@ -6,7 +6,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaError, Producer
 
-from harness import http, replicas, topics
+from harness import replicas, topics
 from harness.cli import Cli
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
@@ -62,19 +62,12 @@ class Scenario:
         for node in nodes:
             self.cluster.stop(node)
 
-    def start(self, *nodes: int) -> None:
-        """Starts nodes together."""
-        for node in nodes:
-            self.cluster.start_node(node)
-        for node in nodes:
-            self.cluster.wait_ready(node)
-
     def back_up(self, *nodes: int) -> None:
         """Copies the directories while these nodes are stopped."""
         self.stop(*nodes)
         for node in nodes:
             shutil.copytree(self.cluster.data_dir(node), self._copy(node))
-        self.start(*nodes)
+        self.cluster.restart(*nodes)
 
     def snapshot(self, node: int) -> None:
         """Copies the directory of a running node at one instant, as a volume snapshot does."""
@@ -100,13 +93,9 @@ class Scenario:
     def _copy(self, node: int) -> Path:
         return self.cluster.directory / f"backup-{node}"
 
-    def metric(self, node: int, name: str) -> float | None:
-        """Returns the value of a metric on one node."""
-        return http.metric(self.cluster.nodes[node].http, name)
-
     def logged(self, node: int, text: str) -> bool:
         """Returns whether the node's log contains `text`."""
-        return text in self.cluster.log_path(node).read_text()
+        return text in self.cluster.log(node)
 
     def await_leader(self, leader: int) -> None:
         """Waits until metadata names this leader."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 from confluent_kafka import Producer
 
-from harness import http, tagged, topics
+from harness import tagged, topics
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import until
@@ -59,7 +59,7 @@ def test_one_node_starts_with_a_wrong_clock(start_cluster: Start, brokers: int, 
     cluster.cli.run("topic elect-leaders --all")
 
     def metric(name: str) -> float:
-        value = http.metric(cluster.nodes[1].http, f"ottla_broker_clock_{name}_seconds")
+        value = cluster.metric(1, f"ottla_broker_clock_{name}_seconds")
         assert value is not None
         return value
 
@@ -69,7 +69,7 @@ def test_one_node_starts_with_a_wrong_clock(start_cluster: Start, brokers: int, 
     assert tagged.read(cluster, "orders") == written
     (led,) = (index for index, state in topics.wait_in_sync(cluster, "stamped").items() if state.leader == 1)
     assert append_time_s(cluster, "stamped", led) > time.time() - 60
-    until("a warning", 20, lambda: "wall clock disagrees with the cluster" in cluster.log_path(1).read_text())
+    cluster.wait_logged(1, "wall clock disagrees with the cluster", 20)
 
     shim.clear()
     until("the clocks to agree", 20, lambda: abs(metric("skew")) < 30 and metric("expiry_lag") < 30)
@@ -79,7 +79,7 @@ def test_a_single_node_resumes_retention_after_a_forward_correction(start_cluste
     cluster = start_cluster(SETTINGS, brokers=1)
     cluster.cli.run("topic create brief -p 1 -r 1 --config retention.ms=1000")
     restart_with_clock(cluster, 1, -MONTH_S).clear()
-    until("the jump", 20, lambda: http.metric(cluster.nodes[1].http, "ottla_broker_clock_jumps_total") == 1)
+    until("the jump", 20, lambda: cluster.metric(1, "ottla_broker_clock_jumps_total") == 1)
     wait_for_retention(cluster, "brief")
 
 
@@ -90,7 +90,5 @@ def test_a_shorter_retention_applies_once_every_broker_has_it(start_cluster: Sta
     written = tagged.write(cluster, "orders", "kept")
     wait_for_retention(cluster, "brief")
     assert tagged.read(cluster, "orders") == written
-    cluster.stop(2)
-    cluster.reconfigure(2, {"log.retention.ms": "1"})
-    cluster.restart(2)
+    cluster.restart_with(2, {"log.retention.ms": "1"})
     until("retention", 30, (cluster.data_dir(1) / "orders-0/log-start-20").exists)

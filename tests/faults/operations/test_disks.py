@@ -7,7 +7,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from confluent_kafka.admin import NewTopic
 
 from harness import http, kafka, tagged, topics
 from harness.clients.web_console import Site
@@ -32,18 +31,12 @@ def placed(cluster: OttlaProcesses, topic: str, future: bool = False) -> dict[in
     return {row["partition"]: Path(it["path"]) for it in dirs for row in it["partitions"] if row["future"] == future}
 
 
-def restart(cluster: OttlaProcesses, *paths: Path) -> None:
-    cluster.stop(1)
-    cluster.reconfigure(1, log_dirs(*paths))
-    cluster.restart(1)
-
-
 def test_directories_are_added_reordered_emptied_and_removed(start_cluster: Start, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     cluster = start_cluster(log_dirs(a), brokers=1)
     cluster.cli.run("topic create old")
     old = tagged.write(cluster, "old", "old")
-    restart(cluster, b, a)
+    cluster.restart_with(1, log_dirs(b, a))
     assert not (b / "__cluster_metadata").exists()
     cluster.cli.run("topic create orders -p 4")
     written = tagged.write(cluster, "orders", "kept")
@@ -53,7 +46,7 @@ def test_directories_are_added_reordered_emptied_and_removed(start_cluster: Star
     cluster.cli.run("topic delete-records -y orders --before-offset 3")
     assert "LOG_DIR_NOT_FOUND" in cluster.cli.run(f"cluster move-replica orders:0 --broker 1 --to {b}/", code=1).err
     cluster.cli.run(f"cluster move-replica orders:0 orders:1 orders:2 orders:3 --broker 1 --to {a} --wait")
-    assert f"move a replica of broker 1: orders-3 to {a}" in cluster.log_path(1).read_text()
+    assert f"move a replica of broker 1: orders-3 to {a}" in cluster.log(1)
     cluster.kill(1)
     cluster.reconfigure(1, log_dirs(a))
     cluster.restart(1)
@@ -125,7 +118,7 @@ def test_an_unmounted_disk_counts_as_failed(start_cluster: Start, workspace: Pat
         assert page.column("Log directory", "#disks") == [str(a), f"{disk.path / 'b'} failed"]
         assert not list(disk.path.iterdir())
         cluster.stop(1)
-    assert "its log is in a log directory that is absent" in cluster.log_path(1).read_text()
+    assert "its log is in a log directory that is absent" in cluster.log(1)
     # A replacement needs no confirmation.
     subprocess.run(["mount", "-t", "tmpfs", "none", disk.path], check=True)
     cluster.restart(1)
@@ -151,7 +144,7 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
         assert page.column("Log directory", "#disks") == [str(a), f"{b} failed"]
         assert page.column("Log directory", "#replicas") == [str(a)] * 6
         cluster.launch[1] = Launch()
-        restart(cluster, a, b)
+        cluster.restart_with(1, log_dirs(a, b))
         assert tagged.read(cluster, "orders") == written
         assert len(list(b.glob("orders-*-stray"))) == 3 and len(list(a.glob("orders-?"))) == 6
         cluster.cli.run("cluster debug-check")
@@ -164,9 +157,7 @@ def test_p60_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, 
     cluster.launch[1] = shim.launch
     with cluster:
         topics.create(cluster.bootstrap, "doomed", 6)
-        request = NewTopic("kept", 1, replica_assignment=[[1]])
-        client = topics.admin(cluster.bootstrap)
-        client.create_topics([request])["kept"].result(30)
+        topics.assign(cluster.bootstrap, "kept", [[1]])
         cluster.cli.run(f"cluster move-replica kept:0 --broker 1 --to {a} --wait")
         assert b in placed(cluster, "doomed").values()
         shim.plan("sync-delay=600000 at=offset-checkpoint")
@@ -242,8 +233,7 @@ def test_a_paused_scrub_keeps_no_deleted_file_open(start_cluster: Start) -> None
     cluster = start_cluster({"ottla.scrub.period.ms": "604800000", "log.segment.delete.delay.ms": "0"}, brokers=1)
     cluster.cli.run("topic create orders -p 1 --config segment.bytes=2000000")
     tagged.write(cluster, "orders", "x" * 10_000, count=500)
-    cluster.stop(1)
-    cluster.restart(1)
+    cluster.roll(1)
 
     def held() -> list[str]:
         listing = subprocess.getoutput(f"ls -l /proc/{cluster.process(1).pid}/fd")

@@ -30,18 +30,18 @@ def test_a_start_without_the_volumes_needs_no_unclean_election(begin: Begin) -> 
     run = begin()
     run.stop(3, 2, 1)
     disks = {node: run.cluster.data_dir(node).rename(run.cluster.directory / f"disk-{node}") for node in (1, 2, 3)}
-    run.start(1, 2, 3)
+    run.cluster.restart(1, 2, 3)
     reason = readiness(run, 1)
     assert reason.startswith("503") and f"no leader to fetch from: 1 ({TOPIC}-0)" in reason
     run.stop(1, 2, 3)
     for node, disk in disks.items():
         shutil.rmtree(run.cluster.data_dir(node))
         disk.rename(run.cluster.data_dir(node))
-    run.start(3)
+    run.cluster.restart(3)
     run.await_leader(NO_LEADER)
-    run.start(2, 1)
+    run.cluster.restart(2, 1)
     run.assert_healed()
-    assert run.metric(101, UNCLEAN) == 0
+    assert run.cluster.metric(101, UNCLEAN) == 0
 
 
 @pytest.mark.full
@@ -82,24 +82,24 @@ def test_the_newest_of_three_snapshots_is_elected(begin: Begin) -> None:
         run.snapshot(node)
     run.stop(3, 2, 1)
     run.restore(1, 2, 3)
-    run.start(1, 2)
+    run.cluster.restart(1, 2)
     run.await_leader(NO_LEADER)
-    run.start(3)
+    run.cluster.restart(3)
     run.assert_healed()
-    assert run.metric(101, UNCLEAN) == 0
+    assert run.cluster.metric(101, UNCLEAN) == 0
 
 
 @pytest.mark.full
 def test_a_rolling_disk_replacement_can_rely_on_readiness(begin: Begin) -> None:
     run = begin(controllers=0)
     cluster = run.cluster
-    old = until("the voters", LIMIT_S, lambda: quorum.voters((cluster.nodes[1].host, cluster.nodes[1].kafka_port)))
+    old = until("the voters", LIMIT_S, lambda: quorum.voters(cluster.address(1)))
     for node in (1, 2, 3):
         run.stop(node)
         shutil.rmtree(cluster.data_dir(node))
         cluster.start_node(node)
         until(f"node {node} ready", LIMIT_S, lambda node=node: http.is_ready(cluster.nodes[node].http), poll_s=0.001)
-        address = (cluster.nodes[node].host, cluster.nodes[node].kafka_port)
+        address = cluster.address(node)
         assert quorum.voters(address).get(node, old[node]) != old[node]
         assert node in topics.describe(topics.admin(run.bootstrap), TOPIC)[0].isr
     run.assert_healed()
@@ -119,7 +119,7 @@ def test_brokers_can_start_one_at_a_time_in_any_order(begin: Begin) -> None:
 def test_a_combined_node_votes_again_after_a_start_without_its_volume(begin: Begin) -> None:
     run = begin(controllers=0)
     cluster = run.cluster
-    address = (cluster.nodes[1].host, cluster.nodes[1].kafka_port)
+    address = cluster.address(1)
     voters = until("the voters", LIMIT_S, lambda: quorum.voters(address))
     run.stop(3)
     disk = cluster.data_dir(3).rename(cluster.directory / "disk")

@@ -50,8 +50,7 @@ def test_destructive_changes_need_the_override(start_cluster: Start) -> None:
     cluster.cli.run(f"config set topic/_schemas {OVERRIDE}=false cleanup.policy=compact,delete")
     cluster.cli.run("topic delete-records -y _schemas --before-offset 1")
     cluster.cli.run(f"config set topic/_schemas {OVERRIDE}=true cleanup.policy=compact")
-    cluster.stop(1)
-    cluster.restart(1)
+    cluster.roll(1)
     registry = nodes(cluster)[1]
     assert registry("GET /subjects") == ["second"]
     assert registry.register("third", avro("string")) == 3

@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from faults.operations.scenario import LIMIT_S
-from harness import codec, http, requests, tagged, topics
+from harness import codec, requests, tagged, topics
 from harness.batches import batch_of
 from harness.codec import Client
 from harness.codes import Code
@@ -60,7 +60,7 @@ def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses) 
     (waiting,) = await_problem(cluster, "the election waits for the log of broker 3")
     assert waiting.startswith("one-")
     damaged = "ottla_broker_damaged_replicas_found_total"
-    until("a scrape without damaged replicas", LIMIT_S, lambda: http.metric(cluster.nodes[1].http, damaged) == 0)
+    until("a scrape without damaged replicas", LIMIT_S, lambda: cluster.metric(1, damaged) == 0)
     cluster.restart(3)
     assert tagged.read(cluster, "three") == written
 
@@ -78,9 +78,7 @@ def test_a_broker_without_a_listener_fails_health_once_a_client_uses_it(start_cl
     port = free_block(1)
     listeners = f"PLAINTEXT://127.0.0.1:{cluster.nodes[1].kafka_port},CLIENTS://127.0.0.1:{port}"
     protocols = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT"}
-    cluster.stop(1)
-    cluster.reconfigure(1, {"listeners": listeners, "advertised.listeners": listeners} | protocols)
-    cluster.restart(1)
+    cluster.restart_with(1, {"listeners": listeners, "advertised.listeners": listeners} | protocols)
     cluster.cli.run("cluster health --wait")
     with Client(("127.0.0.1", port)) as client:
         client.call("Metadata", 12, Topics=[])
@@ -95,7 +93,7 @@ def test_delete_records_needs_no_timeout_without_followers(start_cluster: Start)
     cluster = start_cluster(brokers=1)
     topics.create(cluster.bootstrap, "t", 1, replicas=1)
     produce(cluster, b"value", 2)
-    with Client(("127.0.0.1", cluster.nodes[1].kafka_port)) as client:
+    with Client(cluster.address(1)) as client:
         deleted = [dict(Name="t", Partitions=[dict(PartitionIndex=0, Offset=1)])]
         client.succeed("DeleteRecords", 2, Topics=deleted, TimeoutMs=0)
 
@@ -109,7 +107,7 @@ def test_followers_replicate_any_record_that_the_leader_accepts(start_cluster: S
     produce(cluster, bytes(256 * MIB - 100), 1)
     leader = topics.describe(topics.admin(cluster.bootstrap), "t")[0].leader
     request = requests.produce_batches("t", {0: batch_of([bytes(256 * MIB)]).encode()})
-    with Client(("127.0.0.1", cluster.nodes[leader].kafka_port)) as client:
+    with Client(cluster.address(leader)) as client:
         assert Code.MESSAGE_TOO_LARGE in codec.errors(client.call("Produce", 7, **request))
 
 

@@ -53,7 +53,7 @@ def test_the_last_leader_is_refilled_although_it_starts_first(start_cluster: Sta
     for topic in MISTAKES:
         until(f"equal replicas of {topic}", 60, lambda topic=topic: not replicas.unequal(cluster, topic), poll_s=0.2)
         assert tagged.read(cluster, topic) == written[topic], topic
-    assert http.metric(cluster.nodes[1].http, "ottla_broker_damaged_replicas_found_total") == len(MISTAKES)
+    assert cluster.metric(1, "ottla_broker_damaged_replicas_found_total") == len(MISTAKES)
 
 
 def test_the_only_replica_reports_a_gap_and_serves_the_rest(start_cluster: Start) -> None:
@@ -64,10 +64,10 @@ def test_the_only_replica_reports_a_gap_and_serves_the_rest(start_cluster: Start
     cluster.restart(1)
 
     def damaged() -> float | None:
-        return http.metric(cluster.nodes[1].http, "ottla_broker_damaged_replicas")
+        return cluster.metric(1, "ottla_broker_damaged_replicas")
 
     until("the damage to be reported", 20, lambda: damaged() == 1)
-    assert "a segment file is missing or too short" in cluster.log_path(1).read_text()
+    assert "a segment file is missing or too short" in cluster.log(1)
     assert topics.wait_in_sync(cluster, "orders")[0].leader == 1
     written |= tagged.write(cluster, "orders", "d", 1)
     cluster.cli.run("topic delete-records -y orders --before-offset 2")
@@ -84,7 +84,7 @@ def test_the_only_in_sync_replica_does_not_lead_without_its_directory(start_clus
     cluster.restart(1)
     assert "elect-leaders --unclean" in http.get(cluster.nodes[1].http, "/readyz")[1]
     cluster.restart(2)
-    until("both reports", 20, lambda: all("reported logs" in cluster.log_path(n).read_text() for n in (1, 2)))
+    until("both reports", 20, lambda: all("reported logs" in cluster.log(n) for n in (1, 2)))
     cluster.cli.run("topic elect-leaders --all --unclean")
     assert tagged.read(cluster, "orders") == written
 
@@ -102,7 +102,7 @@ def test_swapped_partition_directories_are_not_served(start_cluster: Start) -> N
         cluster.restart(1)
 
     swap()
-    assert "holds the log of partition 1" in cluster.log_path(1).read_text()
+    assert "holds the log of partition 1" in cluster.log(1)
     assert not http.is_ready(cluster.nodes[1].http)
     swap()
     assert tagged.read(cluster, "orders") == written

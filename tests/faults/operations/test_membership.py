@@ -25,17 +25,11 @@ def configure(cluster: OttlaProcesses, add: Iterable[int] = (), roles: tuple[str
     cluster.bootstrap = ",".join(f"{node.host}:{node.kafka_port}" for node in nodes)
     for node in nodes:
         text = render(node, [voter for voter in nodes if voter.is_controller])
-        (cluster.directory / f"node-{node.id}.properties").write_text(text)
+        cluster.config_path(node.id).write_text(text)
 
 
 def voters(cluster: OttlaProcesses) -> dict[int, object]:
-    return quorum.voters((cluster.nodes[1].host, cluster.nodes[1].kafka_port))
-
-
-def roll(cluster: OttlaProcesses, *nodes: int) -> None:
-    for node in nodes:
-        cluster.stop(node)
-        cluster.restart(node)
+    return quorum.voters(cluster.address(1))
 
 
 def test_replacing_a_disk(cluster: OttlaProcesses) -> None:
@@ -64,7 +58,7 @@ def test_replacing_a_node_under_a_new_id(cluster: OttlaProcesses) -> None:
     del cluster.nodes[3]
     configure(cluster, add=[4])
     cluster.start_node(4)
-    roll(cluster, 1, 2)
+    cluster.roll(1, 2)
     cluster.wait_ready(4)
     cluster.cli.run("broker decommission 3 --wait")
     until("the old voter is removed", 150, lambda: set(voters(cluster)) == {1, 2, 4}, poll_s=1)
@@ -93,7 +87,7 @@ def test_adding_a_rack(start_cluster: Callable[..., OttlaProcesses]) -> None:
     configure(cluster, add=[2, 3, 4], roles=("broker",))
     cluster.stop(1)
     for node, rack in racks.items():
-        with (cluster.directory / f"node-{node}.properties").open("a") as file:
+        with cluster.config_path(node).open("a") as file:
             file.write(f"\nbroker.rack={rack}\n")
         cluster.restart(node)
     cluster.cli.run("topic create orders" + " --replicas 1,2" * 8)
@@ -119,7 +113,7 @@ def test_growing_from_one_node_to_three(start_cluster: Callable[..., OttlaProces
     configure(cluster, add=[2, 3])
     cluster.restart(2)
     cluster.restart(3)
-    roll(cluster, 1)
+    cluster.roll(1)
     until("three voters", 60, lambda: set(voters(cluster)) == {1, 2, 3})
     cluster.cli.run("topic alter orders -r 3 --wait")
 

@@ -36,17 +36,17 @@ def run(start_cluster: Callable[..., OttlaProcesses]) -> Scenario:
 @pytest.mark.full
 def test_the_last_in_sync_replica_does_not_lead_without_its_directory(run: Scenario) -> None:
     shutil.rmtree(run.cluster.data_dir(1) / f"{TOPIC}-0")
-    run.start(1)
+    run.cluster.restart(1)
     run.await_leader(NO_LEADER)
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.assert_healed()
 
 
 def test_a_longer_log_takes_over_from_a_restored_leader(run: Scenario) -> None:
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.await_leader(1)
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.assert_healed()
     assert run.cli.attempt("stray list -o json").json == []
 
@@ -54,16 +54,16 @@ def test_a_longer_log_takes_over_from_a_restored_leader(run: Scenario) -> None:
 @pytest.mark.full
 def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imported(run: Scenario) -> None:
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"diverged"])
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.acknowledged[1:] = [b"diverged"]
     run.assert_healed()
 
     health = run.cli.attempt("cluster health")
     assert health.code == 1 and "may have been acknowledged" in health.out, health
     assert "truncated offsets 1 to 100 of orders-0" in run.cli.attempt("cluster events").out
-    assert any(run.metric(node, "ottla_broker_possible_loss_strays") for node in (2, 3))
+    assert any(run.cluster.metric(node, "ottla_broker_possible_loss_strays") for node in (2, 3))
 
     run.cli.run("stray import", TOPIC, "--as", "recovered", "--execute")
     topics.wait_in_sync(run.cluster, "recovered")
@@ -75,12 +75,12 @@ def test_records_that_a_restored_leader_has_replaced_are_reported_and_can_be_imp
 @pytest.mark.full
 def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept(run: Scenario) -> None:
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"diverged"] * 150)
     admin = topics.admin(run.bootstrap)
     (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
     deletion.result(LIMIT_S)
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     assert "ottla stray list" in run.cli.attempt("cluster health --wait").out
     assert {stray["log_end_offset"] for stray in run.cli.attempt("stray list -o json").json} == {101}
 
@@ -89,12 +89,12 @@ def test_records_at_offsets_that_a_restored_leader_has_used_and_deleted_are_kept
 def test_records_past_retention_leave_no_stray(run: Scenario) -> None:
     for node in (1, 2):
         run.cluster.reconfigure(node, {"log.retention.check.interval.ms": "200"})
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"later"] * 50)
     admin = topics.admin(run.bootstrap)
     (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
     deletion.result(LIMIT_S)
-    run.start(2)
+    run.cluster.restart(2)
     until("a stray", LIMIT_S, lambda: any(run.cluster.data_dir(2).glob("*-stray")))
     topics.configure(run.bootstrap, TOPIC, {"retention.ms": "1"})
     until("its expiry", LIMIT_S, lambda: not any(run.cluster.data_dir(2).glob("*-stray")))
@@ -117,19 +117,19 @@ def test_records_that_two_restored_replicas_have_deleted_by_offset_are_reported(
     until("an ISR of two", LIMIT_S, lambda: (found := topics.describe(client, TOPIC)) and len(found[0].isr) == 2)
     cluster.kill(1, 2)
     run.restore(1, 2)
-    run.start(1, 2)
+    run.cluster.restart(1, 2)
     run.produce([b"diverged"] * 150)
     admin = topics.admin(run.bootstrap)
     (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 120)]).values()
     deletion.result(LIMIT_S)
-    run.start(3)
+    run.cluster.restart(3)
     topics.wait_in_sync(cluster, TOPIC)
     assert "removed offsets 0 to 100 of orders-0 without comparing" in run.cli.attempt("cluster events").out
 
 
 @pytest.mark.full
 def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None:
-    run.start(1)
+    run.cluster.restart(1)
     run.cli.run("topic delete", TOPIC, "--yes")
     run.stop(1)
     # The snapshot gets the present registration, as if it had been taken since.
@@ -137,23 +137,23 @@ def test_an_undelete_from_a_restored_broker_loses_nothing(run: Scenario) -> None
     recorded = registration.read_bytes()
     run.restore(1)
     registration.write_bytes(recorded)
-    run.start(1)
+    run.cluster.restart(1)
     run.cli.run("topic undelete", TOPIC)
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.assert_healed()
 
 
 @pytest.mark.full
 def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenario) -> None:
     run.restore(1)
-    run.start(2)
+    run.cluster.restart(2)
     run.stop(2)
     (segment,) = (run.cluster.data_dir(2) / f"{TOPIC}-0").glob("*.log")
     content = segment.read_bytes()
     segment.write_bytes(content[:16] + b"\xff" + content[17:] + b"torn")
-    run.start(1, 2)
+    run.cluster.restart(1, 2)
     until("a report", LIMIT_S, lambda: run.logged(2, "records may be lost"))
-    run.start(3)
+    run.cluster.restart(3)
     until("bad health", LIMIT_S, lambda: "may have been acknowledged" in run.cli.attempt("cluster health").out)
     assert run.cli.attempt("cluster health").code == 1
     assert "had corrupt segments of orders-0" in run.cli.attempt("cluster events").out
@@ -170,9 +170,9 @@ def test_a_damaged_log_is_kept_after_a_refill_from_a_restored_leader(run: Scenar
 @pytest.mark.full
 def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Scenario) -> None:
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"diverged"])
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.acknowledged[1:] = [b"diverged"]
     run.assert_healed()
     for node in (2, 3):
@@ -190,14 +190,14 @@ def test_an_import_that_ends_early_fails_although_producers_fill_the_gap(run: Sc
 def test_a_follower_truncates_nothing_until_it_has_room_for_a_copy(run: Scenario) -> None:
     reserves = ("ottla.produce.free.bytes.min", "ottla.replication.free.bytes.min")
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"diverged"])
     run.cluster.reconfigure(2, dict.fromkeys(reserves, str(1 << 60)))
     run.cluster.start_node(2)
     until("the failed copy", LIMIT_S, lambda: run.logged(2, "cannot keep a copy of records that the leader lacks"))
     run.cluster.kill(2)
     run.cluster.reconfigure(2, dict.fromkeys(reserves, "0"))
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.acknowledged[1:] = [b"diverged"]
     run.assert_healed()
     assert any(NEWER[-1] in path.read_bytes() for path in run.cluster.data_dir(2).glob("*-stray/*.log"))

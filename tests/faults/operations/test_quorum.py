@@ -63,8 +63,7 @@ def test_a_lagging_survivor_loses_no_records(start_cluster: Start) -> None:
     cluster.stop(103)
     # The survivor still counts broker 1 as in sync, and misses the next epochs and producer ids.
     cluster.stop(1)
-    cluster.stop(2)
-    cluster.restart(2)
+    cluster.roll(2)
     until("two replicas in sync", 30, lambda: all(
         len(partition["isr"]) == 2 for partition in cluster.cli.json("topic describe orders")[0]["partitions"]))
     (cluster.directory / "input").write_text("missed\n" * 30)
@@ -101,9 +100,7 @@ def test_running_brokers_follow_a_complete_survivor(start_cluster: Start) -> Non
 def test_voters_change_online_and_brokers_follow(start_cluster: Start) -> None:
     cluster = start_cluster(brokers=1, controllers=3)
     address = {node: f"{node}@127.0.0.1:{cluster.nodes[node].controller_port}" for node in (101, 102, 103)}
-    cluster.stop(1)
-    cluster.reconfigure(1, {"controller.quorum.voters": address[101]})
-    cluster.restart(1)
+    cluster.restart_with(1, {"controller.quorum.voters": address[101]})
     assert members(cluster, "observers") == {1}
     assert "already a voter" in cluster.cli.run(f"quorum add {address[102]}", code=1).err
 
@@ -113,8 +110,7 @@ def test_voters_change_online_and_brokers_follow(start_cluster: Start) -> None:
     cluster.wait_ready(101)
     assert "only voter" in cluster.cli.run("quorum remove 103", code=1).err
     cluster.kill(101)
-    cluster.stop(103)
-    cluster.restart(103)
+    cluster.roll(103)
     cluster.cli.run("topic create without-a-listed-controller")
 
     cluster.cli.run(f"quorum add {address[102]}")

@@ -20,12 +20,12 @@ def test_restored_backup_waits_for_the_healthy_replica(begin: Begin, controllers
     run.replicate(100)
     run.stop(3, 2, 1)
     run.restore_partitions(1)
-    run.start(1, 3)
+    run.cluster.restart(1, 3)
     run.await_leader(NO_LEADER)
-    run.start(2)
+    run.cluster.restart(2)
     run.assert_healed()
-    assert [run.metric(node, STALE) for node in (1, 2, 3)] == [1, 0, 0]
-    assert run.metric(3, REFUSED) == 0, "broker 1 never led"
+    assert [run.cluster.metric(node, STALE) for node in (1, 2, 3)] == [1, 0, 0]
+    assert run.cluster.metric(3, REFUSED) == 0, "broker 1 never led"
     assert run.logged(1, "log directory is an older copy")
 
 
@@ -36,10 +36,10 @@ def test_restored_snapshot_loses_its_leadership(begin: Begin, controllers: int) 
     run.replicate(100)
     run.stop(3, 2, 1)
     run.restore_partitions(1)
-    run.start(1, 3)
-    until("a refused truncation", LIMIT_S, lambda: run.metric(3, REFUSED))
+    run.cluster.restart(1, 3)
+    until("a refused truncation", LIMIT_S, lambda: run.cluster.metric(3, REFUSED))
     run.await_leader(NO_LEADER)
-    run.start(2)
+    run.cluster.restart(2)
     run.assert_healed()
     assert run.logged(3, "leader lacks committed records")
 
@@ -49,8 +49,8 @@ def test_leader_whose_partition_directory_was_removed_loses_its_leadership(begin
     run = begin()
     run.stop(3, 2, 1)
     shutil.rmtree(run.cluster.data_dir(1) / f"{TOPIC}-0")
-    run.start(1)
-    run.start(2, 3)
+    run.cluster.restart(1)
+    run.cluster.restart(2, 3)
     run.assert_healed()
 
 
@@ -61,7 +61,7 @@ def test_one_command_elects_the_longest_of_stale_logs(begin: Begin) -> None:
         run.replicate(10)
     run.stop(3, 2, 1)
     run.restore(1, 2, 3)
-    run.start(1, 2, 3)
+    run.cluster.restart(1, 2, 3)
     run.elect_longest_log()
     del run.acknowledged[30:]
     run.assert_healed()
@@ -75,16 +75,16 @@ def test_operator_chooses_between_diverged_logs(begin: Begin, keep: str) -> None
     run.replicate(100)
     run.stop(3, 2, 1)
     run.restore(1)
-    run.start(1)
+    run.cluster.restart(1)
     run.produce([b"diverged"])
-    run.start(2, 3)
+    run.cluster.restart(2, 3)
     run.await_leader(NO_LEADER)
     if keep == "longest":
         run.elect_longest_log()
     else:
         run.stop(2, 3)
         run.elect_longest_log()
-        run.start(2, 3)
+        run.cluster.restart(2, 3)
         run.acknowledged[10:] = [b"diverged"]
     run.assert_healed()
 
@@ -98,13 +98,13 @@ def test_restore_one_node_of_a_running_cluster(begin: Begin, controllers: int, n
     run.back_up(node)
     run.replicate(100)
     topics.create(run.bootstrap, "created-later", 1)
-    address = (run.cluster.nodes[3].host, run.cluster.nodes[3].kafka_port)
+    address = run.cluster.address(3)
     before = until("the voters", LIMIT_S, lambda: quorum.voters(address)).get(node)
     run.stop(node)
     run.restore(node)
     if before:
         shutil.rmtree(run.cluster.data_dir(node) / METADATA)
-    run.start(node)
+    run.cluster.restart(node)
     if before:
         until("a new voter", LIMIT_S, lambda: quorum.voters(address).get(node, before) != before)
     topics.wait_in_sync(run.cluster, "created-later")
@@ -115,7 +115,7 @@ def test_restore_one_node_of_a_running_cluster(begin: Begin, controllers: int, n
     run.acknowledged.append(b"without one")
     client = topics.admin(run.bootstrap)
     client.delete_topics(["created-later"], operation_timeout=LIMIT_S)["created-later"].result(LIMIT_S)
-    run.start(node + 1)
+    run.cluster.restart(node + 1)
     run.assert_healed()
 
 
@@ -128,10 +128,10 @@ def test_restore_the_whole_cluster(begin: Begin, controllers: int) -> None:
     run.replicate(100)
     run.stop(*nodes)
     run.restore(*nodes)
-    run.start(*nodes)
+    run.cluster.restart(*nodes)
     del run.acknowledged[10:]
     run.assert_healed()
-    assert [run.metric(node, STALE) for node in (1, 2, 3)] == [0, 0, 0]
+    assert [run.cluster.metric(node, STALE) for node in (1, 2, 3)] == [0, 0, 0]
 
 
 @pytest.mark.full
@@ -145,6 +145,6 @@ def test_kills_during_startup_do_not_look_stale(begin: Begin) -> None:
         until("a new registration", LIMIT_S, lambda: file.read_bytes() not in seen, poll_s=0.001)
         run.cluster.kill(1)
         seen.add(file.read_bytes())
-    run.start(1)
+    run.cluster.restart(1)
     run.await_leader(1)
-    assert run.metric(1, STALE) == 0
+    assert run.cluster.metric(1, STALE) == 0

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness import http, topics
+from harness import topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
 
@@ -26,16 +26,12 @@ def _voters(cluster: OttlaProcesses) -> list[int]:
     return [active, *(node.id for node in cluster.nodes.values() if node.is_controller and node.id != active)]
 
 
-def _metric(cluster: OttlaProcesses, node: int, name: str) -> float | None:
-    return http.metric(cluster.nodes[node].http, name)
-
-
 def _back_up(cluster: OttlaProcesses, node: int) -> None:
     cluster.stop(node)
     shutil.copytree(cluster.data_dir(node), cluster.directory / "backup")
-    start = len(cluster.log_path(node).read_text())
+    start = len(cluster.log(node))
     cluster.restart(node)
-    until("catching up", LIMIT_S, lambda: "the controller has caught up" in cluster.log_path(node).read_text()[start:])
+    until("catching up", LIMIT_S, lambda: "the controller has caught up" in cluster.log(node)[start:])
 
 
 def _restore(cluster: OttlaProcesses, node: int) -> None:
@@ -56,14 +52,14 @@ def test_a_restored_voter_catches_up_and_votes_again(quorum: OttlaProcesses) -> 
     active, restored, other = _voters(quorum)
     _back_up(quorum, restored)
     _create_on_disk(quorum, "later")
-    index = _metric(quorum, active, APPLIED)
-    until("replication", LIMIT_S, lambda: _metric(quorum, restored, APPLIED) >= index)
+    index = quorum.metric(active, APPLIED)
+    until("replication", LIMIT_S, lambda: quorum.metric(restored, APPLIED) >= index)
     quorum.kill(active, restored, other)
     quorum.start_node(active)
     quorum.restart(other)
     _restore(quorum, restored)
-    until("the catch-up", LIMIT_S, lambda: (_metric(quorum, restored, APPLIED) or 0) >= index)
-    until("its vote", LIMIT_S, lambda: _metric(quorum, restored, STALE) == 0)
+    until("the catch-up", LIMIT_S, lambda: (quorum.metric(restored, APPLIED) or 0) >= index)
+    until("its vote", LIMIT_S, lambda: quorum.metric(restored, STALE) == 0)
     topics.wait_in_sync(quorum, "later")
     assert all(map(quorum.is_running, quorum.node_ids))
     quorum.kill(other)
@@ -80,8 +76,8 @@ def test_a_restored_voter_and_a_lagging_one_wait_for_the_third(quorum: OttlaProc
     quorum.start_node(lagging)
     with pytest.raises(LimitExceeded):
         until("an election without the new topic", 2, quorum.active_controller)
-    until("the metric", LIMIT_S, lambda: _metric(quorum, restored, STALE))
-    until("the error", LIMIT_S, lambda: "store is an older copy" in quorum.log_path(restored).read_text())
+    until("the metric", LIMIT_S, lambda: quorum.metric(restored, STALE))
+    quorum.wait_logged(restored, "store is an older copy", LIMIT_S)
     quorum.restart(complete)
     topics.wait_in_sync(quorum, "later")
-    until("its vote", LIMIT_S, lambda: _metric(quorum, restored, STALE) == 0)
+    until("its vote", LIMIT_S, lambda: quorum.metric(restored, STALE) == 0)

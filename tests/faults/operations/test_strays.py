@@ -59,7 +59,7 @@ def test_a_forgotten_topic_is_kept_imported_and_purged(cluster: OttlaProcesses) 
 
     wait_for_strays(cluster, 4)
     assert re.fullmatch(r"orders-0\.[0-9a-f]{32}-stray", directories(cluster, 1, "orders*")[0])
-    assert re.search("WARN.*marked stray", cluster.log_path(1).read_text())
+    assert re.search("WARN.*marked stray", cluster.log(1))
     assert [(row["log_start_offset"], row["log_end_offset"]) for row in cluster.cli.json("stray list")] == [(3, 20)] * 4
     cluster.cli.run("stray purge orders")
     cluster.cli.run("stray import orders")
@@ -136,8 +136,7 @@ def test_forgotten_partitions_moves_and_epochs(cluster: OttlaProcesses) -> None:
     move(cluster, "moved:0=2 returned:0=1")
     cluster.cli.run("topic alter grown --partitions 2")
     for _ in range(3):  # Raise the leader epoch above the one in the backup.
-        cluster.stop(1)
-        cluster.restart(1)
+        cluster.roll(1)
     grown = tagged.write(cluster, "grown", "before")
     restore_controller(cluster)
 
@@ -183,7 +182,7 @@ def test_running_brokers_stop_when_the_metadata_goes_back_in_time(cluster: Ottla
     cluster.start_node(CONTROLLER)
     for broker in cluster.broker_ids:
         assert cluster.wait_for_exit(broker, 20) == 3
-        assert "metadata went back in time" in cluster.log_path(broker).read_text()
+        assert "metadata went back in time" in cluster.log(broker)
     for broker in cluster.broker_ids:
         cluster.start_node(broker)
     written |= tagged.write(cluster, "orders", "after")

@@ -20,8 +20,7 @@ def replace(cluster: OttlaProcesses, node: int, version: dict[str, str]) -> None
     if cluster.is_running(node):
         cluster.stop(node)
     cluster.reconfigure(node, version)
-    cluster.start_node(node)
-    cluster.wait_ready(node)
+    cluster.restart(node)
 
 
 def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: Start) -> None:
@@ -49,7 +48,7 @@ def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: 
     assert "already" in cluster.cli.run("cluster upgrade").out
     downgrade = f"cluster features --downgrade ottla.version={level} --lossy"
     assert "cannot be lowered" in cluster.cli.run(downgrade, code=1).err
-    logs = "".join(cluster.log_path(node).read_text() for node in cluster.broker_ids)
+    logs = "".join(cluster.log(node) for node in cluster.broker_ids)
     assert f"finalize ottla.version={level + 1}" in logs
     reason = f"ottla.version {level + 1} is finalized"
     for node in (2, 103):
@@ -66,7 +65,7 @@ def test_finalizing_needs_every_node_and_then_keeps_old_ones_out(start_cluster: 
     shutil.rmtree(cluster.data_dir(103))
     cluster.reconfigure(103, OLD)
     cluster.start_node(103)
-    assert cluster.wait_for_exit(103, 30) and reason in cluster.log_path(103).read_text()
+    assert cluster.wait_for_exit(103, 30) and reason in cluster.log(103)
     replace(cluster, 2, NEW)
     assert tagged.read(cluster, "t") == written
 
@@ -91,7 +90,7 @@ def test_a_new_cluster_starts_at_the_level_of_its_controllers(start_cluster: Sta
     shutil.rmtree(cluster.data_dir(1))
     cluster.reconfigure(1, OLD)
     cluster.start_node(1)
-    assert cluster.wait_for_exit(1, 30) and f"ottla.version {level} is finalized" in cluster.log_path(1).read_text()
+    assert cluster.wait_for_exit(1, 30) and f"ottla.version {level} is finalized" in cluster.log(1)
 
 
 @pytest.mark.parametrize("file", ["ottla-boot", "__cluster_metadata/ottla-sequence"])
@@ -104,7 +103,7 @@ def test_a_directory_from_before_the_first_release_is_refused(start_cluster: Sta
 
 def test_kafkas_features(start_cluster: Start) -> None:
     node = start_cluster(brokers=1).nodes[1]
-    address = (node.host, node.kafka_port)
+    address = node.address
 
     def update(version: int, feature: str, level: int, **direction: int) -> tuple[int, int]:
         updates = [dict(Feature=feature, MaxVersionLevel=level, **direction)]
@@ -127,7 +126,6 @@ def test_a_stopped_broker_is_not_listed_when_its_process_ends(start_cluster: Sta
     other = cluster.nodes[1]
     for _ in range(3):
         cluster.stop(2)
-        listed = raw.call((other.host, other.kafka_port), "Metadata", 1, Topics=[])["Brokers"]
+        listed = raw.call(other.address, "Metadata", 1, Topics=[])["Brokers"]
         assert {broker["NodeId"] for broker in listed} == {1, 3}
-        cluster.start_node(2)
-        cluster.wait_ready(2)
+        cluster.restart(2)

@@ -49,7 +49,7 @@ def test_list_and_verify_need_no_cluster_and_name_damaged_objects(rig: Rig) -> N
         topic.settle()
     rig.next_point()
     corrupt, missing, *_ = topic.objects(rig.store, ".segment")
-    until("the age in the metrics", lambda: 0 < site.metric("ottla_backup_age_seconds") < float("inf"))
+    until("the age in the metrics", lambda: 0 < site.cluster.metric_sum("ottla_backup_age_seconds") < float("inf"))
     site.destroy()
 
     listed = rig.backup("list -o json").json
@@ -120,11 +120,11 @@ def test_a_long_open_transaction_is_not_uploaded_again_with_every_segment(rig: R
     written = topic.fill(10_000, "older", older)
     topic.fill(30_000, "newer", newer)
     rig.next_point()
-    before = site.metric("ottla_remote_written_bytes_total")
+    before = site.cluster.metric_sum("ottla_remote_written_bytes_total")
     older.commit()
     until("the segments", lambda: topic.offset(LATEST_TIERED) >= 8_000)
     rig.next_point()
-    assert site.metric("ottla_remote_written_bytes_total") - before < 20 << 20
+    assert site.cluster.metric_sum("ottla_remote_written_bytes_total") - before < 20 << 20
     site.destroy()
     topic = topic.at(rig.start(rig.restoring()))
     topic.wait_stable()
@@ -134,9 +134,7 @@ def test_a_long_open_transaction_is_not_uploaded_again_with_every_segment(rig: R
 def test_points_last_as_long_as_any_broker_says(rig: Rig) -> None:
     site = rig.start(BACKUP)
     point = rig.next_point()
-    site.cluster.stop(1)
-    site.cluster.reconfigure(1, {"ottla.backup.retention.ms": "1000"})
-    site.cluster.restart(1)
+    site.cluster.restart_with(1, {"ottla.backup.retention.ms": "1000"})
     rig.next_point(16)
     assert point in rig.points()
 
@@ -149,7 +147,7 @@ def test_a_topic_that_cannot_be_restored_does_not_spoil_the_backup(rig: Rig) -> 
     rig.next_point()
     rig.store.corrupt(name := topic.objects(rig.store, ".segment")[0])
     site.cli.run(f"backup restore-topic {topic.topic} --as copy")
-    until("the object's name in a log", lambda: name in site.logs())
+    until("the object's name in a log", lambda: name in site.cluster.logs())
     rig.next_point()
 
 

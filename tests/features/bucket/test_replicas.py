@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness import http, topics
+from harness import topics
 from harness.bucket.mirror import Mirror
 from harness.bucket.rig import BACKUP, Rig, Site, until
 from harness.bucket.topic import LATEST_TIERED, PLAIN, TIERED, Topic, await_retention
@@ -29,7 +29,7 @@ def test_a_new_replica_copies_only_the_tail_and_knows_the_producers(rig: Rig) ->
     topic.settle()
     site.cli.run(f"topic reassign execute {topic.topic}:0=3 --wait 1m")
     until("broker 3 to lead", lambda: topic.leader() == 3)
-    copied = http.metric(site.cluster.nodes[3].http, "kafka_server_brokertopicmetrics_replicationbytesin_total")
+    copied = site.cluster.metric(3, "kafka_server_brokertopicmetrics_replicationbytesin_total")
     assert 0 < copied < 2 << 20
     retried = topic.produce(first)
     assert (retried["ErrorCode"], retried["BaseOffset"], topic.offset()) == (Code.NONE, 0, len(written) + 1)
@@ -53,7 +53,7 @@ def test_leaders_killed_during_uploads_leave_no_gap_and_no_garbage(rig: Rig, pro
     assert topic.keys() == written
     until(
         "the deletion of the abandoned uploads",
-        lambda: len(topic.objects(rig.store, ".segment")) == site.metric("ottla_remote_segments"),
+        lambda: len(topic.objects(rig.store, ".segment")) == site.cluster.metric_sum("ottla_remote_segments"),
     )
     site.crash()
     assert topic.keys() == written

@@ -47,7 +47,7 @@ def test_the_same_nodes_come_back_from_a_directory_after_losing_their_disks(rig:
     site.cluster.start()
     _check(site, written, more=10)
     _check(site, written)
-    assert "is not restored until" not in site.logs()
+    assert "is not restored until" not in site.cluster.logs()
 
 
 def test_a_restore_keeps_the_logs_that_it_finds_as_strays(rig: Rig) -> None:
@@ -107,7 +107,7 @@ def test_consent_to_end_tiering_deletes_nothing_of_a_topic_that_was_not_tiered(r
     site = rig.start(BACKUP)
     topic = Topic(site, PLAIN)
     written = topic.fill(2500)
-    until("a segment", lambda: site.metric("ottla_remote_segments"))
+    until("a segment", lambda: site.cluster.metric_sum("ottla_remote_segments"))
     rig.next_point()
     site.destroy()
     topic = topic.at(site := rig.start(rig.restoring()))
@@ -155,7 +155,7 @@ def test_a_takeover_fences_the_old_cluster_and_can_itself_be_restored(rig: Rig) 
     old = rig.start(BACKUP)
     written, era = _populate(rig, old), rig.points()[-1].era
     new = rig.start(rig.restoring())
-    until("the old cluster to notice", lambda: old.metric("ottla_remote_up") == 0)
+    until("the old cluster to notice", lambda: old.cluster.metric_sum("ottla_remote_up") == 0)
     until("its health check to fail", lambda: old.cli.attempt("cluster health").code != 0)
     rig.next_point()
     last = max(point for point in rig.points() if point.era == era)
@@ -214,7 +214,7 @@ def test_a_restore_skips_newer_points_that_are_incomplete(rig: Rig) -> None:
     rig.store.put(newest.replace("-complete", "-incomplete"), rig.store.get(newest))
     rig.store.delete(newest)
     site = rig.start(rig.restoring())
-    assert "skipping newer points that are incomplete" in site.logs()
+    assert "skipping newer points that are incomplete" in site.cluster.logs()
     _check(site, written)
 
 

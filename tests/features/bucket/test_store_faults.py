@@ -36,7 +36,7 @@ def test_producers_go_on_and_nothing_local_is_deleted_while_uploads_fail(
     await_retention(site)
     assert topic.offset(EARLIEST_LOCAL) == seam
     assert topic.keys(start=seam) == written[seam:]
-    until("the lag in the metrics", lambda: site.metric("ottla_remote_copy_lag_records") >= 3000)
+    until("the lag in the metrics", lambda: site.cluster.metric_sum("ottla_remote_copy_lag_records") >= 3000)
     proxy.heal()
     topic.settle()
     site.crash()
@@ -49,7 +49,7 @@ def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -
     site.cli.run("cluster health --wait 1m")
     proxy.inject(Fault.UNAVAILABLE)
     topic.fill(1500)
-    until("the failure in the metrics", lambda: site.metric("ottla_remote_errors_total"))
+    until("the failure in the metrics", lambda: site.cluster.metric_sum("ottla_remote_errors_total"))
     until("a failing health check", lambda: site.cli.attempt("cluster health").code != 0)
     proxy.heal()
     topic.settle()
@@ -57,7 +57,8 @@ def test_an_outage_is_reported_without_the_secret(rig: Rig, proxy: StoreProxy) -
     resource = dict(ResourceType=4, ResourceName="1", ConfigurationKeys=None)
     configs = str(site.send(1, "DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True))
     assert "ottla.remote.storage.url" in configs
-    shown = dict(logs=site.logs(), configs=configs, metrics=http.get(site.cluster.nodes[1].http, "/metrics", 30)[1])
+    page = http.get(site.cluster.nodes[1].http, "/metrics", 30)[1]
+    shown = dict(logs=site.cluster.logs(), configs=configs, metrics=page)
     assert [place for place, text in shown.items() if SECRET_KEY in text] == []
 
 
@@ -97,7 +98,7 @@ def test_a_damaged_object_is_named_and_fails_only_its_offsets(rig: Rig, damage: 
     getattr(rig.store, damage)(name)
     site.cluster.start()
     until("the error", lambda: topic.try_fetch(intact // 2)["ErrorCode"] == Code.KAFKA_STORAGE_ERROR)
-    until("the object's name in a log", lambda: name in site.logs())
+    until("the object's name in a log", lambda: name in site.cluster.logs())
     assert topic.keys(start=intact) == written[intact:]
     topic.delete_records(intact)
     assert topic.keys() == written[intact:]
@@ -142,7 +143,7 @@ def test_brokers_that_see_two_buckets_use_only_one(rig: Rig, workspace: Path) ->
     cluster.stop(1)
     rig.next_point()
     cluster.restart(1)
-    until("brokers 2 and 3 to stop writing", lambda: site.metric("ottla_remote_up") <= 1)
+    until("brokers 2 and 3 to stop writing", lambda: site.cluster.metric_sum("ottla_remote_up") <= 1)
     assert site.cli.attempt("cluster health").code != 0
     assert not other.names("points/")
     site.destroy()
@@ -165,7 +166,7 @@ def test_a_cluster_on_copies_of_the_disks_leaves_the_bucket_to_the_original(rig:
     topic.settle()
     copy.cluster.start()
     topic.at(copy).fill(2500, "copy")
-    until("the copy to notice", lambda: "has the same claim" in copy.logs())
+    until("the copy to notice", lambda: "has the same claim" in copy.cluster.logs())
     assert copy.cli.attempt("cluster health").code != 0
     rig.next_point(6)
     site.cli.run("cluster health --wait 1m")
@@ -193,7 +194,7 @@ def test_a_start_on_older_disks_deletes_nothing_that_the_right_ones_need(rig: Ri
     cluster.start()
     topic.fill(2500, "wrong")
     topic.settle()
-    until("the refusal to delete", lambda: re.search('task="?deletion.*another copy', site.logs()))
+    until("the refusal to delete", lambda: re.search('task="?deletion.*another copy', site.cluster.logs()))
     assert site.cli.attempt("cluster health").code != 0
 
     cluster.stop(1)
@@ -247,7 +248,7 @@ def test_a_lost_segment_that_nobody_reads_is_reported(rig: Rig) -> None:
     topic.fill(2500)
     topic.settle()
     rig.store.delete(name := topic.objects(rig.store, ".segment")[0])
-    until("the object's name in a log", lambda: name in site.logs())
+    until("the object's name in a log", lambda: name in site.cluster.logs())
     assert site.cli.attempt("cluster health").code != 0
 
 
@@ -270,7 +271,7 @@ def test_nothing_is_committed_to_a_directory_that_is_no_longer_mounted(rig: Rig,
     path.rename(workspace / "unmounted")
     path.mkdir()
     written += topic.fill(2500)
-    until("an upload", lambda: "lacks this cluster's objects" in site.logs())
+    until("an upload", lambda: "lacks this cluster's objects" in site.cluster.logs())
     await_retention(site)
     assert topic.offset(EARLIEST_LOCAL) == seam
     site.kill()

@@ -23,14 +23,7 @@ _FROZEN_S = 6.0
 def _kill(cluster: Cluster, node: int) -> None:
     cluster.kill(node)
     time.sleep(1.5)  # The duration of the outage.
-    cluster.start_node(node)
-    cluster.wait_ready(node)
-
-
-def _stop(cluster: Cluster, node: int) -> None:
-    cluster.stop(node)
-    cluster.start_node(node)
-    cluster.wait_ready(node)
+    cluster.restart(node)
 
 
 def _freeze(cluster: Cluster, node: int) -> None:
@@ -51,7 +44,7 @@ def test_every_part_works_without_faults(cluster: Cluster, binary: Path) -> None
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("fault", [_kill, _stop, _freeze], ids=["killed", "stopped", "frozen"])
+@pytest.mark.parametrize("fault", [_kill, Cluster.roll, _freeze], ids=["killed", "stopped", "frozen"])
 def test_no_delivery_fails_while_nodes_are(
     cluster: Cluster, binary: Path, console: Console, fault: Callable[[Cluster, int], None]
 ) -> None:

@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from features.compaction.topic import EAGER, LIMIT_S, SETTINGS, Topic
-from harness import http, topics
+from harness import topics
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -16,7 +16,7 @@ Start = Callable[..., OttlaProcesses]
 
 
 def metric(cluster: OttlaProcesses, node: int, name: str) -> float:
-    return http.metric(cluster.nodes[node].http, name) or 0
+    return cluster.metric(node, name) or 0
 
 
 def test_a_key_deleted_while_a_replica_was_away_stays_deleted_when_it_leads(start_cluster: Start) -> None:

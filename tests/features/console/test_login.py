@@ -42,9 +42,6 @@ class Secured:
         assert site.get("topics").submit("Log in", user=name, password=password).url.endswith("/topics")
         return site
 
-    def log(self) -> str:
-        return "".join(self.cluster.log_path(node).read_text() for node in self.cluster.nodes)
-
 
 @pytest.fixture(scope="module")
 def secured(
@@ -66,7 +63,7 @@ def test_every_page_needs_a_login(secured: Secured) -> None:
         assert site.get(path).status == site.post(path).status == 401, path
     wrong, unknown = (site.post("login", user=user, password="a-guess") for user in ("alice", "nobody"))
     assert (wrong.status, wrong.text) == (401, unknown.text) and not site.session.cookies
-    assert re.search("login failed.*nobody", secured.log()) and "a-guess" not in secured.log()
+    assert re.search("login failed.*nobody", secured.cluster.logs()) and "a-guess" not in secured.cluster.logs()
 
 
 @pytest.mark.parametrize("target", ["//other.invalid/", "https://other.invalid/", "a\r\nb"])
@@ -100,8 +97,8 @@ def test_acls_decide_and_writes_are_audited(secured: Secured) -> None:
 
     assert "stored at offset" in writer.post("topics/orders/produce", value="private-value").text
     assert search(reader, "orders", q="private") == ["private-value"]
-    assert re.search('console write.*"User:writer".*orders.*"OK"', secured.log())
-    assert "private-value" not in secured.log()
+    assert re.search('console write.*"User:writer".*orders.*"OK"', secured.cluster.logs())
+    assert "private-value" not in secured.cluster.logs()
 
 
 def test_all_brokers_see_the_address_of_the_user(secured: Secured) -> None:

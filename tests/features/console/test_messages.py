@@ -5,7 +5,6 @@ from collections.abc import Callable
 
 import pytest
 import requests
-from confluent_kafka.admin import NewTopic
 
 from features.console import data
 from features.console.browser import Browser
@@ -184,8 +183,8 @@ def test_a_large_resend_continues_where_it_stopped(shared_cluster: OttlaProcesse
 
 def test_unavailable_partitions_are_named_and_retried(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster()
-    site, admin = Site(cluster.nodes[1].http), topics.admin(cluster.bootstrap)
-    admin.create_topics([NewTopic("t", 2, replica_assignment=[[1], [2]])])["t"].result(30)
+    site = Site(cluster.nodes[1].http)
+    topics.assign(cluster.bootstrap, "t", [[1], [2]])
     send(cluster, "t", [dict(value=str(n), partition=n) for n in range(2)])
     cluster.kill(2)
     page = site.get("topics/t/messages")

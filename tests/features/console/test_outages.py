@@ -8,7 +8,6 @@ import pytest
 from features.console import data
 from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
-from harness.waiting import until
 
 pytestmark = pytest.mark.full
 _PAGE_LIMIT_S = 4
@@ -17,7 +16,7 @@ _PAGE_LIMIT_S = 4
 @pytest.mark.parametrize(("fault", "controller_survives"), [("kill", True), ("pause", False)])
 def test_a_lost_majority_is_named(cluster: OttlaProcesses, fault: str, controller_survives: bool) -> None:
     data.lagging_group(cluster, "billing", "orders")
-    active = until("an active controller", 30, cluster.active_controller)
+    active = cluster.wait_controller()
     survivor = active if controller_survives else active % 3 + 1
     site, victims = Site(cluster.nodes[survivor].http), [node for node in cluster.nodes if node != survivor]
     site.wait("", "The cluster is healthy.")

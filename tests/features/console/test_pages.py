@@ -181,9 +181,7 @@ def test_long_lists_are_filtered_and_paged_by_the_server(site: Site, shared_clus
 
 @pytest.mark.quick
 def test_a_broker_shows_its_replicas_and_configs(site: Site, shared_cluster: OttlaProcesses) -> None:
-    placed = NewTopic("placed", 3, replica_assignment=[[2, 1], [1, 2], [1, 3]])
-    admin = topics.admin(shared_cluster.bootstrap)
-    admin.create_topics([placed])["placed"].result(30)
+    topics.assign(shared_cluster.bootstrap, "placed", [[2, 1], [1, 2], [1, 3]])
     roles = sorted(site.get("brokers").column("Roles"))
     assert roles == ["broker, active controller", "broker, controller", "broker, controller"]
     page = site.get().follow("Broker 2").submit("Filter", q="placed")

@@ -97,4 +97,4 @@ def _subscribe(cluster: OttlaProcesses, group: str, topic: str) -> None:
             client.call("FindCoordinator", 1, Key=group)
             return not errors(client.call("JoinGroup", 3, **join))
 
-    until("the group", 30, lambda: any(joins((node.host, node.kafka_port)) for node in cluster.nodes.values()))
+    until("the group", 30, lambda: any(joins(node.address) for node in cluster.nodes.values()))

@@ -44,7 +44,7 @@ def test_failures_are_shown_without_a_quorum_and_after_a_restart(cluster: OttlaP
     status, page = http.get(cluster.nodes[survivor].http, f"/events?node={victim}", 30)
     assert status == 200 and f"broker {victim} is down" in page and "are missing" in page
     assert "no contact with the controller quorum for" not in page.partition("<table")[2]
-    assert http.metric(cluster.nodes[survivor].http, 'ottla_events_total{kind="quorum"}') >= 1
+    assert cluster.metric(survivor, 'ottla_events_total{kind="quorum"}') >= 1
 
     file = cluster.data_dir(survivor) / "events.jsonl"
     until("the file", 30, lambda: "no contact" in file.read_text())
@@ -128,4 +128,4 @@ def test_an_unclean_election_stands_out_and_an_unwritable_file_stops_nothing(
     cluster.start_node(2)
     (unclean,) = wait_for(cli, "unclean election of broker 2", "--topic", "risky")
     assert unclean["severity"] == "critical"
-    assert cluster.log_path(2).read_text().count("cannot save the history of events") == 1
+    assert cluster.log(2).count("cannot save the history of events") == 1

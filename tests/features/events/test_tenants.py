@@ -63,7 +63,7 @@ def test_rebalances_have_causes_and_resets_are_seen(shared_cluster: Cluster, pro
     assert events(cli, "--group", group, "--kind", "admin") == []
     cli.run("group reset-offsets", group, "--topic", first, "--to-earliest", "--execute")
     wait_for(cli, f"reset 1 offset of group {group}", "--kind", "admin")
-    assert any(f"group {group}: member" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
+    assert any(f"group {group}: member" in shared_cluster.log(n) for n in shared_cluster.node_ids)
 
 
 @pytest.fixture(scope="module")
@@ -86,8 +86,7 @@ def test_callers_see_only_what_they_may_describe_and_no_secrets(node: Authorized
     node.admin.call("CreateTopics", 7, **requests.create_topic("refused", replicas=9))
     node.retry("JoinGroup", 3, join("their-group"))
     node.set_acls(acl("alice", Op.DESCRIBE, Kind.TOPIC, "mine"), acl("bob", Op.ALL, Kind.TOPIC, "mine"))
-    node.stop(1)
-    node.restart(1)
+    node.roll(1)
     until("the election", 30, lambda: "online again" in seen_by(node.admin))
     everything, alice, bob = (seen_by(node.connect(user)) for user in ("admin", "alice", "bob"))
     assert all(text in everything for text in ("theirs", "their-group", "create ACL", "User:admin", "424242"))
@@ -113,10 +112,10 @@ def test_a_flood_evicts_only_its_own_events(node: AuthorizedNode) -> None:
 def test_a_flood_hides_no_failure(shared_cluster: Cluster) -> None:
     cli = shared_cluster.cli.with_limit(40)
     node = shared_cluster.nodes[1]
-    with Client((node.host, node.kafka_port)) as client:
+    with Client(node.address) as client:
         until("a coordinator", 30, lambda: not errors(client.call("FindCoordinator", 1, Key="flood")))
         node = shared_cluster.nodes[client.succeed("FindCoordinator", 1, Key="flood")["NodeId"]]
-    with Client((node.host, node.kafka_port)) as client:
+    with Client(node.address) as client:
         until("the group", 30, lambda: not errors(client.call("JoinGroup", 3, **join("flood"))))
         for _ in range(550):
             member = client.succeed("JoinGroup", 3, **join("flood"))["MemberId"]
@@ -146,7 +145,7 @@ def test_names_are_escaped(shared_cluster: Cluster) -> None:
     assert "<b>\\u{1b}[2J" in cli.run("cluster events").out
     status, page = http.get(shared_cluster.nodes[1].http, "/events?kind=rebalance", 30)
     assert status == 200 and "[2J" in page and "<b>" not in page
-    assert not any("\x1b[2J" in shared_cluster.log_path(n).read_text() for n in shared_cluster.node_ids)
+    assert not any("\x1b[2J" in shared_cluster.log(n) for n in shared_cluster.node_ids)
 
 
 def test_a_name_cannot_pass_for_another_event(shared_cluster: Cluster) -> None:
@@ -175,7 +174,6 @@ def test_the_topics_of_one_owner_do_not_displace_the_others_in_an_election(node:
     for number in range(25):
         alice.succeed("CreateTopics", 7, **requests.create_topic(f"alice-{number}-" + "x" * 230))
     bob.succeed("CreateTopics", 7, **requests.create_topic("bob"))
-    node.stop(1)
-    node.restart(1)
+    node.roll(1)
     bob = node.connect("bob")
     until("the election", 30, lambda: "online again" in seen_by(bob))

@@ -4,7 +4,6 @@ import os
 from collections.abc import Callable
 
 import pytest
-from confluent_kafka.admin import NewTopic
 
 from features.console import data
 from harness import http, topics
@@ -20,10 +19,6 @@ UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 LOST, BACK = "no contact with the controller quorum", "in contact with the controller quorum again"
 
 
-def _wait_for_log(cluster: OttlaProcesses, node: int, text: str) -> None:
-    until(f"node {node} logs {text!r}", 40, lambda: text in cluster.log_path(node).read_text(), poll_s=0.1)
-
-
 @pytest.mark.parametrize(
     ("fault", "leader_survives"), [("kill", True), pytest.param("pause", False, marks=pytest.mark.full)]
 )
@@ -32,7 +27,7 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 ) -> None:
     topics.create(cluster.bootstrap, "orders", 3)
     cluster.cli.run("cluster health --wait 60s")
-    active = until("an active controller", 30, cluster.active_controller)
+    active = cluster.wait_controller()
     survivor = active if leader_survives else active % 3 + 1
     victims, address = [node for node in cluster.nodes if node != survivor], cluster.nodes[survivor].http
     # Together, or the second could still help to fence the first.
@@ -43,7 +38,7 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
 
     remaining = Cli(cluster.binary, cluster.bootstrap.split(",")[survivor - 1])
     assert "state is unknown" in remaining.run("topic list --under-replicated", code=1).err
-    _wait_for_log(cluster, survivor, LOST)
+    cluster.wait_logged(survivor, LOST, 40)
     report = remaining.run("cluster health", code=1).out
     assert "quorum is unavailable" in report and "brokers {} and {} are unreachable".format(*victims) in report
     remaining.run(f"cluster health --safe-to-stop {survivor}", code=1)
@@ -55,7 +50,7 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
     metrics = until("/metrics", 30, lambda: http.get(address, "/metrics"))[1]
     assert f"\n{STALE} " in metrics and f"\n{STALE} 0.0\n" not in metrics
     assert UNDER_REPLICATED not in metrics and "kafka_cluster_partition_underreplicated{" not in metrics
-    with Client((cluster.nodes[survivor].host, cluster.nodes[survivor].kafka_port)) as client:
+    with Client(cluster.address(survivor)) as client:
         assert all(errors(client.call("FindCoordinator", 1, Key="payments", KeyType=1)) for _ in range(3))
     site = Site(address)
     assert LOST in site.get("topics/+new").texts("#outdated")[0]
@@ -66,8 +61,8 @@ def test_the_last_of_three_nodes_says_that_it_is_stale(
     for node in victims:
         (cluster.start_node if fault == "kill" else cluster.resume)(node)
     cluster.cli.run("cluster health --wait 90s")
-    _wait_for_log(cluster, survivor, BACK)
-    log = cluster.log_path(survivor).read_text().splitlines()
+    cluster.wait_logged(survivor, BACK, 40)
+    log = cluster.log(survivor).splitlines()
     assert sum("internal topic creation failed" in line and "__transaction_state" in line for line in log) == 1
     until("current metrics", 30, lambda: http.metric(address, STALE) == 0 == http.metric(address, UNDER_REPLICATED))
     until("no banner", 30, lambda: site.get("topics").texts("#outdated") == [""])
@@ -109,8 +104,7 @@ def test_one_failed_node_is_named_and_protects_the_others(cluster: Cluster, faul
 @pytest.mark.full
 def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({}, brokers=2, controllers=3)
-    client = topics.admin(cluster.bootstrap)
-    client.create_topics([NewTopic("single", 1, replica_assignment=[[2]])])["single"].result(30)
+    topics.assign(cluster.bootstrap, "single", [[2]])
     cluster.cli.run("cluster health --wait 60s")
     assert "would be offline: single-0" in cluster.cli.run("cluster health --safe-to-stop 2", code=1).out
     cluster.kill(2)
@@ -123,16 +117,16 @@ def test_dedicated_controllers_and_sole_replicas(start_cluster: Callable[..., Ot
     cluster.cli.run("cluster health --safe-to-stop 101", code=1)
     cluster.kill(102)
     assert "quorum is unavailable" in cluster.cli.run("cluster health", code=1).out
-    _wait_for_log(cluster, 101, LOST)
+    cluster.wait_logged(101, LOST, 40)
     assert not http.is_serving(cluster.nodes[101].http)
-    until("the gauge", 30, lambda: http.metric(cluster.nodes[101].http, STALE))
+    until("the gauge", 30, lambda: cluster.metric(101, STALE))
     # A node that starts without a quorum has never had contact to lose.
     cluster.kill(1)
     cluster.log_path(1).unlink()
     cluster.start_node(1)
-    _wait_for_log(cluster, 1, LOST)
+    cluster.wait_logged(1, LOST, 40)
     cluster.start_node(102)
-    _wait_for_log(cluster, 101, BACK)
+    cluster.wait_logged(101, BACK, 40)
 
 
 @pytest.mark.full
@@ -146,8 +140,7 @@ def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
     cluster.stop(1)
     voters = ",".join(f"{node.id}@{node.host}:{node.controller_port}" for node in cluster.nodes.values() if node.id > 1)
     cluster.launch[1] = Launch(env={"KAFKA_CONTROLLER_QUORUM_VOTERS": f"{voters},104@127.0.0.1:1"})
-    cluster.start_node(1)
-    cluster.wait_ready(1)
+    cluster.restart(1)
     assert "controller 104 is not voting" in cluster.cli.run("cluster health", code=1).out
     cluster.cli.run("cluster health --safe-to-stop 101 --wait 60s")
 

@@ -82,7 +82,7 @@ def test_a_cut_between_two_standby_controllers_protects_the_active_one(binary: P
     cluster.launch = {node: network.launch(node) for node in network.hosts}
     with cluster:
         _expect(cluster, "cluster health --wait 60s", 0)
-        active = until("an active controller", 30, cluster.active_controller)
+        active = cluster.wait_controller()
         one, other = (node for node in (101, 102, 103) if node != active)
         network.cut_from(one, other)
         named = f"controller {one} cannot reach controller {other} at {network.hosts[other]}:"

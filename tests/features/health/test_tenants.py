@@ -16,7 +16,7 @@ pytestmark = pytest.mark.full
 def test_a_config_value_may_be_padded(cluster: OttlaProcesses) -> None:
     cli = cluster.cli.with_limit(40)
     cli.run("topic create padded -p", 1, "-r", 3)
-    with Client((cluster.nodes[1].host, cluster.nodes[1].kafka_port)) as client:
+    with Client(cluster.address(1)) as client:
         client.succeed("IncrementalAlterConfigs", 1, **requests.set_config(2, "padded", "min.insync.replicas", " 3"))
     cli.run("cluster health --wait 60s")
     assert "would be below min ISR" in cli.attempt("cluster health --safe-to-stop", 3).out
@@ -30,7 +30,7 @@ def test_topics_may_be_deleted_during_a_check(cluster: OttlaProcesses) -> None:
     cli.run("cluster health --wait 60s")
 
     def create_and_delete(prefix: str) -> None:
-        with Client((cluster.nodes[1].host, cluster.nodes[1].kafka_port)) as client:
+        with Client(cluster.address(1)) as client:
             for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
                 client.succeed("CreateTopics", 7, **requests.create_topic(f"{prefix}{number}", 1, 3))
                 client.succeed("DeleteTopics", 4, TopicNames=[f"{prefix}{number}"], TimeoutMs=10_000)

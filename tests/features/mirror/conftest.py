@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from features.mirror.rig import KAFKA, OTTLA, Kafka, Start
+from features.mirror.rig import KAFKA, OTTLA, Start, create_kafka
 from harness import stores
 from harness.bucket.rig import SETTINGS, Rig, Site
 from harness.clients.applications import Applications
@@ -21,7 +21,7 @@ def _clusters(request: pytest.FixtureRequest, binary: Path) -> Iterator[Start]:
     with ExitStack() as stack:
 
         def start(kind: str = OTTLA, extra: Mapping[str, str] | None = None, **layout: int) -> Site:
-            create = Kafka if kind == KAFKA else OttlaProcesses
+            create = create_kafka if kind == KAFKA else OttlaProcesses
             cluster = create(binary, extra=SETTINGS | dict(extra or {}), **layout)
             return Site(stack.enter_context(running(cluster, request.session)))
 

@@ -3,15 +3,17 @@
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
+from typing import Literal
 
 import pytest
 from confluent_kafka import AcknowledgeType, Consumer, ShareConsumer
 
-from harness import kafka, requests
+from harness import requests
 from harness.bucket.rig import Site, until
 from harness.bucket.topic import Topic
 from harness.clients import librdkafka
 from harness.codec import Message
+from harness.kafka import QUICK_JVM, KafkaNodes, kafka_home
 from harness.protocol.brokers import LIMIT_S
 
 KAFKA, OTTLA = "kafka", "ottla"
@@ -33,29 +35,12 @@ def of(*kinds: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("source", params, indirect=True)
 
 
-class Kafka(kafka.KafkaNodes):
-    """One or three nodes of Apache Kafka. `binary` is the command line that a `Site` runs against them."""
-
-    def __init__(self, binary: Path, extra: Mapping[str, str], brokers: int = 3) -> None:
-        extra = {"log.cleaner.dedupe.buffer.size": str(4 << 20), **extra}
-        super().__init__(kafka.kafka_home(), extra, heap="384m", jvm=kafka.QUICK_JVM)
-        self.binary, self.node_ids = binary, self.node_ids[:brokers]
-        self.broker_ids, self.bootstrap = self.node_ids, ",".join(self.bootstrap.split(",")[:brokers])
-
-    def start(self) -> None:
-        if len(self.node_ids) > 1:
-            return super().start()
-        config, controller = self.directory / "node-1.properties", f"127.0.0.1:{self._port + 1}"
-        values = {
-            "process.roles": "broker,controller", "node.id": 1, "log.dirs": self.data_dir(1),
-            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{controller}",
-            "controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}",
-        } | ONE_REPLICA | self._extra
-        self.directory.mkdir()
-        self.log_path(1).touch()
-        config.write_text("".join(f"{key}={value}\n" for key, value in values.items()))
-        kafka.tool(self._home, "kafka-storage.sh", "format", "-t", "bWlycm9yLW1ha2VyLXRlcw", "-c", config)
-        return self.restart(1)
+def create_kafka(binary: Path, extra: Mapping[str, str], brokers: Literal[1, 3] = 3) -> KafkaNodes:
+    """Creates one or three nodes of Apache Kafka. `binary` is the command line that runs against them."""
+    settings = {"log.cleaner.dedupe.buffer.size": str(4 << 20), **(ONE_REPLICA if brokers == 1 else {}), **extra}
+    cluster = KafkaNodes(kafka_home(), settings, heap="384m", jvm=QUICK_JVM, brokers=brokers)
+    cluster.binary = binary
+    return cluster
 
 
 def described(topic: Topic) -> Message:

@@ -129,9 +129,10 @@ def test_a_paused_mirror_shows_its_lag_and_reports_overtaking_retention(source: 
     mirror = Mirror(source, here, topic).wait()
     mirror.pause()
     topic.fill(200)
-    until("the lag", lambda: mirror.status()["lag_records"] == here.metric("ottla_mirror_lag_records") == 200)
-    until("the age of the cut", lambda: 0 < here.metric("ottla_mirror_lag_seconds") < float("inf"))
-    assert (topic.at(here).offset(), here.metric("ottla_mirror_problems")) == (10, 0)
+    gauge = "ottla_mirror_lag_records"
+    until("the lag", lambda: mirror.status()["lag_records"] == here.cluster.metric_sum(gauge) == 200)
+    until("the age of the cut", lambda: 0 < here.cluster.metric_sum("ottla_mirror_lag_seconds") < float("inf"))
+    assert (topic.at(here).offset(), here.cluster.metric_sum("ottla_mirror_problems")) == (10, 0)
     topic.delete_records(150)
     mirror.run("resume")
     mirror.reports("problems", f"{topic.topic} before they were copied")
@@ -192,7 +193,7 @@ def test_check_notices_a_dead_letter_topic_that_would_be_missing(source: Site, h
 def _stops_and_refills(mirror: Mirror, topic: Topic, problem: str, kept: list[str]) -> None:
     """Checks that the mirror reports `problem` and leaves the copy at `kept`, until that is deleted."""
     mirror.reports("problems", problem)
-    until("the metric", lambda: mirror.here.metric("ottla_mirror_problems") > 0)
+    until("the metric", lambda: mirror.here.cluster.metric_sum("ottla_mirror_problems") > 0)
     assert mirror.name in mirror.here.health()
     assert topic.at(mirror.here).read() == kept
     mirror.here.cli.run(f"topic delete {topic.topic} --yes")

@@ -181,7 +181,7 @@ def test_a_move_into_a_tiered_cluster_outlasts_the_loss_of_all_disks(
     flight_delays.start(apps, here.bootstrap, "classic", "moved", "exactly_once_v2")
     count.wait_for_output()
     proxy.inject(Fault.DOWN)
-    count.feed_until("the outage to show", lambda: here.metric("ottla_remote_up") < 3)
+    count.feed_until("the outage to show", lambda: here.cluster.metric_sum("ottla_remote_up") < 3)
     proxy.heal()
     count.survive_kill(here, 3)
     count.survive_kill(here, 1)

@@ -67,8 +67,7 @@ def test_producers_and_consumers_go_on_although_the_sources_epochs_are_higher(so
     topic, here = Topic(source), start(brokers=1)
     producers = [Producer(source, versions).start() for versions in (V1, V2)]
     topic.append("first")
-    source.cluster.stop(1)
-    source.cluster.restart(1)
+    source.cluster.roll(1)
     for producer in producers:
         producer.send(topic, "old")
         producer.commit()

@@ -101,7 +101,7 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
         assert here.cli.json(line) == source.cli.json(line)
     done = Cli(binary).attempt(f"topic list -b {here.cluster.users} --command-config {theirs.login('viewer')}")
     assert topic.topic in done.out, done
-    shown += mirror.run("status") + str(mirror.status()) + here.logs()
+    shown += mirror.run("status") + str(mirror.status()) + here.cluster.logs()
     assert _SECRET not in shown and "admin-secret" not in shown
 
 

@@ -39,11 +39,5 @@ def commit_with(client: AdminClient, group: str, offsets: list[TopicPartition]) 
     until(f"the commit of {group}", 90, attempt, poll_s=0.1)
 
 
-def connect(cluster: OttlaProcesses, client_id: str = "test") -> Client:
-    """Opens a connection to the first broker."""
-    host, port = cluster.bootstrap.split(",")[0].rsplit(":", 1)
-    return Client((host, int(port)), client_id)
-
-
 def set_quota(cluster: OttlaProcesses, entity: dict[str, str | None], key: str, value: float) -> None:
-    connect(cluster).succeed("AlterClientQuotas", 1, **requests.set_quota(entity, key, value))
+    Client(cluster.address(1)).succeed("AlterClientQuotas", 1, **requests.set_quota(entity, key, value))

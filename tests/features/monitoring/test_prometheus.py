@@ -11,7 +11,6 @@ from string import Template
 
 import pytest
 from confluent_kafka import Consumer
-from confluent_kafka.admin import NewTopic
 
 from features.monitoring.prometheus import MONITORING, ROOT, Prometheus, scraping
 from features.monitoring.scraping import FAST, commit, produce, set_quota
@@ -110,8 +109,7 @@ def test_killed_brokers_fire_their_alerts(cluster: OttlaProcesses, prometheus: P
     cluster.restart(3)
     prometheus.expect_alerts()
     topics.create(cluster.bootstrap, "strict", 1, {"min.insync.replicas": "3"})
-    client = topics.admin(cluster.bootstrap)
-    client.create_topics([NewTopic("single", 1, replica_assignment=[[3]])])["single"].result(30)
+    topics.assign(cluster.bootstrap, "single", [[3]])
     cluster.kill(3)
     prometheus.expect_alerts(*one_down, "OttlaUnderMinIsr", "OttlaOfflinePartitions")
     cluster.kill(1, 2)

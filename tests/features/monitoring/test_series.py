@@ -50,8 +50,7 @@ def test_each_series_is_on_one_node_across_a_failover(start_cluster: Start) -> N
 
 def test_the_lag_of_an_offline_partition_is_unknown(start_cluster: Start) -> None:
     cluster = start_cluster(FAST)
-    client = topics.admin(cluster.bootstrap)
-    client.create_topics([NewTopic("single", 2, replica_assignment=[[1], [2]])])["single"].result(30)
+    topics.assign(cluster.bootstrap, "single", [[1], [2]])
     produce(cluster, "single", [5, 5], partitions=2)
     commit(cluster, "group", "single", 0, 1)
     expect(cluster, "kafka_consumergroup_lag_sum", [3])
@@ -67,7 +66,7 @@ def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: 
     client = topics.admin(cluster.bootstrap)
     client.create_topics([NewTopic("scrubbed", 1, 1)])["scrubbed"].result(30)
     send(cluster, "scrubbed", [dict(value=bytes(500_000))])
-    assert raw.call((cluster.nodes[1].host, cluster.nodes[1].kafka_port), "StartScrub", 0)["ErrorCode"] == 0
+    assert raw.call(cluster.address(1), "StartScrub", 0)["ErrorCode"] == 0
     until("a scrub", 30, lambda: values(cluster, "ottla_broker_scrubbed_bytes_total")[0] > 0)
     client.delete_topics(["scrubbed"])["scrubbed"].result(30)
     expect(cluster, "kafka_server_brokertopicmetrics_bytesin_total", [], topic="scrubbed")

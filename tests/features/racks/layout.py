@@ -9,11 +9,6 @@ from harness.ottla import OttlaProcesses
 RACKS = {node: {"broker.rack": rack} for node, rack in enumerate("abc", 1)}
 
 
-def connect(cluster: OttlaProcesses, node: int) -> Client:
-    """Opens a connection to one broker."""
-    return Client((cluster.nodes[node].host, cluster.nodes[node].kafka_port))
-
-
 def metric(cluster: OttlaProcesses, node: int, name: str) -> float:
     """Returns the value of a metric without labels."""
     _, page = http.get(cluster.nodes[node].http, "/metrics", 30)
@@ -24,5 +19,5 @@ def metric(cluster: OttlaProcesses, node: int, name: str) -> float:
 def reassign(cluster: OttlaProcesses, replicas: Mapping[int, Sequence[int]]) -> None:
     """Starts to move partitions of topic `t`."""
     rows = [dict(PartitionIndex=index, Replicas=list(nodes)) for index, nodes in replicas.items()]
-    with connect(cluster, 1) as client:
+    with Client(cluster.address(1)) as client:
         client.succeed("AlterPartitionReassignments", 0, TimeoutMs=30_000, Topics=[dict(Name="t", Partitions=rows)])

@@ -5,9 +5,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 import pytest
-from confluent_kafka.admin import NewTopic
 
-from features.racks.layout import RACKS, connect, metric
+from features.racks.layout import RACKS, metric
 from harness import requests, topics
 from harness.batches import valid_batch
 from harness.clients.web_console import Site
@@ -24,9 +23,8 @@ pytestmark = pytest.mark.full
 def start(start_cluster: Callable[..., OttlaProcesses], settings: Mapping[str, str]) -> OttlaProcesses:
     """Broker 1 leads topic `t` with two records, which broker 2 serves too."""
     cluster = start_cluster(settings, controllers=1, only=RACKS)
-    admin = topics.admin(cluster.bootstrap)
-    admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]])])["t"].result(30)
-    with connect(cluster, 1) as leader:
+    topics.assign(cluster.bootstrap, "t", [[1, 2]])
+    with Client(cluster.address(1)) as leader:
         produce = requests.produce_batches("t", {0: valid_batch().encode()}, TimeoutMs=30_000)
         until("two records", 30, lambda: not errors(leader.call("Produce", 7, **produce)))
     until("records on the follower", 30, lambda: fetch(cluster, 2)["Records"])
@@ -34,7 +32,7 @@ def start(start_cluster: Callable[..., OttlaProcesses], settings: Mapping[str, s
 
 
 def fetch(cluster: OttlaProcesses, node: int, version: int = 12, **fields: Any) -> Message:
-    with connect(cluster, node) as client:
+    with Client(cluster.address(node)) as client:
         return requests.only_partition(client.call("Fetch", version, **requests.fetch("t", **fields)))
 
 
@@ -56,7 +54,7 @@ def test_the_leader_redirects_to_a_replica_in_the_rack(start_cluster: Callable[.
         assert (row["PreferredReadReplica"], row["Records"]) == (-1, records), (node, rack)
     assert fetch(cluster, 2, version=10)["ErrorCode"] == Code.NOT_LEADER_OR_FOLLOWER
 
-    with connect(cluster, 1) as client:
+    with Client(cluster.address(1)) as client:
         full = client.succeed("Fetch", 12, **requests.fetch("t", offset=2, RackId="b", SessionEpoch=0))
         session = dict(ReplicaId=-1, SessionId=full["SessionId"], RackId="b")
         for epoch in (1, 2):
@@ -94,7 +92,7 @@ def test_no_redirect_to_a_broker_without_the_listener(start_cluster: Callable[..
     with Client((node.host, port)) as follower:
         until("the follower", 30, lambda: not errors(follower.call("Fetch", 12, **requests.fetch("t"))))
     # The acknowledgement of this record carries the follower's offer.
-    with connect(cluster, 1) as leader:
+    with Client(cluster.address(1)) as leader:
         leader.succeed("Produce", 7, **requests.produce("t"))
     row = fetch(cluster, 1, RackId="b")
     assert row["PreferredReadReplica"] == -1 and row["Records"]

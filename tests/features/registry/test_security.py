@@ -54,12 +54,12 @@ def test_subjects_follow_the_acls_of_their_topics(
         assert bob.error(request, body) == 40301, request
     config = {"url": f"https://{cluster.nodes[3].registry}", "ssl.ca.location": str(credentials.ca)}
     assert SchemaRegistryClient(config | {"basic.auth.user.info": user}).get_schema(number).schema_str == '"int"'
-    assert "DELETE /subjects/orders-key" in cluster.log_path(2).read_text()
+    assert "DELETE /subjects/orders-key" in cluster.log(2)
     bob(f"DELETE /subjects{'/' * 2000}orders-value")
-    assert "DELETE /subjects/orders-value" in cluster.log_path(2).read_text()
+    assert "DELETE /subjects/orders-value" in cluster.log(2)
     path = f"GET /schemas/ids/{admin.register('orders', reference)}"
     assert (bob.error(path), bob.error(f"{path}?format=resolved")) == (None, 40301)
     assert admin.error(f"{path}?format=resolved") is None
     admin("PUT /config/old", {"alias": "orders"})
     admin("DELETE /subjects/old")
-    assert "DELETE /subjects/old, an alias of orders" in cluster.log_path(1).read_text()
+    assert "DELETE /subjects/old, an alias of orders" in cluster.log(1)

@@ -10,7 +10,6 @@ from http.client import HTTPException
 from typing import Any
 
 import pytest
-from confluent_kafka.admin import NewTopic
 
 from harness import http, topics
 from harness.clients import librdkafka
@@ -122,7 +121,7 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
     assert (rest("GET /subjects"), rest("GET /schemas/ids/42/schema")) == (["a"], "long")
     assert [rest(f"GET /config/{name}") for name in ("a", "")] == [{"compatibilityLevel": x} for x in ("FULL", "NONE")]
     assert rest.register("a", record(n="int")) == 41
-    assert http.metric(cluster.nodes[1].http, "ottla_schema_registry_skipped_records") == 2
+    assert cluster.metric(1, "ottla_schema_registry_skipped_records") == 2
     for number in (43, 44):
         assert rest.error(register, record(doc=str(number)), "Another registry") == 42205
         rest("PUT /mode?force=true", {"mode": "READWRITE"})
@@ -132,8 +131,7 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
 
 def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) -> None:
     brokers, rest = Brokers(cluster), nodes(cluster)[1]
-    request = NewTopic(TOPIC, 1, replica_assignment=[[3]], config=librdkafka.COMPACT)
-    brokers.admin.create_topics([request])[TOPIC].result()
+    topics.assign(cluster.bootstrap, TOPIC, [[3]], librdkafka.COMPACT)
     partition = Partition(brokers, {"confluent.value.schema.validation": "true"}, (1,))
     number = rest.register(f"{partition.topic}-value", avro("null"))
     known = rest(f"GET /schemas/ids/{number}")
@@ -154,4 +152,4 @@ def test_x20_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) 
     for node, rest in nodes(cluster).items():
         assert rest("GET /subjects") == ["foreign", "own"]
         names = [f'ottla_budget_{name}{{resource="registry_stored_bytes"}}' for name in ("largest_share", "used")]
-        assert [http.metric(cluster.nodes[node].http, name) // 10_000 for name in names] == [10, 15]
+        assert [cluster.metric(node, name) // 10_000 for name in names] == [10, 15]

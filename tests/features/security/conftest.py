@@ -7,8 +7,7 @@ import pytest
 
 from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from features.security.listeners import MECHANISMS, PASSWORD, Listeners, SecuredNode, upsertion
-from harness.kafka import kafka_home
-from harness.one_kafka import OneKafka
+from harness.kafka import kafka_home, one_kafka
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
 from harness.security import Pki, for_listener, jaas
@@ -43,14 +42,14 @@ def secured_node(
             "oauthbearer.sasl.server.callback.handler.class": _VALIDATOR,
         })
     if target == "kafka":
-        server = OneKafka(kafka_home(), settings, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")
+        server = one_kafka(kafka_home(), settings, options=f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")
     else:
-        server = running(OttlaProcesses(binary, brokers=1, extra=settings), request.session)
-    with server as cluster:
+        server = OttlaProcesses(binary, brokers=1, extra=settings)
+    with running(server, request.session) as cluster:
         for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
             listeners.alter_user(upsertion("alice", mechanism))
         until("alice exists", 20, lambda: listeners.connect("SASL_PLAINTEXT").login("SCRAM-SHA-512") == 0)
         yield SecuredNode(listeners, pki, pki.issue("alice"), provider)
         if target != "kafka":
-            log = cluster.log_path(1).read_text()
+            log = cluster.log(1)
             assert PASSWORD not in log and "eyJ" not in log, "a password or token was logged (X-11)"

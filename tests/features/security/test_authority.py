@@ -44,7 +44,7 @@ def test_the_fallback_lets_nobody_act_as_another(credentials: Credentials, start
     cluster = start_cluster(settings(credentials, "SASL_PLAINTEXT") | _FALLBACK, brokers=1)
     node, alice = cluster.nodes[1], _admin(credentials, cluster).login("alice")
     assert not any(grpc.admits(port, user="alice") for port in (node.kafka_port, node.controller_port))
-    client = Client(("127.0.0.1", node.kafka_port))
+    client = Client(node.address)
     client.succeed("SaslHandshake", 1, Mechanism="PLAIN")
     client.succeed("SaslAuthenticate", 1, AuthBytes="\0alice\0alice-secret")
     with pytest.raises(ConnectionError):
@@ -94,7 +94,7 @@ def test_a_changed_password_disconnects_a_peer_unless_it_is_the_nodes_own(
         admin.run("user set node")
         admin.run("user set two")
         until("broker 2 is disconnected", 30, lambda: not cluster.is_serving(2))
-        assert set(re.findall(r"credential of (\S+) was revoked", cluster.log_path(101).read_text())) == {"User:two"}
+        assert set(re.findall(r"credential of (\S+) was revoked", cluster.log(101))) == {"User:two"}
         assert cluster.is_serving(1)
 
 
@@ -106,7 +106,7 @@ def test_an_empty_controller_admits_only_its_own_initial_user(binary: Path, cred
         cluster.kill(101, 102)
         shutil.rmtree(cluster.nodes[101].data)
         cluster.start_node(101)
-        until("the refusal", 30, lambda: "only its own SCRAM user, not User:admin" in cluster.log_path(101).read_text())
+        cluster.wait_logged(101, "only its own SCRAM user, not User:admin", 30)
 
 
 def test_metrics_name_nothing_without_a_login(credentials: Credentials, start_cluster: Start) -> None:

@@ -31,10 +31,6 @@ def _ports(cluster: OttlaProcesses) -> tuple[int, int]:
     return cluster.nodes[1].kafka_port, cluster.nodes[1].controller_port
 
 
-def _log(cluster: OttlaProcesses, node: int = 1) -> str:
-    return cluster.log_path(node).read_text()
-
-
 @pytest.mark.parametrize("protocol", ["SASL_SSL", pytest.param("SASL_PLAINTEXT", marks=pytest.mark.full)])
 def test_a_peer_needs_a_login_and_cluster_action(credentials: Credentials, start_cluster: Start, protocol: str) -> None:
     cluster = start_cluster(settings(credentials, protocol), brokers=1)
@@ -46,9 +42,9 @@ def test_a_peer_needs_a_login_and_cluster_action(credentials: Credentials, start
         assert not grpc.admits(port, tls)
         assert not grpc.admits(port, tls, "node", "wrong")
         assert not grpc.admits(port, tls, "alice")
-    assert re.search("access denied.*User:alice.*CLUSTER_ACTION", _log(cluster))
-    assert ("PLAIN without TLS" in _log(cluster)) == (tls is None)
-    assert "-secret" not in _log(cluster)
+    assert re.search("access denied.*User:alice.*CLUSTER_ACTION", cluster.log(1))
+    assert ("PLAIN without TLS" in cluster.log(1)) == (tls is None)
+    assert "-secret" not in cluster.log(1)
 
     admin = cluster.cli.with_config(credentials.admin).using({"security.protocol": protocol})
     admin.run("acl add alice cluster_action --cluster")
@@ -97,7 +93,7 @@ def test_transactions_replicate_after_a_cold_start(
         assert sorted(admin.run("consume t --from-beginning --max-messages 3").out.split()) == ["0", "1", "2"]
         page = http.get(cluster.nodes[1].http, "/metrics/cluster", 10)[1]
         assert page.count('kafka_topic_partition_current_offset{topic="t"') == 3
-        assert not re.search("login failed|access denied|does not authenticate", _log(cluster))
+        assert not re.search("login failed|access denied|does not authenticate", cluster.log(1))
 
 
 @pytest.mark.full
@@ -133,9 +129,9 @@ def test_a_broker_joins_once_it_has_a_password_and_an_acl(binary: Path, credenti
         cluster.stop(2)
         cluster.reconfigure(2, login)
         cluster.start_node(2)
-        until("the broker reports its rejection", 30, lambda: "cannot log in to another node" in _log(cluster, 2))
+        until("the broker reports its rejection", 30, lambda: "cannot log in to another node" in cluster.log(2))
         admin.run("user set two --password-stdin", stdin="two-secret\n")
-        until("the controller denies it", 30, lambda: re.search("access denied.*User:two", _log(cluster, 101)))
+        until("the controller denies it", 30, lambda: re.search("access denied.*User:two", cluster.log(101)))
         assert not cluster.is_serving(2)
         admin.run("acl add two cluster_action --cluster")
         cluster.wait_ready(2)
@@ -182,7 +178,7 @@ def test_plaintext_between_nodes_starts_with_a_warning(credentials: Credentials,
         "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
         "super.users": "User:node;User:ANONYMOUS",
     }, brokers=1)
-    assert re.search("WARN.*does not authenticate its peers.*CONTROLLER", _log(cluster))
+    assert re.search("WARN.*does not authenticate its peers.*CONTROLLER", cluster.log(1))
 
 
 def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, credentials: Credentials) -> None:

@@ -35,9 +35,7 @@ class _Procedure:
         if "http.security" in step:
             patch.setattr(http, "TLS", self._credentials.context())
         for node in self._cluster.node_ids:
-            self._cluster.stop(node)
-            self._cluster.reconfigure(node, self._settings(step, node))
-            self._cluster.restart(node)
+            self._cluster.restart_with(node, self._settings(step, node))
             topics.wait_in_sync(self._cluster, load.topic)
             sent = len(load.acks)
             until("writes to all partitions", 60, lambda sent=sent: len(load.first_acks_after(0, sent)) == 3)

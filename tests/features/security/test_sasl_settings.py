@@ -74,7 +74,7 @@ def test_passwords_come_from_a_jaas_file_and_from_providers(binary: Path, tmp_pa
     with cluster:
         for name, expected in users.items():
             assert "".join(user for user in "abcde" if listeners.connect(name).login("PLAIN", user) == 0) == expected
-        assert "PLAIN without TLS" in cluster.log_path(1).read_text()
+        assert "PLAIN without TLS" in cluster.log(1)
 
 
 @pytest.mark.full

@@ -42,10 +42,6 @@ def is_served(listeners: Listeners, name: str, context: ssl.SSLContext | None) -
         return False
 
 
-def wait_for_log(cluster: OttlaProcesses, text: str) -> None:
-    until(f"{text!r} is logged", 10, lambda: text in cluster.log_path(1).read_text())
-
-
 def pkcs12(identity: Identity, name: str, *options: str | Path) -> dict[str, object]:
     path = identity.store.with_name(name)
     openssl("pkcs12", "-export", "-in", identity.store, "-out", path, "-passout", f"pass:{PASSWORD}", *options)
@@ -107,8 +103,8 @@ def test_x13_rejected_handshakes_are_logged_with_the_reason(pki: Pki, start: Sta
         (pki.context(Pki(tmp_path / "other").issue("stranger")), "UnknownIssuer"),
     ]:
         assert not is_served(listeners, "SSL", context), reason
-        wait_for_log(cluster, reason)
-    assert http.metric(cluster.nodes[1].http, "kafka_server_socket_server_metrics_failed_authentication_total") == 6
+        cluster.wait_logged(1, reason, 10)
+    assert cluster.metric(1, "kafka_server_socket_server_metrics_failed_authentication_total") == 6
 
 
 def test_principals_come_from_the_certificate_subject(pki: Pki, start: Start) -> None:
@@ -124,7 +120,7 @@ def test_principals_come_from_the_certificate_subject(pki: Pki, start: Start) ->
         ("DEFAULT", mail, "1.2.840.113549.1.9.1=#1603614062,O=Müller\\"),
     ]:
         assert is_served(listeners, name, pki.context(identity))
-        wait_for_log(cluster, f"User:{principal}")
+        cluster.wait_logged(1, f"User:{principal}", 10)
     assert not is_served(listeners, "MAPPED", pki.context(mail))
 
 
@@ -141,7 +137,7 @@ def test_x13_stores_are_reloaded_without_closing_connections(pki: Pki, start: St
     listeners, cluster = start(SSL=pki.settings(broker))
     with listeners.connect("SSL", before) as session:
         broker.store.write_text("incomplete")
-        wait_for_log(cluster, "keeping the previous ones")
+        cluster.wait_logged(1, "keeping the previous ones", 10)
         assert is_served(listeners, "SSL", before) and days_left() == 30
         shutil.copy(renewed.store, broker.store)
         shutil.copy(successor.ca, pki.ca)
@@ -155,9 +151,9 @@ def test_x13_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: 
     renewed = successor.issue("broker")
     files = {"ssl.keystore.location": broker.key, "ssl.certificate.location": broker.certificate}
     listeners, cluster = start(SSL=pki.settings() | files)
-    assert "without effect: listener" not in cluster.log_path(1).read_text()
+    assert "without effect: listener" not in cluster.log(1)
     shutil.copy(renewed.certificate, broker.certificate)
-    wait_for_log(cluster, "no certificate matches the private key")
+    cluster.wait_logged(1, "no certificate matches the private key", 10)
     assert is_served(listeners, "SSL", pki.context(pki.issue("client")))
     shutil.copy(renewed.key, broker.key)
     after = successor.context(pki.issue("client"))
@@ -199,7 +195,7 @@ def test_x13_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start, tmp_p
     moved = successor.ca.rename(tmp_path / "moved")
     cluster.restart(1)
     assert not is_served(listeners, "SSL", revoked) and not is_served(listeners, "SSL", trusted)
-    wait_for_log(cluster, "invalid dynamic tls stores")
+    cluster.wait_logged(1, "invalid dynamic tls stores", 10)
     moved.rename(successor.ca)
     until("the restored store is in use", 10, lambda: is_served(listeners, "SSL", trusted))
     assert not is_served(listeners, "SSL", revoked)

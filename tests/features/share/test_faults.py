@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import http, topics
+from harness import topics
 from harness.codec import errors
 from harness.ottla import OttlaProcesses
 from harness.protocol import queues
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.full
 
 
 def _metric(brokers: Brokers, node: int, name: str) -> float | None:
-    return http.metric(brokers.cluster.nodes[node].http, f"ottla_share_{name}")
+    return brokers.cluster.metric(node, f"ottla_share_{name}")
 
 
 def test_a_waiting_fetch_wakes_for_new_and_released_records(partition: Partition) -> None:

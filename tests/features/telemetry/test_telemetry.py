@@ -27,7 +27,7 @@ INVALID_RECORD, THROTTLED, UNKNOWN_SUBSCRIPTION, TOO_LARGE = 87, 89, 117, 118
 
 def subscribe(cluster: OttlaProcesses, client_id: str, interval_ms: int = 100, metrics: str = "*") -> None:
     for node in cluster.nodes.values():  # Each broker has the change once it has responded.
-        with Client(("127.0.0.1", node.kafka_port)) as client:
+        with Client(node.address) as client:
             for key, value in ("match", f"client_id={client_id}"), ("interval.ms", interval_ms), ("metrics", metrics):
                 change = requests.set_config(CLIENT_METRICS, client_id, key, str(value))
                 client.succeed("IncrementalAlterConfigs", 1, **change)
@@ -48,7 +48,7 @@ class Instance:
     """A client of node 1 that has got its subscription."""
 
     def __init__(self, cluster: OttlaProcesses, client_id: str) -> None:
-        self.client = Client(("127.0.0.1", cluster.nodes[1].kafka_port), client_id)
+        self.client = Client(cluster.address(1), client_id)
         self.offer = self.client.succeed("GetTelemetrySubscriptions", 0)
 
     def push(self, metrics: bytes, **fields: object) -> set[int]:

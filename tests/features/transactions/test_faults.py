@@ -225,8 +225,7 @@ def test_a_commit_at_the_last_epoch_returns_a_new_producer_id(start_cluster: Cal
     producer.commit()
     assert (old.epoch, producer.epoch, partition.markers()) == (32_766, 0, [("commit", 32_767)])
     assert producer.producer_id != old.producer_id
-    brokers.cluster.stop(1)
-    brokers.cluster.restart(1)
+    brokers.cluster.roll(1)
     assert old.produce(partition, "late") in (Code.INVALID_PRODUCER_EPOCH, Code.INVALID_PRODUCER_ID_MAPPING)
     assert (old.end_txn(commit=True), old.identity) == (Code.NONE, producer.identity)
     producer.send(partition, "b")

@@ -48,7 +48,7 @@ class Mirror:
         """Returns when copying has stopped, which the brokers do a moment after the command has returned."""
         self.run("pause")
         until("the pause", lambda: (it := self.status())["state"] == "paused" and not it["problems"])
-        until("no new cut", lambda: self.here.metric("ottla_mirror_lag_seconds") > 2)
+        until("no new cut", lambda: self.here.cluster.metric_sum("ottla_mirror_lag_seconds") > 2)
 
     def promote(self, options: str = "") -> None:
         self.run("promote", f"--yes {options}")

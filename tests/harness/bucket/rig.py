@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
-from harness import http, waiting
+from harness import waiting
 from harness.cli import Cli, CommandResult
 from harness.ottla import OttlaProcesses
 from harness.plugins.failures import running
@@ -61,14 +61,6 @@ class Site(Brokers):
         """Returns the output of `ottla cluster health`."""
         return self.cli.attempt("cluster health").all
 
-    def metric(self, name: str) -> float:
-        """Returns the sum of a metric over the running nodes."""
-        return sum(http.metric(node.http, name) or 0 for node in self.cluster.nodes.values())
-
-    def logs(self) -> str:
-        """Returns the output of all nodes."""
-        return "".join(self.cluster.log_path(node).read_text(errors="replace") for node in self.cluster.node_ids)
-
     def kill(self) -> None:
         """Kills all nodes."""
         self.cluster.kill(*self.cluster.node_ids)
@@ -111,7 +103,7 @@ class Rig:
         cluster = self.define(extra, brokers=1)
         cluster.start_node(1)
         assert cluster.wait_for_exit(1, LIMIT_S) != 0
-        return cluster.log_path(1).read_text()
+        return cluster.log(1)
 
     def points(self) -> list[Point]:
         """Returns the complete points, oldest first."""

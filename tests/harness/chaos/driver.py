@@ -52,7 +52,7 @@ class Driver:
             description.write_text(json.dumps({
                 "socket": socket, "faults": self.offers,
                 "controllers": [node.id for node in self._cluster.nodes.values() if node.is_controller],
-                "nodes": {node: "{}:{}".format(*self._rig.kafka(node)) for node in self._cluster.node_ids},
+                "nodes": {node: "{}:{}".format(*self._cluster.address(node)) for node in self._cluster.node_ids},
             }))
             with socketserver.ThreadingUnixStreamServer(socket, Handler) as server:
                 threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
@@ -76,7 +76,7 @@ class Driver:
             return "absent"
         if self._cluster.is_running(node):
             return "frozen" if self._cluster.is_paused(node) else "running"
-        lines = [line for line in self._rig.log_text(node).splitlines() if "ERROR" in line or "panicked" in line]
+        lines = [line for line in self._cluster.log(node).splitlines() if "ERROR" in line or "panicked" in line]
         return {"exited": " | ".join(lines[-2:])[:400]}
 
     def halt(self, nodes: list[int], how: str) -> None:
@@ -118,7 +118,7 @@ class Driver:
         return "; ".join(act.evidence) or None
 
     def panics(self) -> list[str]:
-        lines = ((node, line) for node in self._cluster.node_ids for line in self._rig.log_text(node).splitlines())
+        lines = ((node, line) for node in self._cluster.node_ids for line in self._cluster.log(node).splitlines())
         return [f"node {node}: {line[:300]}" for node, line in lines if "panicked at" in line][:15]
 
     def _call(self, name: str, *arguments: object) -> dict[str, object]:

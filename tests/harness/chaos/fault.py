@@ -52,7 +52,7 @@ class Injection:
 
     def unreachable(self, node: int, limit_s: float = 1.0) -> bool:
         """Returns whether clients fail to connect to the node."""
-        return not self.rig.links.reaches(*self.rig.kafka(node), limit_s=limit_s)
+        return not self.rig.links.reaches(*self.rig.cluster.address(node), limit_s=limit_s)
 
     def until(self, condition: Callable[[], bool], limit_s: float) -> bool:
         """Polls `condition` and returns whether it became true within `limit_s`."""

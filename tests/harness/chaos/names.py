@@ -47,7 +47,7 @@ class TopicChurn:
             self._change(process, random, f"{PREFIX}{number // _OPERATIONS}", random.choice(("create", "delete")))
 
     def _change(self, process: str, random: Random, name: str, action: str) -> None:
-        address = self._rig.kafka(random.choice(self._rig.cluster.node_ids))
+        address = self._rig.cluster.address(random.choice(self._rig.cluster.node_ids))
         operation = self._history.invoke(process, "admin", action=action, name=name)
         partitions = 1 if action == "create" else None
         code, message = raw.change_topic(address, name, _LIMIT_S, partitions)

@@ -59,14 +59,6 @@ class Rig:
         """Returns the address of the node's health and metrics endpoints."""
         return self.cluster.nodes[node].http
 
-    def kafka(self, node: int) -> tuple[str, int]:
-        """Returns the address of the node's client listener."""
-        return self.cluster.nodes[node].host, self.cluster.nodes[node].kafka_port
-
-    def log_text(self, node: int) -> str:
-        """Returns the node's complete log output."""
-        return self.cluster.log_path(node).read_text(errors="replace")
-
     def start_with_changes(self, node: int, changes: Mapping[str, str], limit_s: float) -> tuple[int | None, str]:
         """Starts a stopped node with wrong properties, and returns its exit code and output.
 

@@ -34,8 +34,7 @@ class Brokers:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster, self.admin = cluster, topics.admin(cluster.bootstrap)
-        servers = (server.split(":") for server in cluster.bootstrap.split(","))
-        self.addresses = {n: (host, int(port)) for n, (host, port) in zip(cluster.broker_ids, servers, strict=True)}
+        self.addresses = {node: cluster.address(node) for node in cluster.broker_ids}
         #: The error codes that caused a retry.
         self.retried: set[int] = set()
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness import http, topics
+from harness import topics
 from harness.cluster import Violation
 from harness.configs import BROKER, DELETE, SET, TOPIC, ConfigRequests, Resource
 from harness.names import unique
@@ -59,8 +59,7 @@ class Bench:
 
     def requests(self, broker: int) -> ConfigRequests:
         """Opens a connection for config requests to one broker."""
-        node = self.cluster.nodes[broker]
-        return ConfigRequests((node.host, node.kafka_port))
+        return ConfigRequests(self.cluster.address(broker))
 
     def at_creation(self) -> "Bench":
         """Returns a view of the same cluster that sets configs at topic creation."""
@@ -185,7 +184,7 @@ class Bench:
     def flushes(self, topic: str) -> float:
         """Returns the total log flush count of the broker that leads partition 0."""
         leader = self.leader(topic)
-        return http.metric(self.cluster.nodes[leader or 0].http, _FLUSHES) or 0.0
+        return self.cluster.metric(leader or 0, _FLUSHES) or 0.0
 
 
 def now_ms() -> int:

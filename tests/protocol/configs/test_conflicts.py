@@ -34,7 +34,7 @@ Start = Callable[..., OttlaProcesses]
 
 
 def connect(cluster: OttlaProcesses, node: int) -> configs.ConfigRequests:
-    return configs.ConfigRequests((cluster.nodes[node].host, cluster.nodes[node].kafka_port))
+    return configs.ConfigRequests(cluster.address(node))
 
 
 def start_with_topic(start_cluster: Start, controllers: int, settings: Mapping[str, str]) -> OttlaProcesses:
@@ -49,9 +49,7 @@ def start_with_topic(start_cluster: Start, controllers: int, settings: Mapping[s
 
 def roll(cluster: OttlaProcesses, nodes: Iterable[int], changes: Mapping[str, str]) -> None:
     for node in nodes:
-        cluster.stop(node)
-        cluster.reconfigure(node, changes)
-        cluster.restart(node)
+        cluster.restart_with(node, changes)
 
 
 def await_described(cluster: OttlaProcesses, broker_key: str, topic_key: str, value: str) -> None:
@@ -132,7 +130,7 @@ def test_the_safest_default_of_any_broker_applies(start_cluster: Start, controll
             assert client.alter_incrementally([((configs.BROKER, "3"), changes)]) == [Code.NONE]
     for key, (topic_key, _, safer) in DEFAULTS.items():
         await_described(cluster, key, topic_key, safer)
-        until(f"a warning of {key}", LIMIT_S, lambda key=key: f'key="{key}"' in cluster.log_path(1).read_text())
+        until(f"a warning of {key}", LIMIT_S, lambda key=key: f'key="{key}"' in cluster.log(1))
     assert produce(cluster) == Code.NONE
 
 

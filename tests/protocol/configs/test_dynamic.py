@@ -48,12 +48,8 @@ def node(request: pytest.FixtureRequest, binary: Path) -> Iterator[OttlaProcesse
 
 @pytest.fixture
 def requests(node: OttlaProcesses) -> Iterator[ConfigRequests]:
-    with ConfigRequests(_address(node)) as requests:
+    with ConfigRequests(node.address(1)) as requests:
         yield requests
-
-
-def _address(node: OttlaProcesses) -> tuple[str, int]:
-    return node.nodes[1].host, node.nodes[1].kafka_port
 
 
 def _alter(requests: ConfigRequests, resource: Resource, name: str, value: str | None, op: int = SET) -> int:
@@ -96,13 +92,13 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
 
 def test_only_a_change_without_effect_gets_a_warning(node: OttlaProcesses, requests: ConfigRequests) -> None:
     def warnings() -> str:
-        return "".join(line for line in node.log_path(1).read_text().splitlines() if "without effect" in line)
+        return "".join(line for line in node.log(1).splitlines() if "without effect" in line)
 
     assert not _alter(requests, _ONE, "log.retention.ms", "900000")
     assert not _alter(requests, _ONE, "of.some.plugin", "hunter2")
     assert not _alter(requests, (BROKER_LOGGER, "1"), "kafka.server.ReplicaManager", "WARN")
     until("the warnings", 10, lambda: "of.some.plugin" in warnings() and "ReplicaManager" in warnings())
-    assert 'key="log.retention.ms"' not in warnings() and "hunter2" not in node.log_path(1).read_text()
+    assert 'key="log.retention.ms"' not in warnings() and "hunter2" not in node.log(1)
 
 
 def test_listeners_cannot_change(requests: ConfigRequests) -> None:
@@ -112,7 +108,7 @@ def test_listeners_cannot_change(requests: ConfigRequests) -> None:
 
 @pytest.mark.parametrize("level", ["topic", "broker", "cluster"])
 def test_coordinators_follow_max_message_bytes(node: OttlaProcesses, requests: ConfigRequests, level: str) -> None:
-    client, group = Client(_address(node)), Group(node.bootstrap, f"classic-{level}", "t")
+    client, group = Client(node.address(1)), Group(node.bootstrap, f"classic-{level}", "t")
     names = [f"{number}-".ljust(200, "x") for number in range(50)]
     assert not errors(Member(client, level, ["t"]).join())
 

@@ -39,7 +39,7 @@ def _set(requests: ConfigRequests, bench: Bench, key: str, value: str) -> None:
 def _admitted(bench: Bench) -> int:
     """Opens `_MANY` connections and returns how many the broker serves."""
     node = bench.cluster.nodes[bench.cluster.broker_ids[0]]
-    opened = [socket.create_connection((node.host, node.kafka_port), timeout=5) for _ in range(_MANY)]
+    opened = [socket.create_connection(node.address, timeout=5) for _ in range(_MANY)]
     try:
         return sum(_responds(connection) for connection in opened)
     finally:

@@ -6,8 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness import requests
-from harness.kafka import kafka_4_4_home
-from harness.one_kafka import OneKafka
+from harness.kafka import KafkaNodes, kafka_4_4_home, one_kafka
 from harness.ottla import OttlaProcesses
 from protocol.differential import admin, groups, shares, transactions
 from protocol.differential.episode import Diverged, Episode, Systems
@@ -35,21 +34,21 @@ SETTINGS = {
 _episodes = itertools.count()
 
 
-def start_kafka() -> OneKafka:
-    return OneKafka(kafka_4_4_home(), SETTINGS, "-Xmx768M")
+def start_kafka() -> KafkaNodes:
+    return one_kafka(kafka_4_4_home(), SETTINGS, heap="768m")
 
 
 @contextmanager
-def beside(kafka: OneKafka, binary: Path, planted: Mapping[str, str] | None = None) -> Iterator[Systems]:
+def beside(kafka: KafkaNodes, binary: Path, planted: Mapping[str, str] | None = None) -> Iterator[Systems]:
     """Starts Ottla with Kafka's settings, but for those in `planted`."""
     with OttlaProcesses(binary, brokers=1, extra=SETTINGS | dict(planted or {})) as ottla:
 
         def restart() -> None:
             ottla.stop(1)
-            kafka.restart()
+            kafka.roll(1)
             ottla.restart(1)
 
-        systems = Systems((("127.0.0.1", ottla.nodes[1].kafka_port), kafka.address), restart)
+        systems = Systems((ottla.address(1), kafka.address(1)), restart)
         episode = Episode(systems, 0, "e-start-", 0)
         for side in (0, 1):  # Creates the internal topics.
             for kind, key in enumerate(["g", "t", "g:AAAAAAAAAAAAAAAAAAAAAg:0"]):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.one_kafka import OneKafka
+from harness.kafka import KafkaNodes
 from protocol.differential import groups, shares, stories, transactions
 from protocol.differential.search import Kind, beside, run, search, start_kafka
 
@@ -17,14 +17,14 @@ _NOT_SENT = {"SaslHandshake", "SaslAuthenticate", "AddRaftVoter", "RemoveRaftVot
 
 
 @pytest.fixture(scope="module")
-def kafka() -> Iterator[OneKafka]:
+def kafka() -> Iterator[KafkaNodes]:
     with start_kafka() as node:
         yield node
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("count", [10_000, pytest.param(100_000, marks=pytest.mark.long)])
-def test_every_difference_is_listed(kafka: OneKafka, binary: Path, count: int) -> None:
+def test_every_difference_is_listed(kafka: KafkaNodes, binary: Path, count: int) -> None:
     with beside(kafka, binary) as systems:
         reports = list(islice(search(systems, count), 20))
     assert not reports, "\n\n".join(reports)
@@ -49,6 +49,6 @@ def test_features_agree_when_they_meet_across_a_restart(binary: Path) -> None:
     (shares.deliveries, {"group.share.delivery.count.limit": "2"}, "Share"),
     (transactions.transactions, {"transaction.max.timeout.ms": "2000000000"}, "InitProducerId"),
 ])
-def test_a_planted_difference_is_found(kafka: OneKafka, binary: Path, kind: Kind, planted: dict, api: str) -> None:
+def test_a_planted_difference_is_found(kafka: KafkaNodes, binary: Path, kind: Kind, planted: dict, api: str) -> None:
     with beside(kafka, binary, planted) as systems:
         assert api in next(search(systems, 3000, kinds=(kind,)), "").partition(" ")[0]

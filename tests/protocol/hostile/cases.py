@@ -28,16 +28,11 @@ class World:
     def leader(self, partition: int = 0, topic: str | None = None) -> tuple[str, int]:
         """Returns the address of the partition's leader."""
         found = raw.describe(self.addresses(), topic or self.topic)
-        return self.address(found[partition].leader)
-
-    def address(self, node: int) -> tuple[str, int]:
-        """Returns the address of the node's client listener."""
-        at = self.cluster.nodes[node]
-        return at.host, at.kafka_port
+        return self.cluster.address(found[partition].leader)
 
     def addresses(self) -> list[tuple[str, int]]:
         """Returns the client addresses of all brokers."""
-        return [self.address(node) for node in self.cluster.broker_ids]
+        return [self.cluster.address(node) for node in self.cluster.broker_ids]
 
     def end(self, partition: int, topic: str | None = None) -> int:
         """Queries the partition's end offset from its leader."""
@@ -62,8 +57,3 @@ class World:
         """Returns the node's peak resident memory."""
         status = Path(f"/proc/{self.cluster.process(node).pid}/status").read_text()
         return next(int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM:"))
-
-    def log(self) -> str:
-        """Returns the concatenated logs of all nodes."""
-        paths = [self.cluster.log_path(node) for node in self.cluster.node_ids]
-        return "".join(path.read_text(errors="replace") for path in paths)

@@ -40,4 +40,4 @@ def pytest_runtest_call(item: pytest.Function) -> Generator[None, None, None]:
     yield
     if world := item.funcargs.get("world"):
         assert [node for node in world.cluster.node_ids if not world.cluster.is_running(node)] == [], "nodes exited"
-        assert [line for line in world.log().splitlines() if "panic" in line] == []
+        assert [line for line in world.cluster.logs().splitlines() if "panic" in line] == []

@@ -61,7 +61,7 @@ def test_decompression_bombs(world: World) -> None:
     topic = "opened"
     world.create_topic(topic, 1)
     leader = world.leader(0, topic)
-    node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
+    node = next(n for n in world.cluster.broker_ids if world.cluster.address(n) == leader)
     zeros = bytes(64 * _MIB)
     pack = zlib.compressobj(6, zlib.DEFLATED, 31)
     gzip = b"".join(pack.compress(zeros) for _ in range(5)) + pack.flush()
@@ -135,7 +135,7 @@ def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> N
 def test_many_producers(world: World) -> None:
     """Thousands of producer ids are accepted, and their state uses little memory (X-17)."""
     leader = world.leader(2)
-    node = next(n for n in world.cluster.broker_ids if world.address(n) == leader)
+    node = next(n for n in world.cluster.broker_ids if world.cluster.address(n) == leader)
     rss = world.cluster.rss_bytes(node)
     count, codes = 6_000, set()
     with Client(leader) as connection:

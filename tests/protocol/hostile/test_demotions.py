@@ -16,7 +16,7 @@ _WEEK_MS = 7 * 24 * 3600 * 1000
 
 
 def _client(cluster: OttlaProcesses, node: int) -> Client:
-    return Client((cluster.nodes[node].host, cluster.nodes[node].kafka_port), limit_s=120)
+    return Client(cluster.address(node), limit_s=120)
 
 
 def test_timestamps_cannot_start_a_segment_for_each_batch(cluster: OttlaProcesses) -> None:
@@ -41,5 +41,5 @@ def test_a_flood_of_audit_lines_delays_no_ping(cluster: OttlaProcesses) -> None:
     with _client(cluster, 1) as client:
         while time.monotonic() < end:
             client.call("DeleteGroups", 2, GroupsNames=names)
-    assert cluster.log_path(1).read_text().count("delete group") > len(names)
+    assert cluster.log(1).count("delete group") > len(names)
     assert not demotions.logged(cluster)

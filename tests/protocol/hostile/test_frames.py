@@ -33,17 +33,17 @@ def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
 def test_frame_lengths(world: World) -> None:
     """A frame length that is negative, too large or shorter than a header closes the connection (X-1)."""
     for length in (-1, -(2**31), (100 << 20) + 1, 2**31 - 1):
-        expect(closes(world.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
+        expect(closes(world.cluster.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
     for length in (0, 1, 7):
         frame = struct.pack(">i", length) + b"\0" * length
-        expect(closes(world.address(1), frame), f"a frame of {length} bytes does not close")
+        expect(closes(world.cluster.address(1), frame), f"a frame of {length} bytes does not close")
 
 
 def test_unknown_apis(world: World) -> None:
     """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (X-3)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
-        expect(not raw.exchange(world.address(1), api, version, b""), f"API {api} v{version} got a response")
-    response = raw.exchange(world.address(1), 18, 99, b"\0\2x\2x\0")
+        expect(not raw.exchange(world.cluster.address(1), api, version, b""), f"API {api} v{version} got a response")
+    response = raw.exchange(world.cluster.address(1), 18, 99, b"\0\2x\2x\0")
     expect(int.from_bytes(response[:2]) == Code.UNSUPPORTED_VERSION, f"ApiVersions v99: {response!r}")
 
 
@@ -79,7 +79,7 @@ def _create(world: World, name: bytes, partitions: int = 1, replication: int = 1
 def _call(world: World, api: str, version: int, **fields: Any) -> Message | None:
     """Returns the response of node 1, or None if it closes the connection."""
     try:
-        return raw.call(world.address(1), api, version, 15, **fields)
+        return raw.call(world.cluster.address(1), api, version, 15, **fields)
     except ConnectionError:
         return None
 
@@ -132,7 +132,7 @@ def test_connection_flood(world: World) -> None:
             connection = stack.enter_context(socket.socket())
             connection.bind(("127.0.0.9", 0))
             connection.setblocking(False)
-            connection.connect_ex(world.address(1))
+            connection.connect_ex(world.cluster.address(1))
             flood.append(connection)
             if number % 20 == 19:
                 # Pace the connections. If the accept queue overflows, the kernel retries them only seconds later.
@@ -189,7 +189,7 @@ def test_invalid_topic_names_create_no_files(world: World) -> None:
         _call(world, "Produce", 7, **requests.produce_batches(name, {0: valid_batch().encode()}, TimeoutMs=1000))
     made = {path for path in _files(world) - before if "evil" in path or "red" in path or "a b" in path}
     expect(not made, f"files were created: {made}")
-    if "\x1b" in world.log():
+    if "\x1b" in world.cluster.logs():
         raise ExpectationFailed("a client-supplied escape sequence was logged")
 
 
@@ -201,15 +201,15 @@ def test_log_injection(world: World) -> None:
     """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (X-11)."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000
-    with Client(world.address(1), evil) as client:
+    with Client(world.cluster.address(1), evil) as client:
         client.call("Metadata", 4, Topics=None)
     for api, version in (("CreateTopics", 4), ("FindCoordinator", 1), ("OffsetFetch", 5)):
         # The name starts a body whose other bytes are zero, which makes some of these requests invalid.
-        raw.exchange(world.address(1), schemas()[api].key, version, len(evil).to_bytes(2) + evil.encode() + bytes(40))
+        raw.exchange(world.cluster.address(1), schemas()[api].key, version, len(evil).to_bytes(2) + evil.encode() + bytes(40))
     join = dict(SessionTimeoutMs=10_000, RebalanceTimeoutMs=10_000, ProtocolType="consumer")
     _call(world, "JoinGroup", 4, GroupId=evil, Protocols=[dict(Name="range")], **join)
     _call(world, "ApiVersions", 3, ClientSoftwareName=evil, ClientSoftwareVersion=evil)
-    for line in world.log().splitlines():
+    for line in world.cluster.logs().splitlines():
         expect(not line.startswith("2026-01-01T00:00:00Z"), "the client injected a log line")
         expect("\x1b[31m" not in line and "\0" not in line, "a client-supplied control character was logged")
         expect(len(line) < 8_000, f"a line of the log has {len(line)} characters")

@@ -201,9 +201,9 @@ def _alive(cluster: OttlaProcesses) -> Iterable[str]:
             continue
         if not http.is_ready(node.http):
             yield f"node {number} is not ready"
-        if raw.try_call((node.host, node.kafka_port), "Metadata", 4, 10, Topics=None) is None:
+        if raw.try_call(node.address, "Metadata", 4, 10, Topics=None) is None:
             yield f"node {number} does not respond"
-        log = cluster.log_path(number).read_text(errors="replace")
+        log = cluster.log(number)
         if "panic" in log:
             yield f"node {number} logged a panic"
         lines = log.count("\n")

@@ -53,7 +53,7 @@ def tool(shared_cluster: OttlaProcesses) -> Tool:
 
 @pytest.mark.kafka_4_4_home
 def test_the_cluster_is_at_release_4_4_and_takes_its_keys(shared_cluster: OttlaProcesses, tool: Tool) -> None:
-    assert "unknown key" not in shared_cluster.log_path(1).read_text()
+    assert "unknown key" not in shared_cluster.log(1)
     assert re.search(r"metadata.version.*FinalizedVersionLevel: 4.4-IV2", tool("features", "describe"))
     tool("features", "upgrade --release-version 4.4")
     tool("topics", "--create --topic new --config remote.copy.lag.ms=0 --config max.decompressed.message.bytes=999")
@@ -156,6 +156,6 @@ def test_a_missing_dead_letter_topic_needs_create(request: pytest.FixtureRequest
         node.admin.succeed("ShareFetch", 2, **member, MaxRecords=1, MaxBytes=1 << 20, Topics=rows)
         rows[0]["Partitions"] = [dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[queues.REJECT])])]
         node.admin.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=rows)
-        until("the refusal", 20, lambda: "lacks CREATE on topic dlq.t" in node.log_path(1).read_text())
+        node.wait_logged(1, "lacks CREATE on topic dlq.t", 20)
         node.admin.succeed("CreateAcls", 3, Creations=[acl("allow", Op.CREATE, Kind.TOPIC, "dlq.t")])
         until("the topic", 20, lambda: not errors(node.admin.call("Metadata", 12, Topics=[dict(Name="dlq.t")])))

@@ -16,22 +16,18 @@ from harness.waiting import until
 StartCluster = Callable[..., OttlaProcesses]
 
 
-def address(cluster: OttlaProcesses, node: int) -> tuple[str, int]:
-    return cluster.nodes[node].host, cluster.nodes[node].kafka_port
-
-
 @pytest.mark.parametrize("limit", ["max.connections", "max.connection.creation.rate"])
 def test_client_limits_do_not_stop_replication(start_cluster: StartCluster, limit: str) -> None:
     cluster = start_cluster(only={1: {limit: "1"}})
     with ExitStack() as stack:
-        client = stack.enter_context(Client(address(cluster, 1)))
+        client = stack.enter_context(Client(cluster.address(1)))
         assert client.served()
         for _ in range(60):
-            stack.enter_context(Client(address(cluster, 1))).send("ApiVersions", 0)
-            stack.enter_context(socket.create_connection(address(cluster, 1)))
+            stack.enter_context(Client(cluster.address(1))).send("ApiVersions", 0)
+            stack.enter_context(socket.create_connection(cluster.address(1)))
         # Followers connect to broker 1 only now, when the first topic is created.
-        assert raw.create(address(cluster, 2), "t", 3, 10) is None
-        (led,) = (number for number, one in raw.describe([address(cluster, 2)], "t").items() if one.leader == 1)
+        assert raw.create(cluster.address(2), "t", 3, 10) is None
+        (led,) = (number for number, one in raw.describe([cluster.address(2)], "t").items() if one.leader == 1)
 
         def replicated() -> bool:
             response = client.call("Produce", 7, **requests.produce_batches("t", {led: valid_batch().encode()}))
@@ -47,7 +43,7 @@ def test_the_shared_port_refuses_connections_until_the_broker_is_live(start_clus
     cluster.start_node(1)
     until("node 1 waits for the quorum", 30, lambda: "is recovering" in str(http.get(cluster.nodes[1].http, "/readyz")))
     with pytest.raises(ConnectionRefusedError):
-        socket.create_connection(address(cluster, 1))
+        socket.create_connection(cluster.address(1))
     cluster.start_node(2)
     cluster.restart(3)
     topics.wait_in_sync(cluster, "t")
@@ -57,8 +53,8 @@ def test_a_rejected_request_is_logged_once_with_api_version_and_client(start_clu
     cluster = start_cluster(brokers=1)
     invalid = {"Fetch": (1, 0), "Metadata": (3, 4), "999": (999, 1)}
     for api, version in [*invalid.values()] * 20:
-        assert not raw.exchange(address(cluster, 1), api, version, b"\1")
-    assert http.get(address(cluster, 1), "/") is None
+        assert not raw.exchange(cluster.address(1), api, version, b"\1")
+    assert http.get(cluster.address(1), "/") is None
     log = cluster.log_path(1)
     until("a warning about the HTTP request", 10, lambda: "is over the limit" in log.read_text())
     *warnings, _ = (line for line in log.read_text().splitlines() if "closing connection" in line)

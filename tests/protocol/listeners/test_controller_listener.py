@@ -33,7 +33,7 @@ def controller(cluster: OttlaProcesses, node: int) -> Address:
 def test_a_controller_serves_every_api_that_it_advertises(start_cluster: Callable[..., OttlaProcesses]) -> None:
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     cluster = start_cluster(settings | {"super.users": "User:ANONYMOUS"}, brokers=1, controllers=1)
-    raw.call(("127.0.0.1", cluster.nodes[1].kafka_port), "CreateTopics", 7, **requests.create_topic(permissions.TOPIC))
+    raw.call(cluster.address(1), "CreateTopics", 7, **requests.create_topic(permissions.TOPIC))
     with Client(controller(cluster, 101)) as client:
         served = client.served()
         rows = [(row.api, row.request) for row in permissions.ROWS if row.api in served]
@@ -52,7 +52,7 @@ def test_a_controller_serves_every_api_that_it_advertises(start_cluster: Callabl
         assert errors(client.call("DescribeCluster", 1, EndpointType=1)) == {MISMATCHED_ENDPOINT_TYPE}
         with pytest.raises(ConnectionError):
             client.call("Metadata", 12)
-    assert "panicked" not in cluster.log_path(101).read_text()
+    assert "panicked" not in cluster.log(101)
 
 
 @pytest.mark.kafka_home
@@ -75,7 +75,7 @@ def test_tools_see_the_quorum_while_no_broker_runs(start_cluster: Callable[..., 
 
 def test_a_client_needs_a_login_and_a_permission(request: pytest.FixtureRequest, binary: Path) -> None:
     with running(AuthorizedNode("processes", binary), request.session) as node:
-        address = "127.0.0.1", node.address[1] + 2
+        address = "127.0.0.1", node.address(1)[1] + 2
         until("a ready controller", 30, lambda: http.is_ready(node.http))
         with Client(address) as client, pytest.raises(ConnectionError):
             client.call("DescribeQuorum", 2, **QUORUM)
@@ -109,7 +109,7 @@ def test_one_certificate_cannot_take_all_connections(
 
 def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster(brokers=1, controllers=3)
-    broker = "127.0.0.1", cluster.nodes[1].kafka_port
+    broker = cluster.address(1)
     gone = next(node for node in (101, 102, 103) if node != cluster.active_controller())
 
     def members(kind: str) -> dict[int, bytes]:
@@ -125,7 +125,7 @@ def test_only_a_former_voter_can_be_unregistered(start_cluster: Callable[..., Ot
     cluster.kill(gone)
     assert (unregister(gone), unregister(gone)) == (set(), {CONTROLLER_ID_NOT_REGISTERED})
     until("no observer", 30, lambda: gone not in members("Observers"))
-    assert any(f"unregister controller {gone}" in cluster.log_path(node).read_text() for node in cluster.nodes)
+    assert any(f"unregister controller {gone}" in cluster.log(node) for node in cluster.nodes)
 
 
 def test_a_controller_without_a_leader_has_no_clients(start_cluster: Callable[..., OttlaProcesses]) -> None:
@@ -165,7 +165,7 @@ def test_a_controller_deletes_all_of_a_brokers_tls_configs_or_none(
         resource = dict(ResourceType=4, ResourceName="1", Configs=configs)
         return errors(raw.call(address, "IncrementalAlterConfigs", 1, Resources=[resource]))
 
-    assert not alter(("127.0.0.1", cluster.nodes[1].kafka_port), keys, SET)
+    assert not alter(cluster.address(1), keys, SET)
     assert alter(controller(cluster, 101), keys[:1], DELETE) == {requests.INVALID_REQUEST}
     assert not alter(controller(cluster, 101), keys, DELETE)
 
@@ -179,9 +179,8 @@ def test_a_topic_gets_the_default_size_of_a_dedicated_controller(
     sizes = {node: {"num.partitions": size} for node, size in only.items()}
     cluster = start_cluster(brokers=3, controllers=controllers, only=sizes)
     while cluster.active_controller() == 2:
-        cluster.stop(2)
-        cluster.restart(2)
-    with Client(("127.0.0.1", cluster.nodes[2].kafka_port)) as client:
+        cluster.roll(2)
+    with Client(cluster.address(2)) as client:
         (row,) = client.succeed("CreateTopics", 7, **requests.create_topic("t", partitions=-1))["Topics"]
         resource = dict(ResourceType=4, ResourceName="2", ConfigurationKeys=["num.partitions"])
         (config,) = client.succeed("DescribeConfigs", 4, Resources=[resource])["Results"][0]["Configs"]

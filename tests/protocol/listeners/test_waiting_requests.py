@@ -4,7 +4,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 import pytest
-from confluent_kafka.admin import NewTopic
 
 from harness import raw, requests, topics
 from harness.batches import valid_batch
@@ -28,20 +27,15 @@ def pair(start_cluster: Callable[..., OttlaProcesses]) -> OttlaProcesses:
     """Broker 1 leads topic `t` with two records. Broker 2 follows, and stays in the ISR when it is paused."""
     patient = {"broker.session.timeout.ms": "60000", "replica.lag.time.max.ms": "60000"}
     cluster = start_cluster(patient, brokers=2, controllers=1)
-    admin = topics.admin(cluster.bootstrap)
-    admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]])])["t"].result(30)
-    until("two records", 30, lambda: raw.produce(leader(cluster), "t", {0: valid_batch().encode()})[0] == (0, 0))
+    topics.assign(cluster.bootstrap, "t", [[1, 2]])
+    until("two records", 30, lambda: raw.produce(cluster.address(1), "t", {0: valid_batch().encode()})[0] == (0, 0))
     return cluster
-
-
-def leader(cluster: OttlaProcesses) -> tuple[str, int]:
-    return cluster.nodes[1].host, cluster.nodes[1].kafka_port
 
 
 def errors_after(cluster: OttlaProcesses, names: list[str], change: Callable[[], object]) -> dict[str, int]:
     """Sends these requests, checks that they wait, and returns their error codes after the change."""
     with ExitStack() as stack:
-        connections = {name: stack.enter_context(Client(leader(cluster))) for name in names}
+        connections = {name: stack.enter_context(Client(cluster.address(1))) for name in names}
         for name, connection in connections.items():
             version, fields = REQUESTS[name]
             connection.send(name, version, **fields)
@@ -53,12 +47,12 @@ def errors_after(cluster: OttlaProcesses, names: list[str], change: Callable[[],
 
 def test_a_deleted_topic_is_unknown(pair: OttlaProcesses) -> None:
     pair.pause(2)
-    errors = errors_after(pair, list(REQUESTS), lambda: raw.change_topic(leader(pair), "t", 10))
+    errors = errors_after(pair, list(REQUESTS), lambda: raw.change_topic(pair.address(1), "t", 10))
     pair.resume(2)
     assert errors == dict.fromkeys(REQUESTS, Code.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 def test_a_reassigned_partition_has_another_leader(pair: OttlaProcesses) -> None:
     move = dict(TimeoutMs=WAIT_MS, Topics=[dict(Name="t", Partitions=[dict(Replicas=[2])])])
-    errors = errors_after(pair, ["Fetch"], lambda: raw.call(leader(pair), "AlterPartitionReassignments", 0, **move))
+    errors = errors_after(pair, ["Fetch"], lambda: raw.call(pair.address(1), "AlterPartitionReassignments", 0, **move))
     assert errors == {"Fetch": Code.NOT_LEADER_OR_FOLLOWER}

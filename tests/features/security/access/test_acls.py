@@ -185,8 +185,8 @@ def test_the_audit_log_has_denials_and_changes_but_no_secrets(node: AuthorizedNo
     for _ in range(3):
         bob.call("Heartbeat", 0, GroupId="audited\nsecond line" + "x" * 5000)
     node.admin.succeed("IncrementalAlterConfigs", 1, **requests.set_config(4, "1", "plugin.token", "hunter2"))
-    until("the audit entry", 10, lambda: "plugin.token=[hidden]" in node.log_path(1).read_text())
-    log = node.log_path(1).read_text()
+    node.wait_logged(1, "plugin.token=[hidden]", 10)
+    log = node.log(1)
     created, denied = [line for line in log.splitlines() if "DENY ALL on GROUP:PREFIXED:audited" in line]
     assert all(word in created for word in ("User:admin", "CreateAcls", "OK"))
     assert all(word in denied for word in ("access denied", "User:bob", "Heartbeat", "127.0.0.1", "second line"))
@@ -203,7 +203,7 @@ def test_neither_padding_nor_a_log_level_hides_a_change(node: AuthorizedNode) ->
     assert not set_level("root", "FATAL") and set_level("audit", "FATAL")
     node.admin.succeed("IncrementalAlterConfigs", 1, **request)
     assert not set_level("root", "INFO")
-    assert "retention.ms=123456789" in node.log_path(1).read_text()
+    assert "retention.ms=123456789" in node.log(1)
 
 
 @pytest.mark.full
@@ -223,7 +223,7 @@ def test_kafka_acls_tool(node: AuthorizedNode) -> None:
 
 def test_acls_cannot_be_listed_without_an_authorizer(start_cluster: Callable[..., OttlaProcesses]) -> None:
     broker = start_cluster(brokers=1).nodes[1]
-    response = Client((broker.host, broker.kafka_port)).call("DescribeAcls", 3, **requests.ALL_ACLS)
+    response = Client(broker.address).call("DescribeAcls", 3, **requests.ALL_ACLS)
     assert errors(response) == {SECURITY_DISABLED}
 
 
@@ -249,7 +249,7 @@ def test_ten_thousand_acls_cost_under_three_percent(node: AuthorizedNode) -> Non
 def test_a_cluster_that_the_user_cannot_see_whole_is_not_healthy(node: AuthorizedNode, binary: Path) -> None:
     def health(*acls: Message) -> CommandResult:
         node.set_acls(*acls)
-        guests = f"127.0.0.1:{node.address[1] + 1}"
+        guests = f"127.0.0.1:{node.address(1)[1] + 1}"
         return Cli(binary, guests).attempt("cluster health")
 
     node.ensure_topic("present")

@@ -38,7 +38,7 @@ def test_the_forwarded_user_and_address_decide(node: AuthorizedNode) -> None:
     assert _create(_declare(node.connect("admin"), elsewhere), "forwarded") == {_TOPIC_AUTHORIZATION_FAILED}
     assert not _create(_declare(node.connect("admin"), _ALICE), "forwarded")
     entry = r'change.*"User:alice" address=192.0.2.7 .*forwarded_by="User:admin@127.0.0.1"'
-    assert re.search(entry, node.log_path(1).read_text())
+    assert re.search(entry, node.log(1))
 
 
 def test_a_node_has_full_authority_until_it_loses_cluster_action(node: AuthorizedNode) -> None:
@@ -46,7 +46,7 @@ def test_a_node_has_full_authority_until_it_loses_cluster_action(node: Authorize
     assert _create(node.connect("bob"), "by-a-node") == {_TOPIC_AUTHORIZATION_FAILED}
     client = _declare(node.connect("bob"), "Node")
     assert not _create(client, "by-a-node")
-    assert re.search('identity declared.*is_node=true forwarded_by="User:bob@', node.log_path(1).read_text())
+    assert re.search('identity declared.*is_node=true forwarded_by="User:bob@', node.log(1))
     node.set_acls(_cluster_acl("alice", Op.CREATE))
     with pytest.raises(ConnectionError):
         _create(client, "too-late")
@@ -71,7 +71,7 @@ def test_a_refusal_closes_the_connection(node: AuthorizedNode, case: str) -> Non
 def test_reauthentication_keeps_the_forwarded_user(binary: Path, workspace: Path, start_cluster: Callable) -> None:
     server = settings(Credentials(binary, workspace).generate(), "SASL_PLAINTEXT")
     cluster = start_cluster(server | {"connections.max.reauth.ms": "600000"}, brokers=1)
-    client = Client(("127.0.0.1", cluster.nodes[1].kafka_port))
+    client = Client(cluster.address(1))
     for is_first in (True, False):
         client.succeed("SaslHandshake", 1, Mechanism="PLAIN")
         client.succeed("SaslAuthenticate", 1, AuthBytes="\0node\0node-secret")

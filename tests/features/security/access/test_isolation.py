@@ -24,7 +24,7 @@ def test_held_request_memory_stops_no_other_principal(
 ) -> None:
     node.set_acls(*tenant.ACLS)
     node.ensure_topic("isolated")
-    with closing(attack(tenant.Target(node.address, node.http))) as steps:
+    with closing(attack(tenant.Target(node.address(1), node.http))) as steps:
         list(islice(steps, connections))
         until("the node has taken what it will", 120, node.is_idle)
         for size in 1, 900_000:

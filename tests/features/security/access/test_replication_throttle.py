@@ -17,7 +17,7 @@ class Move:
 
     def __init__(self, cluster: OttlaProcesses, topic: str, leaders: tuple[int, int]) -> None:
         self.topic, self._leaders = topic, leaders
-        self._clients = {n: Client((node.host, node.kafka_port)) for n, node in cluster.nodes.items()}
+        self._clients = {n: Client(node.address) for n, node in cluster.nodes.items()}
         self._admin = self._clients[1]
         placed = [dict(PartitionIndex=n, BrokerIds=[leader, 3 - leader]) for n, leader in enumerate(leaders)]
         row = dict(Name=topic, NumPartitions=-1, ReplicationFactor=-1, Assignments=placed)

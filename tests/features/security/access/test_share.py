@@ -40,7 +40,7 @@ def test_dead_letters_wait_while_their_owner_lacks_a_permission(node: Authorized
     node.admin.succeed("ShareFetch", 2, **member, **_ONE_RECORD, Topics=[dict(TopicId=topic_id, Partitions=[{}])])
     reject = [dict(TopicId=topic_id, Partitions=[dict(AcknowledgementBatches=[dict(AcknowledgeTypes=[3])])])]
     node.admin.succeed("ShareAcknowledge", 2, **member, ShareSessionEpoch=1, Topics=reject)
-    until("a decision", 20, lambda: copies() or f"lacks {lost.name} on topic" in node.log_path(1).read_text())
+    until("a decision", 20, lambda: copies() or f"lacks {lost.name} on topic" in node.log(1))
     assert not copies()
     node.admin.succeed("CreateAcls", 3, Creations=[needed[lost]])
     until("the copy", 20, copies)

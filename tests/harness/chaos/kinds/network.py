@@ -159,7 +159,7 @@ def late(act: Injection) -> None:
 def _connect_s(act: Injection) -> float:
     began = time.monotonic()
     try:
-        socket.create_connection(act.rig.kafka(act.node), timeout=3).close()
+        socket.create_connection(act.rig.cluster.address(act.node), timeout=3).close()
     except ConnectionRefusedError:
         pass  # If the node is down, the TCP reset is delayed just as much.
     except OSError:

@@ -62,7 +62,7 @@ def lost_files(act: Injection) -> None:
 def copy(act: Injection) -> None:
     """a snapshot of a running node is started beside it, on other ports"""
     node = act.random.choice(act.nodes)
-    disks, (host, _) = act.rig.disks[node], act.rig.kafka(node)
+    disks, (host, _) = act.rig.disks[node], act.rig.cluster.address(node)
     with tempfile.TemporaryDirectory(dir=disks.log.path.parent.parent) as directory:
         act.rig.cluster.pause(node)
         try:

@@ -51,4 +51,4 @@ def few_files(act: Injection) -> None:
 def _count_emfile(act: Injection) -> int:
     """Opens a connection to provoke EMFILE, and returns how many such errors the node has logged."""
     act.unreachable(act.node)
-    return act.rig.log_text(act.node).count("Too many open files")
+    return act.rig.cluster.log(act.node).count("Too many open files")

@@ -56,10 +56,7 @@ def majority(act: Injection) -> None:
     act.rig.cluster.kill(*gone)
     act.seen(all(act.unreachable(node) for node in gone), f"nodes {gone} accept no connections")
     act.hold()
-    for node in gone:
-        act.rig.cluster.start_node(node)
-    for node in gone:
-        act.rig.cluster.wait_ready(node)
+    act.rig.cluster.restart(*gone)
 
 
 @fault("storm", Resource.PROCESS, all_nodes=True, seconds=(15, 40))

@@ -31,10 +31,9 @@ from harness.configs import (
     Entry,
     Resource,
 )
-from harness.kafka import KafkaNodes, kafka_4_4_home
+from harness.kafka import KafkaNodes, kafka_4_4_home, one_kafka
 from harness.local import LocalCluster
 from harness.names import unique
-from harness.one_kafka import OneKafka
 from harness.waiting import until
 from protocol.compat.cases import World
 
@@ -273,7 +272,7 @@ def test_debug_level_enables_debug_log_lines(world: World) -> None:
     loggers = (BROKER_LOGGER, str(broker))
 
     def debug_lines() -> int:
-        text = cluster.log_path(broker).read_text(errors="replace")
+        text = cluster.log(broker)
         return sum(" DEBUG " in line and "ottla_gateway" in line for line in text.splitlines())
 
     def closed_connections(expected: bool) -> None:
@@ -302,7 +301,7 @@ def test_every_config_key_is_described_as_in_kafka(world: World) -> None:
     _create_alone(world.bootstrap, topic[1])
     with _requests(world) as requests:
         ours = {"topic": requests.describe(topic)[1], "broker": requests.describe(broker)[1]}
-    with OneKafka(kafka_4_4_home()) as kafka, ConfigRequests(kafka.address) as requests:
+    with one_kafka(kafka_4_4_home()) as kafka, ConfigRequests(kafka.address(1)) as requests:
         _create_alone(kafka.bootstrap, topic[1])
         theirs = {"topic": requests.describe(topic)[1], "broker": requests.describe((BROKER, "1"))[1]}
     for kind in ("topic", "broker"):

@@ -31,8 +31,7 @@ class _Response:
 
 
 def _call(world: World, node: int, api: str, version: int, **fields: Any) -> Message:
-    host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(node)].rsplit(":", 1)
-    return raw.call((host, int(port)), api, version, 20, **fields)
+    return raw.call(world.cluster.address(node), api, version, 20, **fields)
 
 
 def _hints(response: Message) -> _Response:
@@ -96,7 +95,6 @@ def _is_led(admin: AdminClient, name: str) -> bool:
 @pytest.mark.quick
 def test_not_leader_errors_include_the_current_leader(world: World) -> None:
     name, topic_id, leader, other = _led_topic(world)
-    host, port = world.bootstrap.split(",")[world.cluster.broker_ids.index(leader)].rsplit(":", 1)
     for send, versions, first in ((_produce, range(3, 14), 10), (_fetch, range(4, 19), 16)):
         for version in versions:
             response = send(world, other, version, name, topic_id)
@@ -106,7 +104,7 @@ def test_not_leader_errors_include_the_current_leader(world: World) -> None:
                 equal(response.endpoints, {}, f"{label}: endpoints in a version without them")
                 continue
             equal(response.leader, (leader, 0), f"{label}: leader and epoch")
-            equal(response.endpoints, {leader: (host, int(port))}, f"{label}: endpoints")
+            equal(response.endpoints, {leader: world.cluster.address(leader)}, f"{label}: endpoints")
             equal(send(world, leader, version, name, topic_id), _Response(0, None, {}), f"{label}: at the leader")
 
 

@@ -166,10 +166,7 @@ def test_deleted_records_stay_deleted_after_a_kill(world: World) -> None:
         equal(_delete(world, topic, before), before, "low watermark")
         nodes = world.cluster.broker_ids
         world.cluster.kill(*nodes)
-        for node in nodes:
-            world.cluster.start_node(node)
-        for node in nodes:
-            world.cluster.wait_ready(node)
+        world.cluster.restart(*nodes)
         topics.wait_in_sync(world.cluster, topic)
         equal(_offset(world, topic, OffsetSpec.earliest())[0], before, "earliest offset after the kill")
         equal(_read(world, topic, 20 - before, before)[0].value(), b"v%d" % before, "first record left")

@@ -7,7 +7,6 @@ from tempfile import TemporaryDirectory
 
 import pytest
 from confluent_kafka import ElectionType, TopicPartition
-from confluent_kafka.admin import NewTopic
 
 from harness import kafka, topics
 from harness.assertions import contains, equal
@@ -37,9 +36,7 @@ def _tool(world: World, name: str, *arguments: str) -> str:
 
 def _topic(world: World, *assignment: tuple[int, ...]) -> str:
     topic = unique("moves")
-    request = NewTopic(topic, len(assignment), replica_assignment=[list(replicas) for replicas in assignment])
-    client = topics.admin(world.bootstrap)  # Must outlive its futures.
-    client.create_topics([request])[topic].result(30)
+    topics.assign(world.bootstrap, topic, assignment)
     topics.wait_in_sync(world.cluster, topic)
     return topic
 
