@@ -68,7 +68,7 @@ def test_migration_to_ottla_and_failover_to_kafka(cluster: Cluster, apps: Applic
         cluster.restart(victim)
 
         change = {"delete.retention.ms": str(86_400_000 + len(billed))}
-        librdkafka.set_topic_config(source, "planes", change)
+        topics.configure(source, "planes", change)
         synced = (librdkafka.COMPACT | change).items()
         apps.until("the topic configs", lambda: synced <= librdkafka.topic_config(target, "planes").items())
         apps.until("the translated offsets", lambda: librdkafka.caught_up(target, "billing", "flights"))
@@ -130,7 +130,5 @@ def abort_a_transaction(bootstrap: str) -> None:
     producer = Producer(librdkafka.client_config(bootstrap) | {"transactional.id": "aborted"})
     producer.init_transactions(LIMIT_S)
     producer.begin_transaction()
-    for partition in range(PARTITIONS):
-        producer.produce("flights", b"aborted", partition=partition)
-    assert producer.flush(LIMIT_S) == 0
+    librdkafka.send(producer, "flights", (dict(value=b"aborted", partition=n) for n in range(PARTITIONS)), LIMIT_S)
     producer.abort_transaction(LIMIT_S)

@@ -42,7 +42,7 @@ def commands(clients: Sequence[str], log: Callable[[str], None]) -> dict[str, li
             log("!! SKIPPED: the Java copy job needs KAFKA_HOME and javac")
         else:
             classes = java.compiled(home, Path(__file__).parent / "java")
-            options = ["-Xmx128M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+            options = ["-Xmx128M", *java.QUICK]
             libs = [jar for name in ("kafka-clients", "slf4j-api") for jar in home.glob(f"libs/{name}-*.jar")]
             found["java"] = ["java", *options, "-cp", ":".join(map(str, [classes, *libs])), "Copier"]
     return found

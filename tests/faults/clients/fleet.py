@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from faults.clients.events import PARTITIONS, Event, Kind, Role
-from harness.clients.java import compiled
-from harness.kafka import QUICK_JVM, kafka_home
+from harness.clients import java
+from harness.kafka import kafka_home
 
 
 class Durability(enum.Enum):
@@ -114,11 +114,8 @@ def _collect(lines: Iterable[str], clients: dict[str, Client]) -> None:
 
 def _command(library: Library) -> list[str]:
     if library.module is None:
-        home = kafka_home()
-        classes = compiled(home, Path(__file__).with_name("libraries"))
-        logging = f"-Dlog4j2.configurationFile={home}/config/tools-log4j2.properties"
-        options = " ".join(QUICK_JVM.values()).split()
-        return ["java", *options, logging, "-cp", f"{classes}:{home}/libs/*", "MatrixClients"]
+        logging = f"-Dlog4j2.configurationFile={kafka_home()}/config/tools-log4j2.properties"
+        return java.command("MatrixClients", Path(__file__).with_name("libraries"), ["-Xmx128M", logging])
     path = os.environ["PYTHONPATH"]
     if library.packages:
         path = f"{sys.prefix}/{library.packages}:{path}"

@@ -11,6 +11,7 @@ from confluent_kafka import Producer
 
 from faults.nodes.cases import World
 from harness import topics
+from harness.clients import librdkafka
 from harness.credentials import plain_users
 from harness.network import Network
 from harness.ottla import OttlaProcesses
@@ -131,9 +132,6 @@ def _serves(world: World, cluster: OttlaProcesses, topic: str) -> None:
 
 def _writes(world: World, cluster: OttlaProcesses, topic: str) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 2})
-    began, errors = time.monotonic(), []
-    for partition in range(_PARTITIONS):
-        producer.produce(topic, b"record", partition=partition, on_delivery=lambda error, _: errors.append(error))
-    producer.flush(_LIMIT_S)
-    assert errors == [None] * _PARTITIONS
+    began = time.monotonic()
+    librdkafka.send(producer, topic, (dict(value=b"record", partition=n) for n in range(_PARTITIONS)), _LIMIT_S)
     world.measure(f"writes to {topic}", f"{time.monotonic() - began:.1f} s")

@@ -4,10 +4,9 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import KafkaError, Producer
-
 from harness import replicas, topics
 from harness.cli import Cli
+from harness.clients import librdkafka
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -39,13 +38,9 @@ class Scenario:
 
     def produce(self, values: list[bytes]) -> None:
         """Writes with acks=all."""
-        errors: list[KafkaError | None] = []
-        producer = Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, **topics.CLIENT})
+        producer = librdkafka.idempotent(self.bootstrap)
         producer.list_topics(TOPIC, timeout=LIMIT_S)
-        for value in values:
-            producer.produce(TOPIC, value, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(LIMIT_S)
-        assert errors == [None] * len(values)
+        librdkafka.send(producer, TOPIC, (dict(value=value) for value in values), LIMIT_S)
 
     def replicate(self, count: int) -> None:
         """Writes records, and waits until every broker has checkpointed them as committed."""

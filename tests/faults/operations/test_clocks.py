@@ -7,6 +7,7 @@ import pytest
 from confluent_kafka import Producer
 
 from harness import tagged, topics
+from harness.clients import librdkafka
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import until
@@ -37,12 +38,8 @@ def wait_for_retention(cluster: OttlaProcesses, topic: str) -> None:
 
 
 def append_time_s(cluster: OttlaProcesses, topic: str, partition: int) -> float:
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 2, **topics.CLIENT})
-    results = []
-    producer.produce(topic, b"now", partition=partition, on_delivery=lambda *result: results.append(result))
-    assert producer.flush(30) == 0
-    ((error, message),) = results
-    assert error is None
+    producer = Producer(librdkafka.client_config(cluster.bootstrap))
+    (message,) = librdkafka.send(producer, topic, [dict(value=b"now", partition=partition)])
     return message.timestamp()[1] / 1000
 
 

@@ -10,6 +10,7 @@ from confluent_kafka import Producer
 from faults.operations.scenario import LIMIT_S
 from harness import codec, requests, tagged, topics
 from harness.batches import batch_of
+from harness.clients import librdkafka
 from harness.codec import Client
 from harness.codes import Code
 from harness.disks import SmallDisk
@@ -32,13 +33,9 @@ def await_problem(cluster: OttlaProcesses, text: str) -> list[str]:
 
 
 def produce(cluster: OttlaProcesses, value: bytes, count: int) -> None:
-    errors = []
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "message.max.bytes": 10**9, **topics.CLIENT})
     for _ in range(count):
-        producer.produce("t", value, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(2 * LIMIT_S)
-        assert errors == [None], errors
-        errors.clear()
+        librdkafka.send(producer, "t", [dict(value=value)], 2 * LIMIT_S)
 
 
 def test_two_of_three_nodes_serve_after_a_crash_of_all(cluster: OttlaProcesses) -> None:

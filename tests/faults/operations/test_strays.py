@@ -8,6 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from harness import http, tagged
+from harness.clients import librdkafka
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -197,8 +198,7 @@ def test_another_clusters_log_drops_no_record_of_a_running_producer(
         return Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 2})
 
     def send(producer: Producer, topic: str, value: bytes) -> None:
-        producer.produce(topic, value)
-        assert producer.flush(30) == 0
+        librdkafka.send(producer, topic, [dict(value=value)])
 
     other = start_cluster(brokers=1)
     other.cli.run("topic create orders -p 1")

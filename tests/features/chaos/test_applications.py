@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from harness.kafka import kafka_home
+from harness.clients import java
 
 pytestmark = pytest.mark.full
 
@@ -25,7 +25,7 @@ _LOST_ACKNOWLEDGEMENTS = "delay leader:orders:0 for 4s by 400ms and kill leader:
 def _sample(language: str, mode: str) -> list[str | Path]:
     if language == "python":
         return [sys.executable, _SAMPLES / "orders.py", mode]
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{kafka_home()}/libs/*", _SAMPLES / "Orders.java", mode]
+    return [*java.command(_SAMPLES / "Orders.java"), mode]
 
 
 def _run(binary: Path, directory: Path, scenario: str, command: list[str | Path], code: int) -> dict[str, Any]:

@@ -15,7 +15,7 @@ import pytest
 
 from features.chaos.corpus.catalogue import SOURCES
 from harness import containers, topics
-from harness.kafka import kafka_home
+from harness.clients import java
 
 pytestmark = pytest.mark.full
 
@@ -187,7 +187,7 @@ def test_a_served_cluster_needs_its_token_and_ends_with_its_input(binary: Path, 
 
 @pytest.mark.kafka_home
 def test_the_java_example_passes(binary: Path, workspace: Path) -> None:
-    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{kafka_home()}/libs/*", _EXAMPLES / "Failover.java", binary]
+    command = [*java.command(_EXAMPLES / "Failover.java"), binary]
     subprocess.run(command, cwd=workspace, check=True)
 
 

@@ -1,14 +1,14 @@
 """A compacted topic of one partition, seen through clients and in the brokers' files."""
 
-import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import NewTopic
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from harness import topics
+from harness.clients import librdkafka
 from harness.local import LocalCluster
+from harness.names import unique
 from harness.waiting import until
 
 #: Server properties that make the log cleaner run promptly.
@@ -23,11 +23,11 @@ class Topic:
     """Creates a single-partition topic on the given replicas, with the first as leader."""
 
     def __init__(self, cluster: LocalCluster, config: Mapping[str, str], replicas: Sequence[int] = (1, 2, 3)) -> None:
-        self.cluster, self.name = cluster, f"table-{uuid.uuid4().hex[:8]}"
+        self.cluster = cluster
+        self.name = unique("table")
         self.admin = topics.admin(cluster.bootstrap)
-        self.client = {"bootstrap.servers": cluster.bootstrap, "log_level": 2, **topics.CLIENT}
-        request = NewTopic(self.name, 1, replica_assignment=[list(replicas)], config=dict(config))
-        self.admin.create_topics([request])[self.name].result(LIMIT_S)
+        self.client = librdkafka.client_config(cluster.bootstrap)
+        topics.assign(cluster.bootstrap, self.name, [replicas], config)
         topics.wait_in_sync(cluster, self.name)
 
     def configure(self, key: str, value: str) -> None:
@@ -35,18 +35,9 @@ class Topic:
 
     def put(self, records: Iterable[tuple[bytes | None, bytes | None]], codec: str = "none", batch: int = 10) -> None:
         """Produces keys and values, `batch` records at a time; raises the first delivery error."""
-        errors: list[KafkaError] = []
-        producer = Producer({
-            **self.client, "enable.idempotence": True, "compression.type": codec, "batch.num.messages": batch,
-            "delivery.report.only.error": True, "on_delivery": lambda error, _: errors.append(error),
-        })
-        for count, (key, value) in enumerate(records, 1):
-            producer.produce(self.name, value, key)
-            if count % 50_000 == 0:
-                producer.flush(LIMIT_S)
-        assert producer.flush(LIMIT_S) == 0
-        if errors:
-            raise KafkaException(errors[0])
+        settings = {"compression.type": codec, "batch.num.messages": batch, "delivery.report.only.error": True}
+        producer = librdkafka.idempotent(self.cluster.bootstrap, settings)
+        librdkafka.send(producer, self.name, (dict(key=key, value=value) for key, value in records), LIMIT_S)
 
     def read(self) -> list[Record]:
         """Returns the offset, key and value of every record."""

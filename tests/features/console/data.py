@@ -3,12 +3,11 @@
 import json
 
 import requests
-from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import ConsumerGroupTopicPartitions, Producer
 
 from harness import topics
+from harness.clients import librdkafka
 from harness.ottla import OttlaProcesses
-from harness.waiting import until
 
 #: 2020-01-01T00:00:00Z, the timestamp of the first record. Each later record is one minute newer.
 _START_MS = 1_577_836_800_000
@@ -17,22 +16,8 @@ _START_MS = 1_577_836_800_000
 def produce(cluster: OttlaProcesses, topic: str, count: int) -> None:
     """Appends records to partition 0."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
-    for number in range(count):
-        producer.produce(topic, str(number), partition=0, timestamp=_START_MS + number * 60_000)
-    assert producer.flush(30) == 0
-
-
-def commit(admin: AdminClient, group: str, topic: str, *offsets: int) -> None:
-    """Commits one offset for each partition, starting with partition 0."""
-    request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, *entry) for entry in enumerate(offsets)])
-    def accepted() -> bool:
-        result = admin.alter_consumer_group_offsets([request])[group].result(60)
-        errors = {partition.error.name() for partition in result.topic_partitions if partition.error}
-        # The admin client does not retry while the coordinator of a new cluster starts.
-        assert all("COORDINATOR" in error for error in errors), errors
-        return not errors
-
-    until(f"a commit of {group}", 60, accepted, poll_s=0.1)
+    records = (dict(value=str(n), partition=0, timestamp=_START_MS + n * 60_000) for n in range(count))
+    librdkafka.send(producer, topic, records)
 
 
 def committed(cluster: OttlaProcesses, group: str) -> list[int]:
@@ -45,15 +30,14 @@ def lagging_group(cluster: OttlaProcesses, group: str, topic: str) -> None:
     """Creates a topic with 10 records, and a group that has consumed 4 of them."""
     topics.create(cluster.bootstrap, topic, partitions=1)
     produce(cluster, topic, 10)
-    commit(topics.admin(cluster.bootstrap), group, topic, 4)
+    librdkafka.commit(topics.admin(cluster.bootstrap), group, topic, 4)
 
 
 def open_transaction(cluster: OttlaProcesses, transactional_id: str, topic: str) -> Producer:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": transactional_id})
     producer.init_transactions(30)
     producer.begin_transaction()
-    producer.produce(topic, "pending", partition=0)
-    assert producer.flush(30) == 0
+    librdkafka.send(producer, topic, [dict(value="pending", partition=0)])
     return producer
 
 

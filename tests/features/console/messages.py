@@ -7,6 +7,7 @@ from typing import Any
 from confluent_kafka import Producer
 
 from harness import topics
+from harness.clients import librdkafka
 from harness.clients.web_console import Page, Site
 from harness.ottla import OttlaProcesses
 
@@ -14,10 +15,8 @@ from harness.ottla import OttlaProcesses
 def send(cluster: OttlaProcesses, topic: str, records: Iterable[dict[str, Any]], **settings: object) -> None:
     """Produces records, each given as the keyword arguments of `Producer.produce`."""
     config = {key.replace("_", "."): value for key, value in settings.items()}
-    producer, errors = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True} | config), []
-    for record in records:
-        producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
-    assert producer.flush(60) == 0 and not any(errors)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True} | config)
+    librdkafka.send(producer, topic, records, 60)
 
 
 def fill(

@@ -8,6 +8,7 @@ from confluent_kafka.admin import ConfigResource, NewTopic
 
 from features.console import data
 from harness import topics
+from harness.clients import librdkafka
 from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -92,7 +93,7 @@ def test_any_group_id_can_be_opened_and_deleted(site: Site, shared_cluster: Ottl
     groups = ["a#b", "eu/orders", "50%:x&y=+", "..", '<b>"bold"</b>', "größe"]
     topics.create(shared_cluster.bootstrap, "names", partitions=1)
     for group in groups:
-        data.commit(topics.admin(shared_cluster.bootstrap), group, "names", 0)
+        librdkafka.commit(topics.admin(shared_cluster.bootstrap), group, "names", 0)
     for group in groups:
         page = site.wait("groups?topic=names", group).follow(group)
         page = page.follow("Reset offsets").submit("Preview").submit("Apply these offsets")
@@ -198,7 +199,7 @@ def test_an_open_transaction_is_shown_where_it_blocks(site: Site, shared_cluster
     data.lagging_group(shared_cluster, "blocked", "payments")
     producer = data.open_transaction(shared_cluster, "stuck", "payments")
     data.produce(shared_cluster, "payments", 5)
-    data.commit(topics.admin(shared_cluster.bootstrap), "reads-uncommitted", "payments", 12)
+    librdkafka.commit(topics.admin(shared_cluster.bootstrap), "reads-uncommitted", "payments", 12)
     page = site.wait("groups/view?id=blocked", "A transaction of stuck is open since")
     assert "payments-0 at offset 10" in page.text
     assert page.follow("See the transaction.").column("Transactional id") == ["stuck"]

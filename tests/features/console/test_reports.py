@@ -10,6 +10,7 @@ from confluent_kafka.admin import ConfigResource
 from features.console import data
 from features.console.messages import download, fill, search
 from harness import topics
+from harness.clients import librdkafka
 from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -29,9 +30,7 @@ def test_a_topic_that_ends_in_markers_and_aborted_records(shared_cluster: OttlaP
     producer.init_transactions(30)
     for value, count in (("first", 1), ("aborted", 200), ("second", 1), ("aborted", 200)):
         producer.begin_transaction()
-        for _ in range(count):
-            producer.produce("markers", value)
-        assert producer.flush(30) == 0
+        librdkafka.send(producer, "markers", [dict(value=value)] * count)
         (producer.abort_transaction if value == "aborted" else producer.commit_transaction)(30)
     site.wait("topics/markers/messages", "Read 406 of 406 offsets")
     assert search(site, "markers") == ["second", "first"]
@@ -108,7 +107,7 @@ def test_each_kind_of_reset_respects_the_log_start(shared_cluster: OttlaProcesse
     data.produce(shared_cluster, "trimmed", 10)
     for deletion in admin.delete_records([TopicPartition("trimmed", 0, 3)]).values():
         deletion.result(30)
-    data.commit(admin, "trimmed", "trimmed", 1, 0)
+    librdkafka.commit(admin, "trimmed", "trimmed", 1, 0)
     assert search(site, "trimmed", order="oldest", offset=1) == [str(number) for number in range(3, 10)]
     for query, expected in (
         (dict(to="time", time="2021-01-01"), 10), (dict(to="earliest"), 3), (dict(to="offset", offset=5), 5),

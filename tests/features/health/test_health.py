@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import pytest
 
-from features.console import data
-from harness import http, topics
+from harness import http, tagged, topics
 from harness.cli import Cli
+from harness.clients import librdkafka
 from harness.clients.web_console import Site
 from harness.cluster import Cluster
 from harness.codec import Client, errors
@@ -148,7 +148,9 @@ def test_a_controller_that_has_dropped_out_of_the_voters_is_missed(
 @pytest.mark.full
 def test_a_list_without_some_coordinators_says_so(start_cluster: Callable[..., OttlaProcesses]) -> None:
     cluster = start_cluster({"offsets.topic.replication.factor": "1"})
-    data.lagging_group(cluster, "billing", "orders")
+    topics.create(cluster.bootstrap, "orders", partitions=1)
+    tagged.write(cluster, "orders", "order", count=10)
+    librdkafka.commit(topics.admin(cluster.bootstrap), "billing", "orders", 4)
     assert cluster.cli.run("group list").err == ""
     cluster.kill(3)
     until("the warning", 30, lambda: "may be incomplete" in cluster.cli.run("group list").err)

@@ -3,13 +3,12 @@
 import time
 from collections.abc import Iterable
 
-from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Producer
 
 from harness import requests, topics
+from harness.clients import librdkafka
 from harness.codec import Client
 from harness.ottla import OttlaProcesses
-from harness.waiting import until
 
 FAST = {"ottla.metrics.sample.interval.ms": "200", "offsets.topic.num.partitions": "6"}
 
@@ -26,17 +25,7 @@ def produce(cluster: OttlaProcesses, topic: str, ages_s: Iterable[float], partit
 
 def commit(cluster: OttlaProcesses, group: str, topic: str, *offsets: int) -> None:
     """Commits the offsets of partitions 0, 1 and so on."""
-    commit_with(topics.admin(cluster.bootstrap), group, [TopicPartition(topic, *at) for at in enumerate(offsets)])
-
-
-def commit_with(client: AdminClient, group: str, offsets: list[TopicPartition]) -> None:
-    """Commits offsets. The admin client does not retry while the coordinator is loading, so this does."""
-
-    def attempt() -> bool:
-        result = client.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, offsets)])[group].result(90)
-        return not any(partition.error for partition in result.topic_partitions)
-
-    until(f"the commit of {group}", 90, attempt, poll_s=0.1)
+    librdkafka.commit(topics.admin(cluster.bootstrap), group, topic, *offsets)
 
 
 def set_quota(cluster: OttlaProcesses, entity: dict[str, str | None], key: str, value: float) -> None:

@@ -5,9 +5,9 @@ from collections.abc import Callable
 import pytest
 from confluent_kafka.admin import NewTopic
 
-from features.console.messages import send
 from features.monitoring.scraping import FAST, commit, produce
 from harness import http, raw, topics
+from harness.clients import librdkafka
 from harness.metrics import expect, lines, values
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -65,7 +65,7 @@ def test_a_topic_that_is_deleted_during_a_scrub_loses_its_series(start_cluster: 
     cluster = start_cluster({"ottla.scrub.bytes.per.second.max": "4096"}, brokers=1)
     client = topics.admin(cluster.bootstrap)
     client.create_topics([NewTopic("scrubbed", 1, 1)])["scrubbed"].result(30)
-    send(cluster, "scrubbed", [dict(value=bytes(500_000))])
+    librdkafka.send(librdkafka.idempotent(cluster.bootstrap), "scrubbed", [dict(value=bytes(500_000))])
     assert raw.call(cluster.address(1), "StartScrub", 0)["ErrorCode"] == 0
     until("a scrub", 30, lambda: values(cluster, "ottla_broker_scrubbed_bytes_total")[0] > 0)
     client.delete_topics(["scrubbed"])["scrubbed"].result(30)

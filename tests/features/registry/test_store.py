@@ -64,7 +64,7 @@ def test_concurrent_writers_with_failures_and_compaction(cluster: OttlaProcesses
             progress()
             conflicts = "ottla_schema_registry_write_conflicts_total"
             assert sum(http.metric(node.http, conflicts) for node in cluster.nodes.values()) > 0
-            librdkafka.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+            topics.configure(cluster.bootstrap, TOPIC, COMPACT)
             for _ in range(3):
                 cluster.kill(leader := librdkafka.leader(cluster, TOPIC))
                 progress()
@@ -93,7 +93,7 @@ def test_expired_tombstones_free_no_id_and_revive_no_schema(cluster: OttlaProces
     assert [writer.register(name, avro(name)) for name in ("int", "long")] == [1, 2]
     assert idle("GET /subjects") == ["int", "long"]
     writer.purge("long")
-    librdkafka.set_topic_config(cluster.bootstrap, TOPIC, COMPACT)
+    topics.configure(cluster.bootstrap, TOPIC, COMPACT)
 
     def schema_keys() -> list[bytes]:
         return [m.key() for m in librdkafka.read(cluster.bootstrap, TOPIC) if b"SCHEMA" in m.key()]
@@ -109,7 +109,7 @@ def test_taking_over_from_another_registry(start_cluster: Callable[..., OttlaPro
     unprotected = {"cleanup.policy": "delete", "ottla.internal.topic.protection": "false"}
     topics.create(cluster.bootstrap, "copy", 1, unprotected)
     assert rest.error(register, avro("int"), "cleanup.policy") == 50001
-    librdkafka.set_topic_config(cluster.bootstrap, "copy", librdkafka.COMPACT)
+    topics.configure(cluster.bootstrap, "copy", librdkafka.COMPACT)
     librdkafka.produce(cluster.bootstrap, "copy", [
         librdkafka.Record(b'{"keytype":"NOOP","magic":0}', None), librdkafka.Record(b"not json", b""),
         stored("SCHEMA", "a", version=3, id=41, **record(n="int")),

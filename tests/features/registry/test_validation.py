@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from harness.clients import librdkafka
+from harness import topics
 from harness.clients.rest import Rest, record
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
@@ -61,7 +61,7 @@ def test_bad_records_are_named(brokers: Brokers, rest: Rest, part: str) -> None:
     own, other = rest.register(f"{partition.topic}-{part}", _SCHEMA), rest.register("other", record())
     items = [_framed(own), None, _framed(own, _TRUNCATED), _framed(other), b"text", b""]
     assert list(_errors(partition, _batch(part, items))) == [3, 4, 5]
-    librdkafka.set_topic_config(brokers.cluster.bootstrap, partition.topic, {_PAYLOAD.format(part): "true"})
+    topics.configure(brokers.cluster.bootstrap, partition.topic, {_PAYLOAD.format(part): "true"})
     for codec in range(5):
         errors = _errors(partition, _batch(part, items, codec))
         assert list(errors) == [2, 3, 4, 5]

@@ -12,6 +12,7 @@ from confluent_kafka import Producer
 
 from features.security.listeners import PASSWORD, Listeners, Session
 from harness import http
+from harness.clients import librdkafka
 from harness.configs import BROKER, DELETE, SET, ConfigRequests
 from harness.ottla import OttlaProcesses
 from harness.security import Identity, Pki, for_listener, openssl
@@ -210,18 +211,13 @@ def test_x13_version_1_certificates_serve_clients_and_nodes(
         "ssl.endpoint.identification.algorithm": "",
     }
     cluster = start_cluster(settings)
-
-    def produce(identity: Identity) -> bool:
-        errors = []
-        producer = Producer({
-            "bootstrap.servers": cluster.bootstrap, "security.protocol": "SSL", "ssl.ca.location": str(pki.ca),
-            "ssl.certificate.location": str(identity.certificate), "ssl.key.location": str(identity.key),
-            "ssl.endpoint.identification.algorithm": "none", "on_delivery": lambda error, _: errors.append(error),
-        })
-        producer.produce("replicated", b"v")
-        return producer.flush(30) == 0 and errors == [None]
-
-    assert produce(pki.issue_version_1("app"))
+    app = pki.issue_version_1("app")
+    producer = Producer({
+        "bootstrap.servers": cluster.bootstrap, "security.protocol": "SSL", "ssl.ca.location": str(pki.ca),
+        "ssl.certificate.location": str(app.certificate), "ssl.key.location": str(app.key),
+        "ssl.endpoint.identification.algorithm": "none",
+    })
+    librdkafka.send(producer, "replicated", [dict(value=b"v")])
     for identity in (pki.issue_version_1("late", days=-1), Pki(tmp_path / "other").issue_version_1("stranger")):
         context = pki.context(identity)
         context.check_hostname = False

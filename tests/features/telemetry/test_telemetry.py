@@ -10,6 +10,7 @@ from confluent_kafka import Producer
 
 from harness import kafka, requests, topics
 from harness.authorized import AuthorizedNode
+from harness.clients import librdkafka
 from harness.clients.web_console import Site
 from harness.codec import Client, errors, unsigned_varint
 from harness.metrics import lines, values
@@ -132,8 +133,7 @@ def test_the_console_shows_librdkafka_with_its_risks_and_metrics(shared_cluster:
     subscribe(shared_cluster, "careless", 500)
     topics.create(shared_cluster.bootstrap, "clicks", partitions=1)
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap, "client.id": "careless", "acks": 1})
-    producer.produce("clicks", b"click")
-    assert producer.flush(30) == 0
+    librdkafka.send(producer, "clicks", [dict(value=b"click")])
     page = Site(shared_cluster.nodes[2].http).wait("clients?q=careless", "Metrics")
     assert page.column("Risky settings") == ["acks=1"]
     assert "confluent-kafka-python" in page.column("Software")[0]

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.clients.program import Program
-from harness.kafka import QUICK_JVM
+from harness.kafka import QUICK_JVM, kafka_home
 from harness.local import cache_directory
 
 #: Options for a fast start, without the optimizing compiler.
@@ -56,6 +56,13 @@ class Jvm(Program):
         request = {"tool": found[1], "arguments": arguments, "stdin": stdin, "limit_s": limit_s}
         response = self.call(request, limit_s + 20)
         return Output(**response)
+
+
+def command(main: str | Path, sources: Path | None = None, options: Sequence[str] = ()) -> list[str]:
+    """Returns the command that runs a source file, or a class of the directory `sources`, with Kafka's libraries."""
+    home = kafka_home()
+    classes = f"{compiled(home, sources)}:" if sources else ""
+    return ["java", *QUICK, *options, "-cp", f"{classes}{home}/libs/*", str(main)]
 
 
 def compiled(home: Path, *sources: Path) -> Path:

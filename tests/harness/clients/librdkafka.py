@@ -1,18 +1,28 @@
-"""The client side of the example tests: input records, readers, and checks of compaction and group offsets."""
+"""Produces, reads and commits with librdkafka."""
 
 import uuid
 from collections.abc import Iterable, Mapping
 from contextlib import closing
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    KafkaError,
+    KafkaException,
+    Message,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from harness import topics
-from harness.clients.applications import LIMIT_S
 from harness.cluster import Cluster
 from harness.waiting import until
 
+#: Timeout for each wait, which allows for large inputs on a busy machine.
+LIMIT_S = 240
 COMPACT = {"cleanup.policy": "compact"}
 
 
@@ -29,17 +39,46 @@ def client_config(bootstrap: str) -> dict[str, object]:
     return {"bootstrap.servers": bootstrap, "log_level": 2, **topics.CLIENT}
 
 
+def send(producer: Producer, topic: str, records: Iterable[Mapping[str, Any]], limit_s: float = 30) -> list[Message]:
+    """Produces records, each given as the keyword arguments of `Producer.produce`.
+
+    Returns their delivery reports, or raises the first delivery error.
+    """
+    reports: list[Message] = []
+    for count, record in enumerate(records, 1):
+        producer.produce(topic, on_delivery=lambda _, report: reports.append(report), **record)
+        if count % 50_000 == 0:  # The client's queue is bounded.
+            producer.flush(limit_s)
+    assert producer.flush(limit_s) == 0, f"unacknowledged records in {topic} after {limit_s} s"
+    for report in reports:
+        if report.error():
+            raise KafkaException(report.error())
+    return reports
+
+
+def idempotent(bootstrap: str, settings: Mapping[str, object] | None = None) -> Producer:
+    """Creates an idempotent producer with `client_config` and further settings."""
+    return Producer({**client_config(bootstrap), "enable.idempotence": True, **(settings or {})})
+
+
 def produce(bootstrap: str, topic: str, records: Iterable[Record]) -> None:
-    """Writes each record once, and waits for all acknowledgements."""
-    errors = []
-    producer = Producer(client_config(bootstrap) | {
-        "enable.idempotence": True, "partitioner": "murmur2_random", "queue.buffering.max.messages": 0,
-        "on_delivery": lambda error, _: errors.append(error),
-    })
-    for record in records:
-        producer.produce(topic, record.value, record.key, timestamp=record.timestamp)
-    assert producer.flush(LIMIT_S) == 0
-    assert not list(filter(None, errors))
+    """Writes each record once, with the Java client's partitioner, and waits for all acknowledgements."""
+    producer = idempotent(bootstrap, {"partitioner": "murmur2_random", "queue.buffering.max.messages": 0})
+    send(producer, topic, (record._asdict() for record in records), LIMIT_S)
+
+
+def commit(admin: AdminClient, group: str, topic: str, *offsets: int) -> None:
+    """Commits the offsets of partitions 0, 1 and so on, for a group without members."""
+    request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, *entry) for entry in enumerate(offsets)])
+
+    def accepted() -> bool:
+        result = admin.alter_consumer_group_offsets([request])[group].result(60)
+        errors = {partition.error.name() for partition in result.topic_partitions if partition.error}
+        assert all("COORDINATOR" in error for error in errors), errors
+        return not errors
+
+    # The admin client does not retry while the coordinator is loading.
+    until(f"a commit of {group}", 60, accepted, poll_s=0.1)
 
 
 def read(bootstrap: str, topic: str) -> list[Message]:
@@ -108,17 +147,10 @@ def topic_config(bootstrap: str, topic: str) -> dict[str, str]:
     return {name: entry.value for name, entry in admin.describe_configs([resource])[resource].result(LIMIT_S).items()}
 
 
-def set_topic_config(bootstrap: str, topic: str, config: Mapping[str, str]) -> None:
-    """Changes some configs of a topic."""
-    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in config.items()]
-    admin, resource = topics.admin(bootstrap), ConfigResource("topic", topic, incremental_configs=entries)
-    admin.incremental_alter_configs([resource])[resource].result(LIMIT_S)
-
-
 def compact(cluster: Cluster, topic: str) -> int:
     """Compacts an idle topic to one record per key, checks that no value changed, and returns the record count."""
     before = table(read(cluster.bootstrap, topic))
-    set_topic_config(cluster.bootstrap, topic, {"max.compaction.lag.ms": "1000"})
+    topics.configure(cluster.bootstrap, topic, {"max.compaction.lag.ms": "1000"})
 
     def compacted() -> list[Message] | None:
         messages = read(cluster.bootstrap, topic)
@@ -141,10 +173,8 @@ def round_trip(bootstrap: str, brokers: int = 1) -> None:
     topic, admin = uuid.uuid4().hex, topics.admin(bootstrap)
     until(f"{brokers} brokers", 30, lambda: len(admin.list_topics(timeout=20).brokers) == brokers)
     admin.create_topics([NewTopic(topic, 1, brokers, config={"min.insync.replicas": str(brokers)})])[topic].result(30)
-    client = {"bootstrap.servers": bootstrap, "log_level": 2, **topics.CLIENT}
-    producer = Producer(client)
-    producer.produce(topic, b"record")
-    assert producer.flush(30) == 0
+    client = client_config(bootstrap)
+    send(Producer(client), topic, [dict(value=b"record")])
     consumer = Consumer({**client, "group.id": topic, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50})
     try:
         consumer.subscribe([topic])

@@ -7,21 +7,20 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from harness.clients.java import compiled
+from harness.clients import java
 from harness.groups.events import Event, Kind, Writer
-from harness.kafka import QUICK_JVM, kafka_home
+from harness.kafka import kafka_home
 
 
 def classes() -> Path:
     """Compiles the member if needed, and returns its class directory."""
-    return compiled(kafka_home(), Path(__file__).parent)
+    return java.compiled(kafka_home(), Path(__file__).parent)
 
 
 def consume(topic: str, config: Mapping[str, Any], writer: Writer, stop: threading.Event) -> None:
     """Runs one member until `stop` is set."""
-    path = f"{classes()}:{kafka_home()}/libs/*"
-    options = " ".join(QUICK_JVM.values()).split()
-    command = ["java", *options, "-cp", path, "JavaMember", topic, *(f"{k}={v}" for k, v in config.items())]
+    program = java.command("JavaMember", Path(__file__).parent, ["-Xmx128M"])
+    command = [*program, topic, *(f"{k}={v}" for k, v in config.items())]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:
         threading.Thread(target=lambda: stop.wait() and jvm.stdin.close(), daemon=True).start()
         for line in jvm.stdout:

@@ -14,6 +14,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from harness import topics
+from harness.clients import java
 from harness.cluster import Cluster
 from harness.codes import Code
 from harness.kafka import QUICK_JVM, KafkaNodes, kafka_home
@@ -92,7 +93,7 @@ def test_lookup_by_time_finds_the_record(shared_cluster: Cluster, outcomes: dict
 @pytest.mark.kafka_home
 def test_the_java_client_reads_every_stored_batch(outcomes: dict[str, list[Outcome]]) -> None:
     stored = [outcome for outcome in outcomes["plain"] + outcomes["recompressed"] if outcome.error == 0]
-    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{kafka_home()}/libs/*", TABLE.with_name("Read.java")]
+    command = java.command(TABLE.with_name("Read.java"))
     printed = subprocess.check_output(command, input="\n".join(outcome.stored.hex() for outcome in stored), text=True)
     for outcome, line in zip(stored, printed.splitlines(), strict=True):
         case = outcome.case

@@ -7,6 +7,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness import requests
 from harness.authorized import AuthorizedNode, SetQuota
+from harness.clients import librdkafka
 from harness.codec import errors
 from harness.requests import INVALID_REQUEST
 from harness.waiting import until
@@ -116,9 +117,7 @@ def test_librdkafka_stays_within_a_tenth_of_its_quotas(node: AuthorizedNode, set
         "sasl.mechanism": "PLAIN", "sasl.username": "admin", "sasl.password": "admin-secret",
     }
     producer, began = Producer(settings | {"enable.idempotence": True}), time.monotonic()
-    for _ in range(count):
-        producer.produce("paced", bytes(size))
-    assert producer.flush(60) == 0
+    librdkafka.send(producer, "paced", [dict(value=bytes(size))] * count, 60)
     produced = time.monotonic()
     consumer = Consumer(settings | {"group.id": "paced", "enable.auto.commit": False})
     consumer.assign([TopicPartition("paced", 0, 0)])
