@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+from harness import load
 from harness.acks import UNKNOWN_OFFSET, Place
 from harness.logread import LogReader, Record
 
@@ -21,8 +22,6 @@ class Audit:
     #: The (partition, offset) of each record in the log, by record number.
     places: dict[int, Place] = field(default_factory=dict)
     counts: dict[int, int] = field(default_factory=lambda: defaultdict(int))
-    #: Number of records that are in the log but were never acknowledged, which is allowed.
-    unacknowledged: int = 0
 
 
 def audit(
@@ -65,5 +64,10 @@ def audit(
             result.violations.append(f"LOST: record {number}, acknowledged at {place}, is not in the log")
         elif place not in (actual, (actual[0], UNKNOWN_OFFSET)) and place not in duplicates[number]:
             result.violations.append(f"moved: record {number}, acknowledged at {place}, is at {actual}")
-    result.unacknowledged = len(result.places) - sum(1 for number in result.places if number in promised)
     return result
+
+
+def audit_load(bootstrap: str, steady: load.SteadyLoad, gave_up: bool = False) -> Audit:
+    """Audits the topic of a load, which may still be running."""
+    promised = steady.acks.places()
+    return audit(LogReader(bootstrap, steady.topic), promised, lambda: len(steady.acks), load.number_of, gave_up)

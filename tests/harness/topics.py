@@ -30,6 +30,10 @@ class Partition:
     replicas: tuple[int, ...]
     isr: tuple[int, ...]
 
+    def is_in_sync(self) -> bool:
+        """Returns whether the partition has a leader, and every replica is in its ISR."""
+        return self.leader >= 0 and len(self.isr) == len(self.replicas)
+
 
 def admin(bootstrap: str) -> AdminClient:
     """Creates an admin client that does not log connection failures."""
@@ -85,7 +89,7 @@ def wait_in_sync(cluster: Cluster, topic: str) -> dict[int, Partition]:
 
     def in_sync() -> dict[int, Partition] | None:
         found = describe(client, topic)
-        good = found and all(p.leader >= 0 and len(p.isr) == len(p.replicas) for p in found.values())
+        good = found and all(map(Partition.is_in_sync, found.values()))
         return found if good else None
 
     return until(f"every replica of {topic} in sync", cluster.heal_limit_s, in_sync, poll_s=0.1)

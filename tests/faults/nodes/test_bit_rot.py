@@ -11,11 +11,10 @@ import pytest
 from faults.nodes.cases import World
 from faults.nodes.verify import FAILOVER_LIMIT_S, HEAL_LIMIT_S, verify
 from harness import http, topics
-from harness.audit import audit
+from harness.audit import audit_load
 from harness.cli import Cli
 from harness.flow import flows, slowest, warm_up
-from harness.load import SteadyLoad, number_of
-from harness.logread import LogReader
+from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
 
@@ -96,8 +95,7 @@ def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
 
 def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
     """Reads and audits the whole topic, which makes the leaders detect their corrupt batches."""
-    promised = load.acks.places()
-    found = audit(LogReader(cluster.bootstrap, TOPIC), promised, lambda: len(load.acks), number_of)
+    found = audit_load(cluster.bootstrap, load)
     world.check(not found.violations, "P-28, P-3", f"{found.violations[:3]}")
     world.step(f"a consumer read {len(found.places):,} records")
     # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.

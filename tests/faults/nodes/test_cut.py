@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, PROGRESS_LIMIT_S, create_topic, verify
+from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, PROGRESS_LIMIT_S, create_topic, under_load, verify
 from harness import http, raw, topics
 from harness.flow import flows, run_for, slowest, warm_up
 from harness.load import SteadyLoad
@@ -65,19 +65,14 @@ def _scene(world: World, run: Callable[[_Scene], None]) -> None:
     network = Network(_NODES)
     cluster = world.cluster(extra={"replica.lag.time.max.ms": f"{_LAG_S * 1000:.0f}"}, hosts=network.hosts)
     cluster.launch = {node: network.launch(node) for node in _NODES}
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
-            warm_up(load, PARTITIONS)
-            try:
-                run(_Scene(world, network, cluster, load))
-            finally:
-                for node in _NODES:
-                    network.heal(node)
-            run_for(load, 1)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
+        try:
+            run(_Scene(world, network, cluster, load))
+        finally:
+            for node in _NODES:
+                network.heal(node)
+        run_for(load, 1)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def test_cut(world: World) -> None:

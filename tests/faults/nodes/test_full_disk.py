@@ -14,15 +14,16 @@ from faults.nodes.verify import (
     FAILOVER_LIMIT_S,
     FOLLOWER_LIMIT_S,
     HEAL_LIMIT_S,
+    check_partitions,
     check_reported,
     create_topic,
     leaders,
-    verify,
+    under_load,
 )
 from harness import http, raw, topics
 from harness.cluster import Violation
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
-from harness.flow import flows, run_for, slowest, warm_up
+from harness.flow import flows, run_for, slowest
 from harness.load import SteadyLoad
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
@@ -47,40 +48,30 @@ def test_full_disk(world: World) -> None:
     disk = SmallDisk(world.directory, "log", 256)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **LARGE_VOLUME_RESERVES}})
     world.step(f"node {_VICTIM}: log.dirs on {disk.kind}, {disk.free_bytes >> 20} MiB free")
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, RECORD_BYTES) as load:
-            warm_up(load, PARTITIONS)
-            disk.fill(leave_mib=48)
-            until("the node to notice", 10, lambda: "produce_blocked=true" in cluster.log_tail(_VICTIM, 200))
-            world.confirm_fault(f"node {_VICTIM} rejects produces: {disk.free_bytes >> 20} MiB free, minimum 64")
-            _check_available(world, cluster, load, "below the produce floor")
-            disk.fill()
-            world.confirm_fault(f"{disk.free_bytes} bytes are free")
-            _check_available(world, cluster, load, "full")
-            _leaves_the_isr(world, cluster)
-            _check_recovery(world, cluster, disk, load)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, RECORD_BYTES) as load:
+        disk.fill(leave_mib=48)
+        until("the node to notice", 10, lambda: "produce_blocked=true" in cluster.log_tail(_VICTIM, 200))
+        world.confirm_fault(f"node {_VICTIM} rejects produces: {disk.free_bytes >> 20} MiB free, minimum 64")
+        _check_available(world, cluster, load, "below the produce floor")
+        disk.fill()
+        world.confirm_fault(f"{disk.free_bytes} bytes are free")
+        _check_available(world, cluster, load, "full")
+        _leaves_the_isr(world, cluster)
+        _check_recovery(world, cluster, disk, load)
 
 
 def test_full_disk_enospc(world: World) -> None:
     """With the free-space minimums disabled, writes fail with ENOSPC under load."""
     disk = SmallDisk(world.directory, "log", 128)
     cluster = world.cluster(only={_VICTIM: {**_on(disk, world.directory), **_NO_FLOORS}})
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, RECORD_BYTES) as load:
-            warm_up(load, PARTITIONS)
-            disk.fill()
-            world.confirm_fault(f"{disk.free_bytes} bytes are free on {disk.kind}")
-            _check_available(world, cluster, load, "full")
-            _leaves_the_isr(world, cluster)
-            rejections = cluster.metric(_VICTIM, _REJECTIONS)
-            world.step(f"node {_VICTIM} rejected {rejections or 0:.0f} produces for lack of space")
-            _check_recovery(world, cluster, disk, load)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, RECORD_BYTES) as load:
+        disk.fill()
+        world.confirm_fault(f"{disk.free_bytes} bytes are free on {disk.kind}")
+        _check_available(world, cluster, load, "full")
+        _leaves_the_isr(world, cluster)
+        rejections = cluster.metric(_VICTIM, _REJECTIONS)
+        world.step(f"node {_VICTIM} rejected {rejections or 0:.0f} produces for lack of space")
+        _check_recovery(world, cluster, disk, load)
 
 
 def test_full_disk_metadata(world: World) -> None:
@@ -92,31 +83,26 @@ def test_full_disk_metadata(world: World) -> None:
         shim = Shim(world.directory, disk.path)
         shim.plan("fallocate-eio")
         cluster.launch[node] = shim.launch
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            victim = cluster.wait_controller()
-            began = time.monotonic()
-            disks[victim].fill()
-            world.confirm_fault(
-                f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}"
-            )
-            _many_topics(world, cluster)
-            active = cluster.wait_controller()
-            world.step(f"the active controller is node {active}")
-            run_for(load, 1)
-            flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-            world.check(flowing is not None, "P-23", "produce stalled while a metadata directory was full")
-            world.measure("longest stall of a produce", f"{slowest(load, began) * 1000:,.0f} ms")
-            _check_exit_reason(world, cluster, victim)
-            disks[victim].release()
-            if not cluster.is_running(victim):
-                cluster.restart(victim)
-            _all_applied(world, cluster)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
+        victim = cluster.wait_controller()
+        began = time.monotonic()
+        disks[victim].fill()
+        world.confirm_fault(
+            f"{disks[victim].free_bytes} bytes are free for the metadata of active controller {victim}"
+        )
+        _many_topics(world, cluster)
+        active = cluster.wait_controller()
+        world.step(f"the active controller is node {active}")
+        run_for(load, 1)
+        flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
+        world.check(flowing is not None, "P-23", "produce stalled while a metadata directory was full")
+        world.measure("longest stall of a produce", f"{slowest(load, began) * 1000:,.0f} ms")
+        _check_exit_reason(world, cluster, victim)
+        disks[victim].release()
+        if not cluster.is_running(victim):
+            cluster.restart(victim)
+        _all_applied(world, cluster)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> None:
@@ -175,21 +161,9 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, st
 
 
 def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
-    client = topics.admin(cluster.bootstrap)
-
-    def left() -> bool:
-        found = topics.describe(client, TOPIC)
-        return bool(found) and all(_VICTIM not in p.isr for p in found.values())
-
     began = time.monotonic()
-    try:
-        until("the full replica out of every ISR", FOLLOWER_LIMIT_S, left)
-    except LimitExceeded as error:
-        found = topics.describe(client, TOPIC) or {}
-        inside = [number for number, p in found.items() if _VICTIM in p.isr]
-        world.check(False, "P-23", f"{error}: still in the ISR of {inside}")
-        return
-    world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
+    if check_partitions(world, cluster, TOPIC, "P-23", FOLLOWER_LIMIT_S, lambda it: _VICTIM not in it.isr):
+        world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
 
 
 def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
@@ -200,16 +174,7 @@ def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load
     began = time.monotonic()
     disk.release()
     world.step(f"space restored: {disk.free_bytes >> 20} MiB")
-    client = topics.admin(cluster.bootstrap)
-
-    def in_sync() -> bool:
-        found = topics.describe(client, TOPIC)
-        return bool(found) and all(len(p.isr) == 3 for p in found.values())
-
-    try:
-        until("every ISR full", HEAL_LIMIT_S, in_sync, poll_s=0.1)
-    except LimitExceeded as error:
-        world.check(False, "P-23, F-6", f"{error}, without a restart")
+    if not check_partitions(world, cluster, TOPIC, "P-23, F-6", HEAL_LIMIT_S, topics.Partition.is_in_sync):
         return
     world.measure("time from freeing space to full ISRs, under load", f"{time.monotonic() - began:.1f} s")
     offline = cluster.metric(_VICTIM, "kafka_log_logmanager_offlinelogdirectorycount")

@@ -11,13 +11,14 @@ from faults.nodes.verify import (
     FAILOVER_LIMIT_S,
     FOLLOWER_LIMIT_S,
     HEAL_LIMIT_S,
+    check_partitions,
     check_reported,
     create_topic,
     leaders,
-    verify,
+    under_load,
 )
 from harness import http, topics
-from harness.flow import flows, run_for, slowest, warm_up
+from harness.flow import flows, run_for, slowest
 from harness.load import SteadyLoad
 from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim
@@ -47,32 +48,27 @@ def test_io_error_metadata(world: World) -> None:
     cluster = world.cluster(only={node: {"metadata.log.dir": str(path)} for node, path in below.items()})
     shims = {node: Shim(world.directory, path) for node, path in below.items()}
     cluster.launch = {node: shim.launch for node, shim in shims.items()}
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            victim = cluster.wait_controller()
-            began = time.monotonic()
-            shims[victim].plan("sync-eio")
-            create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
-            if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
-                world.confirm_fault(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
-            flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-            world.check(flowing is not None, "P-16", "produce stalled")
-            world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
-            _check_not_active(world, cluster, victim)
-            shims[victim].clear()
-            cluster.launch[victim] = Launch()
-            if not cluster.process(victim).alive:
-                code = cluster.wait_for_exit(victim, 1)
-                world.step(f"node {victim} exited with code {code}")
-                world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
-            else:
-                cluster.kill(victim)
-            cluster.restart(victim)
-            run_for(load, 1)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
+        victim = cluster.wait_controller()
+        began = time.monotonic()
+        shims[victim].plan("sync-eio")
+        create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
+        if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
+            world.confirm_fault(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
+        flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
+        world.check(flowing is not None, "P-16", "produce stalled")
+        world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
+        _check_not_active(world, cluster, victim)
+        shims[victim].clear()
+        cluster.launch[victim] = Launch()
+        if not cluster.process(victim).alive:
+            code = cluster.wait_for_exit(victim, 1)
+            world.step(f"node {victim} exited with code {code}")
+            world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
+        else:
+            cluster.kill(victim)
+        cluster.restart(victim)
+        run_for(load, 1)
 
 
 def _log_directory(world: World, plan: str) -> None:
@@ -82,52 +78,35 @@ def _log_directory(world: World, plan: str) -> None:
     cluster = world.cluster(only={_VICTIM: only})
     shim = Shim(world.directory, directory)
     cluster.launch[_VICTIM] = shim.launch
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
         client = topics.admin(cluster.bootstrap)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
-            began = time.monotonic()
-            shim.plan(plan)
-            until("a call that failed", 10, lambda: shim.hits("/log/") > 0)
-            world.confirm_fault(f"{plan} on node {_VICTIM}, which leads {len(led)}")
-            _check_failover(world, cluster, load, began, led)
-            _is_not_ready(world, cluster)
-            check_reported(
-                world, cluster, f"broker {_VICTIM} is on a failed disk", f"broker {_VICTIM} has a failed disk"
-            )
-            # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
-            # earlier writes.
-            shim.clear()
-            run_for(load, 1)
-            offline = cluster.metric(_VICTIM, _OFFLINE)
-            world.check(offline == 1, "S-6", f"offline log directories: {offline}")
-            back = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
-            world.check(not back, "P-25, S-6", f"the failed directory leads {back}")
-            _restart_heals(world, cluster, load)
-            check_reported(world, cluster, None, f"broker {_VICTIM} has a failed disk")
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+        led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
+        began = time.monotonic()
+        shim.plan(plan)
+        until("a call that failed", 10, lambda: shim.hits("/log/") > 0)
+        world.confirm_fault(f"{plan} on node {_VICTIM}, which leads {len(led)}")
+        _check_failover(world, cluster, load, began, led)
+        _is_not_ready(world, cluster)
+        check_reported(
+            world, cluster, f"broker {_VICTIM} is on a failed disk", f"broker {_VICTIM} has a failed disk"
+        )
+        # The directory must stay offline after the errors stop: a later successful fsync proves nothing about
+        # earlier writes.
+        shim.clear()
+        run_for(load, 1)
+        offline = cluster.metric(_VICTIM, _OFFLINE)
+        world.check(offline == 1, "S-6", f"offline log directories: {offline}")
+        back = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
+        world.check(not back, "P-25, S-6", f"the failed directory leads {back}")
+        _restart_heals(world, cluster, load)
+        check_reported(world, cluster, None, f"broker {_VICTIM} has a failed disk")
 
 
 def _check_failover(
     world: World, cluster: OttlaProcesses, load: SteadyLoad, began: float, led: set[int]
 ) -> None:
-    client = topics.admin(cluster.bootstrap)
-
-    def moved() -> bool:
-        found = topics.describe(client, TOPIC)
-        return bool(found) and all(p.leader != _VICTIM and _VICTIM not in p.isr for p in found.values())
-
-    try:
-        until("failover, and removal of the failed replica from every ISR", FOLLOWER_LIMIT_S, moved)
+    if check_partitions(world, cluster, TOPIC, "P-25", FOLLOWER_LIMIT_S, lambda p: _VICTIM not in (p.leader, *p.isr)):
         world.measure("failed over and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
-    except LimitExceeded as error:
-        found = topics.describe(client, TOPIC) or {}
-        inside = [number for number, p in found.items() if _VICTIM in p.isr]
-        held = [number for number, p in found.items() if p.leader == _VICTIM]
-        world.check(False, "P-25", f"{error}: it leads {held}, and is in the ISR of {inside}")
     if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
         done = load.first_acks_after(began + 1, 0)
         stuck = sorted(set(range(PARTITIONS)) - done.keys())
@@ -164,14 +143,5 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
         world.check(False, "P-25", f"SIGTERM did not stop the node with a failed directory: {error}")
         cluster.kill(_VICTIM)
     cluster.restart(_VICTIM)
-    client = topics.admin(cluster.bootstrap)
-
-    def in_sync() -> bool:
-        found = topics.describe(client, TOPIC)
-        return bool(found) and all(len(p.isr) == 3 for p in found.values())
-
-    try:
-        until("every ISR full after the restart", HEAL_LIMIT_S, in_sync, poll_s=0.1)
-    except LimitExceeded as error:
-        world.check(False, "P-25, F-6", str(error))
+    check_partitions(world, cluster, TOPIC, "P-25, F-6", HEAL_LIMIT_S, topics.Partition.is_in_sync)
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

@@ -6,10 +6,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, leaders, verify
+from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, leaders, under_load
 from harness import raw, requests, topics
-from harness.flow import flows, run_for, slowest, warm_up
-from harness.load import SteadyLoad
+from harness.flow import flows, run_for, slowest
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -24,35 +23,30 @@ _SEGMENT_MS = "1000"
 def test_lost_partition(world: World) -> None:
     """The leader's directory of one partition is deleted while the node is running."""
     cluster = world.cluster()
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS, {"segment.ms": _SEGMENT_MS})
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, config={"segment.ms": _SEGMENT_MS}) as load:
         client = topics.admin(cluster.bootstrap)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            lost, victim = next(iter(leaders(client, TOPIC).items()))
-            directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
-            began = time.monotonic()
-            shutil.rmtree(directory)
-            world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
+        lost, victim = next(iter(leaders(client, TOPIC).items()))
+        directory = next(cluster.data_dir(victim).rglob(f"{TOPIC}-{lost}"))
+        began = time.monotonic()
+        shutil.rmtree(directory)
+        world.confirm_fault(f"deleted {directory.name} on node {victim}, the leader of partition {lost}")
 
-            def given_up() -> bool:
-                found = topics.describe(client, TOPIC) or {}
-                return lost in found and victim not in (found[lost].leader, *found[lost].isr)
-
-            until(f"partition {lost} without node {victim}", FOLLOWER_LIMIT_S, given_up)
-            world.measure("replica offline after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
-            flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-            world.check(flowing is not None, "P-25, F-1", "produce stalled")
-            world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
-            run_for(load, 2)
+        def given_up() -> bool:
             found = topics.describe(client, TOPIC) or {}
-            dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
-            world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
-            offline = cluster.metric(victim, _OFFLINE)
-            world.check(offline == 0, "P-25", f"offline log directories: {offline}")
-            _restart(world, cluster, victim)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+            return lost in found and victim not in (found[lost].leader, *found[lost].isr)
+
+        until(f"partition {lost} without node {victim}", FOLLOWER_LIMIT_S, given_up)
+        world.measure("replica offline after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
+        flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
+        world.check(flowing is not None, "P-25, F-1", "produce stalled")
+        world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
+        run_for(load, 2)
+        found = topics.describe(client, TOPIC) or {}
+        dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
+        world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
+        offline = cluster.metric(victim, _OFFLINE)
+        world.check(offline == 0, "P-25", f"offline log directories: {offline}")
+        _restart(world, cluster, victim)
 
 
 def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, verify
-from harness import raw, topics
-from harness.flow import flows, run_for, slowest, warm_up
+from faults.nodes.verify import FAILOVER_LIMIT_S, FOLLOWER_LIMIT_S, under_load
+from harness import raw
+from harness.flow import flows, run_for, slowest
 from harness.load import SteadyLoad
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
@@ -24,27 +24,23 @@ _READ_LIMIT_S = 20.0
 
 def test_no_majority(world: World) -> None:
     """Kills two of three dedicated controllers, then a broker, which can no longer be removed from the ISR."""
-    with world.cluster(controllers=3) as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            active = cluster.wait_controller()
-            gone = [active, next(n for n in cluster.node_ids if n not in (active, *cluster.broker_ids))]
-            lost_at = cluster.kill(*gone)
-            until("no active controller", 10, lambda: cluster.active_controller() is None)
-            world.confirm_fault(f"controllers {gone} are dead, and the last one is not active")
-            run_for(load, _SESSIONS_S)
-            _check_available(world, cluster, load, lost_at)
-            victim = cluster.broker_ids[-1]
-            _check_no_acks(world, cluster, load, victim)
-            for node in gone:
-                cluster.start_node(node)
-            waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-            if world.check(waited is not None, "F-2", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
-                world.measure("acknowledged again after the start of the controllers", f"{waited:.1f} s")
-            cluster.restart(victim)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    cluster = world.cluster(controllers=3)
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
+        active = cluster.wait_controller()
+        gone = [active, next(n for n in cluster.node_ids if n not in (active, *cluster.broker_ids))]
+        lost_at = cluster.kill(*gone)
+        until("no active controller", 10, lambda: cluster.active_controller() is None)
+        world.confirm_fault(f"controllers {gone} are dead, and the last one is not active")
+        run_for(load, _SESSIONS_S)
+        _check_available(world, cluster, load, lost_at)
+        victim = cluster.broker_ids[-1]
+        _check_no_acks(world, cluster, load, victim)
+        for node in gone:
+            cluster.start_node(node)
+        waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
+        if world.check(waited is not None, "F-2", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
+            world.measure("acknowledged again after the start of the controllers", f"{waited:.1f} s")
+        cluster.restart(victim)
 
 
 def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:

@@ -10,10 +10,10 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from faults.nodes.cases import World
-from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, verify
+from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, under_load
 from harness import http, raw, requests, topics
 from harness.codec import Client, Message, errors
-from harness.flow import flows, run_for, slowest, warm_up
+from harness.flow import flows, run_for, slowest
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.topics import CLIENT
@@ -32,53 +32,45 @@ _SHORT_TIMEOUTS = {"socket.timeout.ms": 1500, "request.timeout.ms": 1500}
 
 def test_pause(world: World) -> None:
     """Pauses, for 5 s, a leader that is not the active controller."""
-    with world.cluster() as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
-            warm_up(load, PARTITIONS)
-            active = cluster.wait_controller()
-            victim = next(node for node in cluster.node_ids if node != active)
-            others = [n.address for n in cluster.nodes.values() if n.id != victim]
-            led = [n for n, p in raw.describe(others, TOPIC).items() if p.leader == victim]
-            stale = Client(cluster.address(victim))
-            with _paused(world, cluster, victim) as began:
-                until("leader failover", 20, lambda: _is_led_without(others, victim))
-                took = time.monotonic() - began
-                world.measure(f"{len(led)} leaderships moved after", f"{took * 1000:,.0f} ms")
-                world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
-                _fails_over(world, load, began)
-                end = _end_offset(others, led[0])
-                stale.send("ListOffsets", 2, **requests.list_offsets(TOPIC, led[0]))
-            _check_not_stale(world, stale, end)
-            stale.close()
-            run_for(load, 2)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    cluster = world.cluster()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
+        active = cluster.wait_controller()
+        victim = next(node for node in cluster.node_ids if node != active)
+        others = [n.address for n in cluster.nodes.values() if n.id != victim]
+        led = [n for n, p in raw.describe(others, TOPIC).items() if p.leader == victim]
+        stale = Client(cluster.address(victim))
+        with _paused(world, cluster, victim) as began:
+            until("leader failover", 20, lambda: _is_led_without(others, victim))
+            took = time.monotonic() - began
+            world.measure(f"{len(led)} leaderships moved after", f"{took * 1000:,.0f} ms")
+            world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
+            _fails_over(world, load, began)
+            end = _end_offset(others, led[0])
+            stale.send("ListOffsets", 2, **requests.list_offsets(TOPIC, led[0]))
+        _check_not_stale(world, stale, end)
+        stale.close()
+        run_for(load, 2)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def test_pause_controller(world: World) -> None:
     """Pauses the active controller for 5 s."""
-    with world.cluster() as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
-            warm_up(load, PARTITIONS)
-            victim = cluster.wait_controller()
-            others = [node for node in cluster.node_ids if node != victim]
-            with _paused(world, cluster, victim) as began:
-                active = until("another active controller", 20, partial(_active_besides, cluster, victim))
-                took = time.monotonic() - began
-                world.measure(f"node {active} became active after", f"{took * 1000:,.0f} ms")
-                create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
-                _fails_over(world, load, began)
-            try:
-                until("one active controller", CONTROLLER_LIMIT_S, lambda: _active(cluster) == 1)
-            except LimitExceeded:
-                world.check(False, "C-12", f"{_active(cluster):.0f} nodes claim to be the active controller")
-            create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    cluster = world.cluster()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, client=_SHORT_TIMEOUTS) as load:
+        victim = cluster.wait_controller()
+        others = [node for node in cluster.node_ids if node != victim]
+        with _paused(world, cluster, victim) as began:
+            active = until("another active controller", 20, partial(_active_besides, cluster, victim))
+            took = time.monotonic() - began
+            world.measure(f"node {active} became active after", f"{took * 1000:,.0f} ms")
+            create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
+            _fails_over(world, load, began)
+        try:
+            until("one active controller", CONTROLLER_LIMIT_S, lambda: _active(cluster) == 1)
+        except LimitExceeded:
+            world.check(False, "C-12", f"{_active(cluster):.0f} nodes claim to be the active controller")
+        create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> None:

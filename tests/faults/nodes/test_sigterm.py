@@ -6,10 +6,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import FAILOVER_LIMIT_S, RESTART_STALL_LIMIT_S, leaders, verify
+from faults.nodes.verify import FAILOVER_LIMIT_S, RESTART_STALL_LIMIT_S, leaders, under_load
 from harness import topics
-from harness.flow import flows, run_for, slowest, warm_up
-from harness.load import SteadyLoad
+from harness.flow import flows, run_for, slowest
 from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import LimitExceeded
@@ -25,27 +24,23 @@ _SHUTDOWN_TIMEOUT, _SECOND_SIGNAL = 4, 143
 
 def test_sigterm(world: World) -> None:
     """Gracefully restarts each node in turn, under load."""
-    with world.cluster() as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+    cluster = world.cluster()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
         client = topics.admin(cluster.bootstrap)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            for node in cluster.node_ids:
-                led = sum(leader == node for leader in leaders(client, TOPIC).values())
-                role = ", the active controller" if cluster.active_controller() == node else ""
-                began = time.monotonic()
-                cluster.stop(node, _LIMIT_S)
-                took = time.monotonic() - began
-                world.confirm_fault(f"node {node}, leader of {led}{role}, exited cleanly after {took * 1000:,.0f} ms")
-                run_for(load, 1.5)
-                flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-                stall = slowest(load, began)
-                world.measure(f"node {node}{role}: longest stall", f"{stall * 1000:,.0f} ms (target 500)")
-                world.check(stall <= RESTART_STALL_LIMIT_S, "F-4", f"a partition stalled for {stall:.1f} s")
-                cluster.restart(node)
-                topics.wait_in_sync(cluster, TOPIC)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+        for node in cluster.node_ids:
+            led = sum(leader == node for leader in leaders(client, TOPIC).values())
+            role = ", the active controller" if cluster.active_controller() == node else ""
+            began = time.monotonic()
+            cluster.stop(node, _LIMIT_S)
+            took = time.monotonic() - began
+            world.confirm_fault(f"node {node}, leader of {led}{role}, exited cleanly after {took * 1000:,.0f} ms")
+            run_for(load, 1.5)
+            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
+            stall = slowest(load, began)
+            world.measure(f"node {node}{role}: longest stall", f"{stall * 1000:,.0f} ms (target 500)")
+            world.check(stall <= RESTART_STALL_LIMIT_S, "F-4", f"a partition stalled for {stall:.1f} s")
+            cluster.restart(node)
+            topics.wait_in_sync(cluster, TOPIC)
 
 
 def test_sigterm_stuck(world: World) -> None:
@@ -57,48 +52,39 @@ def test_sigterm_stuck(world: World) -> None:
     }
     cluster = world.cluster(only={3: only})
     shim = Shim(world.directory, directory)
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            for second_signal, expected in ((False, _SHUTDOWN_TIMEOUT), (True, _SECOND_SIGNAL)):
-                cluster.kill(3)
-                cluster.launch[3] = shim.launch
-                cluster.restart(3)
-                topics.wait_in_sync(cluster, TOPIC)
-                shim.plan("sync-delay=120000")
-                run_for(load, 0.5)
-                world.check(shim.hits("/log/") > 0, "probe", "no sync hangs")
-                _stop_that_hangs(world, cluster, second_signal, expected)
-                shim.clear()
-                cluster.launch[3] = Launch()
-                cluster.restart(3)
-                topics.wait_in_sync(cluster, TOPIC)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
+        for second_signal, expected in ((False, _SHUTDOWN_TIMEOUT), (True, _SECOND_SIGNAL)):
+            cluster.kill(3)
+            cluster.launch[3] = shim.launch
+            cluster.restart(3)
+            topics.wait_in_sync(cluster, TOPIC)
+            shim.plan("sync-delay=120000")
+            run_for(load, 0.5)
+            world.check(shim.hits("/log/") > 0, "probe", "no sync hangs")
+            _stop_that_hangs(world, cluster, second_signal, expected)
+            shim.clear()
+            cluster.launch[3] = Launch()
+            cluster.restart(3)
+            topics.wait_in_sync(cluster, TOPIC)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def test_sigterm_alone(world: World) -> None:
     """Stops the last running node, which has no controller quorum and no broker to transfer leadership to."""
-    with world.cluster() as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            cluster.kill(1, 2)
-            world.confirm_fault("two of three nodes are killed")
-            began = cluster.process(3).signal(signal.SIGTERM)
-            try:
-                code = cluster.wait_for_exit(3, _LIMIT_S + 2)
-                world.measure("the last node exited after", f"{time.monotonic() - began:.1f} s with {code}")
-                world.check(code in (0, _SHUTDOWN_TIMEOUT), "shutdown", f"exit code {code}")
-            except LimitExceeded as error:
-                world.check(False, "shutdown", str(error))
-                cluster.kill(3)
-            cluster.restart(*cluster.node_ids)
-            flows(load, range(PARTITIONS), 60)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    cluster = world.cluster()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
+        cluster.kill(1, 2)
+        world.confirm_fault("two of three nodes are killed")
+        began = cluster.process(3).signal(signal.SIGTERM)
+        try:
+            code = cluster.wait_for_exit(3, _LIMIT_S + 2)
+            world.measure("the last node exited after", f"{time.monotonic() - began:.1f} s with {code}")
+            world.check(code in (0, _SHUTDOWN_TIMEOUT), "shutdown", f"exit code {code}")
+        except LimitExceeded as error:
+            world.check(False, "shutdown", str(error))
+            cluster.kill(3)
+        cluster.restart(*cluster.node_ids)
+        flows(load, range(PARTITIONS), 60)
 
 
 def _stop_that_hangs(world: World, cluster: OttlaProcesses, second_signal: bool, expected: int) -> None:

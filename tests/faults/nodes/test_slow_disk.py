@@ -5,9 +5,9 @@ import time
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, leaders, verify
+from faults.nodes.verify import HEAL_LIMIT_S, PROGRESS_LIMIT_S, leaders, under_load
 from harness import topics
-from harness.flow import flows, run_for, slowest, warm_up
+from harness.flow import flows, run_for, slowest
 from harness.load import SteadyLoad
 from harness.shim import Shim
 from harness.waiting import LimitExceeded, until
@@ -27,33 +27,28 @@ def test_slow_disk(world: World) -> None:
     cluster = world.cluster(only={_VICTIM: only})
     shim = Shim(world.directory, directory)
     cluster.launch[_VICTIM] = shim.launch
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
         client = topics.admin(cluster.bootstrap)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
-            followed = set(range(PARTITIONS)) - led
-            began = time.monotonic()
-            shim.plan("sync-delay=120000")
-            until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
-            world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
-            _bounded(world, load, followed, "partitions with a slow follower", "P-66, F-2", _FOLLOWER_LIMIT_S, began)
-            _bounded(world, load, led, "partitions with a slow leader", "P-66, F-8", PROGRESS_LIMIT_S, began)
-            held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
-            world.check(not held, "P-24", f"node {_VICTIM} still leads {held}")
-            run_for(load, 1)
-            shim.clear()
-            world.step("syncs are fast again")
-            healed = time.monotonic()
-            try:
-                topics.wait_in_sync(cluster, TOPIC)
-                world.measure("every ISR full, under load", f"{time.monotonic() - healed:.1f} s after the disk is fast")
-            except LimitExceeded as error:
-                world.check(False, "P-24, F-6", f"{error} ({HEAL_LIMIT_S:.0f} s)")
-            flows(load, range(PARTITIONS), 10)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+        led = {number for number, leader in leaders(client, TOPIC).items() if leader == _VICTIM}
+        followed = set(range(PARTITIONS)) - led
+        began = time.monotonic()
+        shim.plan("sync-delay=120000")
+        until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
+        world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
+        _bounded(world, load, followed, "partitions with a slow follower", "P-66, F-2", _FOLLOWER_LIMIT_S, began)
+        _bounded(world, load, led, "partitions with a slow leader", "P-66, F-8", PROGRESS_LIMIT_S, began)
+        held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
+        world.check(not held, "P-24", f"node {_VICTIM} still leads {held}")
+        run_for(load, 1)
+        shim.clear()
+        world.step("syncs are fast again")
+        healed = time.monotonic()
+        try:
+            topics.wait_in_sync(cluster, TOPIC)
+            world.measure("every ISR full, under load", f"{time.monotonic() - healed:.1f} s after the disk is fast")
+        except LimitExceeded as error:
+            world.check(False, "P-24, F-6", f"{error} ({HEAL_LIMIT_S:.0f} s)")
+        flows(load, range(PARTITIONS), 10)
 
 
 def test_slow_disk_steady(world: World) -> None:
@@ -63,28 +58,23 @@ def test_slow_disk_steady(world: World) -> None:
     cluster = world.cluster(only={_VICTIM: only})
     shim = Shim(world.directory, directory)
     cluster.launch[_VICTIM] = shim.launch
-    with cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE) as load:
         client = topics.admin(cluster.bootstrap)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS)
-            before = leaders(client, TOPIC)
-            began = time.monotonic()
-            shim.plan("sync-delay=5")
-            until("delayed syncs", 10, lambda: shim.hits("/log/") > 20)
-            run_for(load, 6)
-            world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 5 ms longer")
-            stall = slowest(load, began)
-            world.measure("longest stall", f"{stall * 1000:,.0f} ms")
-            world.check(stall < 3, "P-24", f"a delay of 5 ms became a stall of {stall:.1f} s")
-            found = topics.describe(client, TOPIC) or {}
-            short = [number for number, p in found.items() if len(p.isr) < 3]
-            world.check(not short, "P-24, P-26", f"replicas left the ISR of {short}")
-            world.check(leaders(client, TOPIC) == before, "P-24", "leaders changed")
-            shim.clear()
-            flows(load, range(PARTITIONS), 10)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+        before = leaders(client, TOPIC)
+        began = time.monotonic()
+        shim.plan("sync-delay=5")
+        until("delayed syncs", 10, lambda: shim.hits("/log/") > 20)
+        run_for(load, 6)
+        world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 5 ms longer")
+        stall = slowest(load, began)
+        world.measure("longest stall", f"{stall * 1000:,.0f} ms")
+        world.check(stall < 3, "P-24", f"a delay of 5 ms became a stall of {stall:.1f} s")
+        found = topics.describe(client, TOPIC) or {}
+        short = [number for number, p in found.items() if len(p.isr) < 3]
+        world.check(not short, "P-24, P-26", f"replicas left the ISR of {short}")
+        world.check(leaders(client, TOPIC) == before, "P-24", "leaders changed")
+        shim.clear()
+        flows(load, range(PARTITIONS), 10)
 
 
 def _bounded(

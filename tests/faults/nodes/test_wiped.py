@@ -8,10 +8,9 @@ from collections.abc import Mapping
 import pytest
 
 from faults.nodes.cases import World
-from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, verify
+from faults.nodes.verify import CONTROLLER_LIMIT_S, FAILOVER_LIMIT_S, create_topic, under_load
 from harness import raw, topics
-from harness.flow import flows, run_for, slowest, warm_up
-from harness.load import SteadyLoad
+from harness.flow import flows, run_for, slowest
 from harness.ottla import OttlaProcesses
 from harness.quorum import directory_id, voters
 from harness.waiting import LimitExceeded, until
@@ -33,29 +32,25 @@ def test_wiped_controller(world: World) -> None:
 
 
 def _wipe(world: World, active: bool) -> None:
-    with world.cluster() as cluster:
-        topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
-        with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            warm_up(load, PARTITIONS, seconds=2)
-            first = cluster.wait_controller()
-            victim = first if active else next(node for node in cluster.node_ids if node != first)
-            data = cluster.data_dir(victim)
-            before, voters_before = directory_id(data), voters(cluster.address(victim))
-            began = cluster.kill(victim)
-            shutil.rmtree(data)
-            world.confirm_fault(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
-            run_for(load, 1)
-            cluster.restart(victim)
-            world.measure("ready", f"{time.monotonic() - began:.1f} s after the kill")
-            world.check(directory_id(data) != before, "P-30", "the node kept its old directory id")
-            _is_never_elected_empty(world, cluster, victim)
-            topics.wait_in_sync(cluster, TOPIC)
-            world.measure("every ISR full, under load", f"{time.monotonic() - began:.1f} s after the kill")
-            world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
-            _votes(world, cluster, victim, voters_before)
-            flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        verify(world, cluster, TOPIC, load)
-        world.verdict()
+    cluster = world.cluster()
+    with under_load(world, cluster, TOPIC, PARTITIONS, RATE, warm_up_s=2) as load:
+        first = cluster.wait_controller()
+        victim = first if active else next(node for node in cluster.node_ids if node != first)
+        data = cluster.data_dir(victim)
+        before, voters_before = directory_id(data), voters(cluster.address(victim))
+        began = cluster.kill(victim)
+        shutil.rmtree(data)
+        world.confirm_fault(f"node {victim}{', the active controller,' if active else ''} was killed and wiped")
+        run_for(load, 1)
+        cluster.restart(victim)
+        world.measure("ready", f"{time.monotonic() - began:.1f} s after the kill")
+        world.check(directory_id(data) != before, "P-30", "the node kept its old directory id")
+        _is_never_elected_empty(world, cluster, victim)
+        topics.wait_in_sync(cluster, TOPIC)
+        world.measure("every ISR full, under load", f"{time.monotonic() - began:.1f} s after the kill")
+        world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
+        _votes(world, cluster, victim, voters_before)
+        flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
 def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) -> None:

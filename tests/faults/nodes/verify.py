@@ -1,16 +1,18 @@
 """Final checks after a fault: acknowledged records are in the log once and in order, and replicas are identical."""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
 
 from confluent_kafka.admin import AdminClient
 
 from faults.nodes.cases import World
 from harness import raw, topics
-from harness.audit import audit
+from harness.audit import audit_load
+from harness.flow import warm_up
 from harness.invariants import violated_invariants
-from harness.load import SteadyLoad, number_of
-from harness.logread import LogReader
+from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until
@@ -24,38 +26,46 @@ PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0  # Writes while one node has a f
 HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (F-6).
 
 
+@contextmanager
+def under_load(
+    world: World, cluster: OttlaProcesses, topic: str, partitions: int, rate: float, size: int = 100,
+    client: Mapping[str, Any] | None = None, config: Mapping[str, str] | None = None, warm_up_s: float = 1,
+) -> Iterator[SteadyLoad]:
+    """Starts the cluster, and produces to a new topic during the block. Then verifies it, and raises all violations."""
+    with cluster:
+        topics.create(cluster.bootstrap, topic, partitions, config)
+        with SteadyLoad(cluster.bootstrap, topic, partitions, rate, size, client) as load:
+            warm_up(load, partitions, warm_up_s)
+            yield load
+        verify(world, cluster, topic, load)
+        world.verdict()
+
+
 def verify(
     world: World, cluster: OttlaProcesses, topic: str, load: SteadyLoad, may_fail: bool = False,
     heal_limit_s: float = HEAL_LIMIT_S,
 ) -> None:
     """Waits for recovery and audits the log once the load has stopped. `may_fail` tolerates delivery failures."""
     heal = wait_recovered(world, cluster, topic, heal_limit_s)
-    promised = load.acks.places()
-    reader = LogReader(cluster.bootstrap, topic)
-    found = audit(reader, promised, lambda: len(load.acks), number_of, gave_up=may_fail)
+    found = audit_load(cluster.bootstrap, load, gave_up=may_fail)
     world.violations += found.violations
     if not may_fail:
         world.violations += [f"produce: {error}" for error in load.acks.errors]
     world.step(
-        f"checked {topic}: {len(promised):,} acknowledged, {len(found.places):,} in the log, "
+        f"checked {topic}: {load.acks.acked:,} acknowledged, {len(found.places):,} in the log, "
         f"{len(load.acks.errors):,} failed; {heal}"
     )
 
 
 def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
     """Waits until every partition has a leader, a full ISR and identical replicas (R-19). Returns a summary."""
-    client = topics.admin(cluster.bootstrap)
-
-    def in_sync() -> bool:
-        found = topics.describe(client, topic)
-        return bool(found) and all(p.leader >= 0 and len(p.isr) == len(p.replicas) for p in found.values())
-
     began = world.console.elapsed_s
+    if not check_partitions(world, cluster, topic, "R-19, F-6", limit_s, topics.Partition.is_in_sync):
+        return "NOT recovered"
     try:
-        until(f"every replica of {topic} in sync", limit_s, in_sync, poll_s=0.1)
         until(f"equal replicas of {topic}", limit_s, lambda: not unequal(cluster, topic), poll_s=0.2)
     except LimitExceeded as error:
-        world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}; {_isrs(client, topic)}")
+        world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}")
         return "NOT recovered"
     for found in violated_invariants(cluster, topic):
         world.check(False, topic, found)
@@ -100,14 +110,26 @@ def create_topic(
     world.check(took <= limit_s, guarantee, f"creating {name} took {took:.1f} s")
 
 
+def check_partitions(
+    world: World, cluster: OttlaProcesses, topic: str, guarantee: str, limit_s: float,
+    holds: Callable[[topics.Partition], bool],
+) -> bool:
+    """Waits until `holds` is true for every partition. Otherwise records a violation and returns False."""
+    client = topics.admin(cluster.bootstrap)
+
+    def all_hold() -> bool:
+        found = topics.describe(client, topic)
+        return bool(found) and all(map(holds, found.values()))
+
+    try:
+        until(f"the expected leaders and ISRs of {topic}", limit_s, all_hold, poll_s=0.1)
+    except LimitExceeded as error:
+        return world.check(False, guarantee, f"{error}: {topics.describe(client, topic)}")
+    return True
+
+
 def leaders(client: AdminClient, topic: str) -> dict[int, int]:
     """Returns the leader of each partition."""
     # Retry, because the client may first query a node that is down.
     found = until(f"a description of {topic}", 20, lambda: topics.describe(client, topic))
     return {number: partition.leader for number, partition in found.items()}
-
-
-def _isrs(client: AdminClient, topic: str) -> str:
-    found = topics.describe(client, topic) or {}
-    short = {number: p for number, p in found.items() if p.leader < 0 or len(p.isr) < len(p.replicas)}
-    return "; ".join(f"{n}: leader {p.leader}, ISR {p.isr} of {p.replicas}" for n, p in short.items())

@@ -12,9 +12,8 @@ from features.kubernetes import nodes
 from features.kubernetes.control_plane import ZONE, Release
 from features.kubernetes.pods import Pods
 from harness import topics
-from harness.audit import audit
-from harness.load import SteadyLoad, number_of
-from harness.logread import LogReader
+from harness.audit import audit_load
+from harness.load import SteadyLoad
 from harness.security import Pki
 from harness.waiting import until
 
@@ -75,7 +74,7 @@ def _checked_load(pods: Pods, bootstrap: str) -> Iterator[SteadyLoad]:
         _wait_for_writes(load)
         yield load
         _wait_for_writes(load)
-    found = audit(LogReader(bootstrap, "orders"), load.acks.places(), lambda: len(load.acks), number_of)
+    found = audit_load(bootstrap, load)
     assert not found.violations and not load.acks.errors
     _ottla(pods, "cluster health --wait 2m")
 

@@ -8,10 +8,9 @@ import pytest
 
 from features.security import grpc
 from harness import http, topics
-from harness.audit import audit
+from harness.audit import audit_load
 from harness.credentials import Credentials
-from harness.load import SteadyLoad, number_of
-from harness.logread import LogReader
+from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.ports import free_block
 from harness.waiting import until
@@ -47,7 +46,7 @@ class _Procedure:
 
 
 def _check(cluster: OttlaProcesses, load: SteadyLoad) -> None:
-    found = audit(LogReader(cluster.bootstrap, load.topic), load.acks.places(), lambda: len(load.acks), number_of)
+    found = audit_load(cluster.bootstrap, load)
     assert not found.violations
     assert not load.acks.errors
 

@@ -205,7 +205,8 @@ def test_log_injection(world: World) -> None:
         client.call("Metadata", 4, Topics=None)
     for api, version in (("CreateTopics", 4), ("FindCoordinator", 1), ("OffsetFetch", 5)):
         # The name starts a body whose other bytes are zero, which makes some of these requests invalid.
-        raw.exchange(world.cluster.address(1), schemas()[api].key, version, len(evil).to_bytes(2) + evil.encode() + bytes(40))
+        body = len(evil).to_bytes(2) + evil.encode() + bytes(40)
+        raw.exchange(world.cluster.address(1), schemas()[api].key, version, body)
     join = dict(SessionTimeoutMs=10_000, RebalanceTimeoutMs=10_000, ProtocolType="consumer")
     _call(world, "JoinGroup", 4, GroupId=evil, Protocols=[dict(Name="range")], **join)
     _call(world, "ApiVersions", 3, ClientSoftwareName=evil, ClientSoftwareVersion=evil)
