@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -130,3 +130,7 @@ class OttlaProcesses(LocalCluster):
             if running and http.metric(node.http, http.ACTIVE_CONTROLLER) == 1:
                 return node.id
         return None
+
+
+#: The fixture `start_cluster`.
+Start = Callable[..., OttlaProcesses]

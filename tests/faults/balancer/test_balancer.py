@@ -3,7 +3,7 @@
 import random
 import shutil
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,7 +20,7 @@ from harness.history import History, require_verifier
 from harness.invariants import violated_invariants
 from harness.load import SteadyLoad, number_in
 from harness.logread import read_to_eof
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.plugins.failures import running
 from harness.properties import DEFAULT_LEADER_RETURN
 from harness.scenario import Skipped
@@ -28,7 +28,6 @@ from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-Start = Callable[..., OttlaProcesses]
 # All nodes share one disk, which may be nearly full.
 SETTINGS = {**DEFAULT_LEADER_RETURN, "ottla.balancer.disk.percent.max": "100", "broker.session.timeout.ms": "10000"}
 # Both brokers that go are in one rack. Four brokers in three racks could not hold equal bytes with three replicas.

@@ -1,19 +1,17 @@
 """What the commands and the console tell an operator about brokers and their disks."""
 
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import http, tagged
 from harness.disks import SmallDisk
-from harness.ottla import OttlaProcesses
+from harness.ottla import Start
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
-Start = Callable[..., OttlaProcesses]
 # All nodes share one disk, which may be nearly full.
 SETTINGS = {"ottla.balancer.disk.percent.max": "100"}
 

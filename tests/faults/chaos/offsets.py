@@ -1,10 +1,12 @@
 """Continuously commits and fetches offsets, so that the verifier can check them (K-20)."""
 
-import threading
+
+from functools import partial
 
 from harness.commits import Committer
 from harness.groups.watch import CommitWatch
 from harness.history import History
+from harness.threads import Threads
 from harness.waiting import LimitExceeded, until
 
 #: One group per `__consumer_offsets` partition. Consecutive group names hash to consecutive partitions.
@@ -13,7 +15,7 @@ _PAUSE_S = 0.3
 _FINAL_FETCH_S = 30.0
 
 
-class Offsets:
+class Offsets(Threads):
     """Runs committing clients and a monitor of the workload group's offsets, for the duration of a `with` block."""
 
     def __init__(self, bootstrap: str, group: str, topic: str, partitions: int, history: History) -> None:
@@ -21,25 +23,18 @@ class Offsets:
         self._watch = CommitWatch(bootstrap, group, topic, partitions, history)
         self._clients = [Committer(bootstrap, history, f"committer-{number}", topic) for number in range(_COMMITTERS)]
         self.findings: list[str] = []
-        self._stopping = threading.Event()
-        self._threads = [
-            threading.Thread(target=self._run, args=(client,), name="committer") for client in self._clients
-        ]
+        super().__init__(partial(self._run, client) for client in self._clients)
 
     def __enter__(self) -> "Offsets":
         self._watch.__enter__()
-        for thread in self._threads:
-            thread.start()
-        return self
+        return super().__enter__()
 
     def __exit__(self, *_: object) -> None:
-        self._stopping.set()
-        for thread in self._threads:
-            thread.join()
+        super().__exit__()
         self._watch.__exit__()
 
     def _run(self, client: Committer) -> None:
-        while not self._stopping.wait(_PAUSE_S):
+        while not self.stopping.wait(_PAUSE_S):
             client.commit()
             client.fetch()
         try:

@@ -1,37 +1,24 @@
 """librdkafka consumers that keep running through full cluster outages and must recover without a restart."""
 
 import threading
-from types import TracebackType
+from functools import partial
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
+from harness.threads import Threads
 from harness.topics import CLIENT
 
 #: Short timeouts, as in a client that is tuned for fast failover.
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1500}
 
 
-class Readers:
+class Readers(Threads):
     """Runs `count` consumers during a `with` block, each manually assigned to all partitions."""
 
     def __init__(self, bootstrap: str, topic: str, partitions: int, count: int) -> None:
         self._partitions = [TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(partitions)]
-        self._stopping = threading.Event()
         self._read = [0] * count
-        self._threads = [
-            threading.Thread(target=self._run, args=(bootstrap, number), name=f"reader-{number}", daemon=True)
-            for number in range(count)
-        ]
-
-    def __enter__(self) -> "Readers":
-        for thread in self._threads:
-            thread.start()
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        self._stopping.set()
-        for thread in self._threads:
-            thread.join(10)
+        super().__init__([partial(self._run, bootstrap, number) for number in range(count)], join_limit_s=10)
 
     def lagging(self, records: int) -> list[int]:
         """Returns the indexes of the consumers that have read fewer than `records` records."""
@@ -43,7 +30,7 @@ class Readers:
             "auto.offset.reset": "error", "fetch.wait.max.ms": 200, "log_level": 2, **CLIENT, **_SHORT_TIMEOUTS,
         })
         consumer.assign(self._partitions)
-        while not self._stopping.is_set():
+        while not self.stopping.is_set():
             for message in consumer.consume(1000, 0.1):
                 self._read[number] += message.error() is None
         # Close in the background, because `close` never returns on a stuck consumer.

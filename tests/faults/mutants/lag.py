@@ -1,10 +1,10 @@
 """Scenario: kills the followers and later their leader, so any unreplicated acknowledged record is lost."""
 
-import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
@@ -14,6 +14,7 @@ from harness.load import SteadyLoad, number_in
 from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.recorded import FinalRead
+from harness.threads import Threads
 from harness.waiting import LimitExceeded
 
 _TOPIC, _PARTITIONS, _RATE = "lag", 6, 1_500.0
@@ -69,20 +70,12 @@ def _leads_most(cluster: OttlaProcesses) -> int:
     return Counter(partition.leader for partition in found.values()).most_common(1)[0][0]
 
 
-class Reader:
+class Reader(Threads):
     """A consumer that tails the topic, to observe records that are later lost."""
 
     def __init__(self, bootstrap: str, history: History) -> None:
         self._history = history
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, args=(bootstrap,), name="reader")
-
-    def __enter__(self) -> None:
-        self._thread.start()
-
-    def __exit__(self, *_: object) -> None:
-        self._stop.set()
-        self._thread.join()
+        super().__init__([partial(self._run, bootstrap)])
 
     def _run(self, bootstrap: str) -> None:
         consumer = Consumer({
@@ -92,7 +85,7 @@ class Reader:
         })
         consumer.assign([TopicPartition(_TOPIC, number, 0) for number in range(_PARTITIONS)])
         self._history.note("reader", "assign", partitions=[place(_TOPIC, n, 0) for n in range(_PARTITIONS)])
-        while not self._stop.is_set():
+        while not self.stopping.is_set():
             number = self._history.invoke("reader", "poll")
             found: dict[int, list[tuple[Fields, ...]]] = defaultdict(list)
             with suppress(KafkaException):

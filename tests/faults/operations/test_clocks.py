@@ -1,14 +1,13 @@
 """One node's wrong wall clock or retention default expires nothing early, and does not stop retention (P-35)."""
 
 import time
-from collections.abc import Callable
 
 import pytest
 from confluent_kafka import Producer
 
 from harness import tagged, topics
 from harness.clients import librdkafka
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.shim import Shim
 from harness.waiting import until
 
@@ -16,8 +15,6 @@ pytestmark = pytest.mark.full
 
 MONTH_S = 30 * 86_400
 SETTINGS = {"log.retention.check.interval.ms": "1000", "min.insync.replicas": "1"}
-
-Start = Callable[..., OttlaProcesses]
 
 
 def restart_with_clock(cluster: OttlaProcesses, node: int, error_s: int) -> Shim:

@@ -3,7 +3,6 @@
 import json
 import shutil
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,13 +10,12 @@ import pytest
 from harness import http, kafka, tagged, topics
 from harness.clients.web_console import Site
 from harness.disks import SmallDisk
-from harness.ottla import Launch, OttlaProcesses
+from harness.ottla import Launch, OttlaProcesses, Start
 from harness.shim import Shim
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
-Start = Callable[..., OttlaProcesses]
 RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
 
 

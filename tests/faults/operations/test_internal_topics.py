@@ -1,6 +1,5 @@
 """docs/operations/deletion.md, "Internal topics" (P-38, G-11)."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,7 @@ from faults.operations.test_membership import configure
 from harness import topics
 from harness.clients.rest import avro, nodes
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.properties import REGISTRY
 from harness.protocol.brokers import Brokers
 from harness.protocol.partition import GroupOffset, Partition
@@ -20,7 +19,6 @@ from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
-Start = Callable[..., OttlaProcesses]
 OVERRIDE = "ottla.internal.topic.protection"
 INTERNAL = ("__consumer_offsets", "__transaction_state", "_schemas")
 SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}

@@ -1,7 +1,6 @@
 """Clusters away from the defaults recover by themselves, or health says what is wrong."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -14,11 +13,10 @@ from harness.clients import librdkafka
 from harness.codec import Client
 from harness.codes import Code
 from harness.disks import SmallDisk
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.ports import free_block
 from harness.waiting import until
 
-Start = Callable[..., OttlaProcesses]
 MIB = 1 << 20
 
 

@@ -7,13 +7,12 @@ from pathlib import Path
 import pytest
 
 from harness import http, replicas, tagged, topics
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.tagged import Records
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
-Start = Callable[..., OttlaProcesses]
 
 #: Removes something from a partition directory, given its segment files in order.
 MISTAKES: dict[str, Callable[[list[Path]], object]] = {

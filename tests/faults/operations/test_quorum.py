@@ -1,19 +1,16 @@
 """docs/operations/procedures.md: recovering a lost quorum (C-16, P-37), and changing voters (C-17)."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import http, tagged, topics
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.quorum import recover
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
-
-Start = Callable[..., OttlaProcesses]
 
 
 def members(cluster: OttlaProcesses, role: str = "voters") -> set[int]:

@@ -1,14 +1,13 @@
 """docs/operations/deletion.md, "Undeleting a topic" (P-39)."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import tagged
 from harness.disks import LARGE_VOLUME_RESERVES, SmallDisk
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.protocol.brokers import Brokers
 from harness.protocol.partition import GroupOffset, Partition
 from harness.protocol.producer import Producer
@@ -17,7 +16,6 @@ from harness.waiting import until
 
 pytestmark = pytest.mark.full
 
-Start = Callable[..., OttlaProcesses]
 SETTINGS = {
     "log.segment.delete.delay.ms": "3600000", "offsets.topic.num.partitions": "1", "auto.create.topics.enable": "false",
     "transaction.state.log.num.partitions": "1",

@@ -1,18 +1,16 @@
 """The section "Upgrading" of docs/operations/procedures.md. A node with unstable levels stands for a newer binary."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness import kafka, raw, tagged, topics
 from harness.levels import FINALIZED, SUPPORTED, gauge
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.refusals import assert_refused
 from harness.waiting import until
 
-Start = Callable[..., OttlaProcesses]
 NEW, OLD = ({"ottla.unstable.levels.enable": value} for value in ("true", "false"))
 
 

@@ -2,17 +2,14 @@
 
 import contextlib
 import time
-from collections.abc import Callable
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from features.compaction.topic import EAGER, LIMIT_S, SETTINGS, Topic
 from harness import topics
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.waiting import until
-
-Start = Callable[..., OttlaProcesses]
 
 
 def metric(cluster: OttlaProcesses, node: int, name: str) -> float:

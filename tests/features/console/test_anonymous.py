@@ -1,6 +1,5 @@
 """The protection of a console without logins: origins, host names and the loopback rule."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -8,12 +7,10 @@ import pytest
 from features.console.messages import search
 from harness import http
 from harness.clients.web_console import Site
-from harness.ottla import OttlaProcesses
+from harness.ottla import Start
 from harness.ports import free_block
 from harness.process import spawned
 from harness.waiting import until
-
-Start = Callable[..., OttlaProcesses]
 
 
 def _create_topic(site: Site) -> int:

@@ -1,6 +1,5 @@
 """Pages built from the node's own metadata and statistics show only what the user's ACLs allow."""
 
-import struct
 from collections.abc import Callable
 
 import pytest
@@ -12,6 +11,7 @@ from harness.codec import Client, errors
 from harness.credentials import plain_users
 from harness.ottla import OttlaProcesses
 from harness.properties import REGISTRY
+from harness.protocol.classic_group import subscription
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -88,9 +88,8 @@ def test_a_subscription_does_not_reveal_whether_a_topic_exists(start_cluster: Ca
 
 def _subscribe(cluster: OttlaProcesses, group: str, topic: str) -> None:
     """Joins without a client library, which would leave out a topic that does not exist."""
-    subscription = struct.pack(f">hih{len(topic)}si", 0, 1, len(topic), topic.encode(), -1)
     join = dict(GroupId=group, SessionTimeoutMs=120_000, RebalanceTimeoutMs=120_000, ProtocolType="consumer",
-                Protocols=[dict(Name="range", Metadata=subscription)])
+                Protocols=[dict(Name="range", Metadata=subscription(topic))])
 
     def joins(address: tuple[str, int]) -> bool:
         with Client(address) as client:

@@ -1,7 +1,6 @@
 """Health names the node, the disk or the link that makes no progress, without any traffic (P-55)."""
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -9,11 +8,9 @@ import pytest
 from harness import http, topics
 from harness.clients.web_console import Site
 from harness.network import Network
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.shim import Shim
 from harness.waiting import until
-
-Start = Callable[..., OttlaProcesses]
 
 
 def _expect(cluster: OttlaProcesses, command: str, code: int, text: str = "") -> str:

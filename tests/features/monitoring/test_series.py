@@ -1,6 +1,5 @@
 """Which node exports which series, and the limits on their number."""
 
-from collections.abc import Callable
 
 import pytest
 from confluent_kafka.admin import NewTopic
@@ -9,11 +8,10 @@ from features.monitoring.scraping import FAST, commit, produce
 from harness import http, raw, topics
 from harness.clients import librdkafka
 from harness.metrics import expect, lines, values
-from harness.ottla import OttlaProcesses
+from harness.ottla import Start
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
-Start = Callable[..., OttlaProcesses]
 
 
 def _exporter_series(samples: list[str]) -> list[str]:

@@ -1,6 +1,5 @@
 """The subscriptions of one tenant neither hide the lag of another nor make a measurement unbounded (X-20)."""
 
-import struct
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from harness import http, requests
 from harness.authorized import AuthorizedNode
 from harness.codec import Client
 from harness.plugins.failures import running
+from harness.protocol.classic_group import subscription
 from harness.protocol.streams_group import join_request
 from harness.requests import Kind, Op, acl
 from harness.waiting import until
@@ -31,9 +31,9 @@ def node(request: pytest.FixtureRequest, binary: Path) -> Iterator[AuthorizedNod
 
 def _join(client: Client, group: str, topic: str, size: int = 0) -> None:
     """Joins with a subscription that is padded to `size` bytes."""
-    subscription = struct.pack(f">hih{len(topic)}si", 0, 1, len(topic), topic.encode(), -1).ljust(size, b"\0")
+    padded = subscription(topic).ljust(size, b"\0")
     client.succeed("JoinGroup", 3, GroupId=group, SessionTimeoutMs=600_000, RebalanceTimeoutMs=600_000,
-                   ProtocolType="consumer", Protocols=[dict(Name="range", Metadata=subscription)])
+                   ProtocolType="consumer", Protocols=[dict(Name="range", Metadata=padded)])
 
 
 def _sampled(node: AuthorizedNode, group: str) -> str:

@@ -3,7 +3,6 @@
 import re
 import shutil
 import socket
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,14 +14,13 @@ from harness import containers, http
 from harness.cli import Cli
 from harness.codec import Client
 from harness.credentials import Credentials, settings
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.ports import free_block
 from harness.process import spawned
 from harness.security import jaas
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
-Start = Callable[..., OttlaProcesses]
 _FALLBACK = {"allow.everyone.if.no.acl.found": "true"}
 _HTTP_LOGIN = {"ottla.http.security.listener.name": "PLAINTEXT"}
 

@@ -2,7 +2,6 @@
 
 import re
 import socket
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -12,13 +11,12 @@ from features.security import grpc
 from features.security.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness import http
 from harness.credentials import Credentials, settings
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.ports import free_block
 from harness.process import spawned
 from harness.security import Pki, for_listener, jaas
 from harness.waiting import until
 
-Start = Callable[..., OttlaProcesses]
 _MUTUAL_TLS = {f"listener.name.{name}.ssl.client.auth": "required" for name in ("plaintext", "controller")}
 
 

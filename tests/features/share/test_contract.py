@@ -7,11 +7,12 @@ from confluent_kafka.admin import NewPartitions
 
 from harness import requests
 from harness.codec import errors
+from harness.codes import Code
 from harness.protocol import queues
 from harness.protocol.brokers import LIMIT_S, Brokers
 from harness.protocol.partition import COMPACT, Partition, batches
 from harness.protocol.producer import Producer
-from harness.protocol.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW, Error, Member, Queue
+from harness.protocol.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW, Member, Queue
 from harness.protocol.versions import V2
 
 SETTINGS = queues.SETTINGS
@@ -63,10 +64,10 @@ def test_by_duration_skips_older_records(partition: Partition) -> None:
 def test_only_held_records_can_be_acknowledged(partition: Partition) -> None:
     member, other = Member(queue := Queue(partition, 10)), Member(queue)
     assert (member.take(), other.poll()) == ([(0, 9, 1)], [])
-    assert other.acknowledge((0, 0, ACCEPT)) == Error.INVALID_RECORD_STATE
+    assert other.acknowledge((0, 0, ACCEPT)) == Code.INVALID_RECORD_STATE
     assert not member.acknowledge((2, 2, ACCEPT))
-    assert member.acknowledge((1, 1, ACCEPT), (2, 2, ACCEPT)) == Error.INVALID_RECORD_STATE
-    assert member.acknowledge((50, 50, ACCEPT)) == Error.INVALID_REQUEST
+    assert member.acknowledge((1, 1, ACCEPT), (2, 2, ACCEPT)) == Code.INVALID_RECORD_STATE
+    assert member.acknowledge((50, 50, ACCEPT)) == Code.INVALID_REQUEST
     assert not member.acknowledge((0, 1, ACCEPT)), "the failed request must not have accepted offset 1"
     assert not member.acknowledge((2, 2, ACCEPT)), "below the start offset"
 
@@ -78,7 +79,7 @@ def test_malformed_acknowledgements_are_rejected(partition: Partition) -> None:
         [(3, 2, ACCEPT)], [(0, 2)], [(0, 2, ACCEPT, ACCEPT)], [(0, 0, 5)], [(0, 0, -1)], [(0, 0, RENEW)],
         [(4, 5, ACCEPT), (0, 1, ACCEPT)], [(0, 5, ACCEPT), (3, 6, ACCEPT)],
     ):
-        assert member.acknowledge(*acks) == Error.INVALID_REQUEST, acks
+        assert member.acknowledge(*acks) == Code.INVALID_REQUEST, acks
     assert not member.acknowledge((0, 9, ACCEPT))
 
 
@@ -116,15 +117,15 @@ def test_a_lock_expires_unless_it_is_renewed(partition: Partition) -> None:
         assert time.monotonic() < began + 20
     assert expired == [(0, 0, 2)]
     assert time.monotonic() >= began + 1.99
-    assert member.acknowledge((0, 0, ACCEPT)) == Error.INVALID_RECORD_STATE
+    assert member.acknowledge((0, 0, ACCEPT)) == Code.INVALID_RECORD_STATE
     assert not member.acknowledge((1, 1, ACCEPT))
-    assert member.send("ShareFetch", IsRenewAck=True)["ErrorCode"] == Error.INVALID_REQUEST
+    assert member.send("ShareFetch", IsRenewAck=True)["ErrorCode"] == Code.INVALID_REQUEST
 
 
 def test_renewal_can_be_disabled(partition: Partition) -> None:
     member = Member(Queue(partition, 1, configs={"share.renew.acknowledge.enable": "false"}))
     member.take()
-    assert member.acknowledge((0, 0, RENEW), IsRenewAck=True) == Error.INVALID_RECORD_STATE
+    assert member.acknowledge((0, 0, RENEW), IsRenewAck=True) == Code.INVALID_RECORD_STATE
 
 
 @pytest.mark.quick
@@ -139,19 +140,19 @@ def test_locks_end_with_the_session_and_not_with_the_membership(partition: Parti
     assert second.take() == [(1, 1, 2)]
     second.client = queue.connect()
     assert third.take() == [(1, 1, 3)]
-    assert second.acknowledge((1, 1, ACCEPT)) == Error.SHARE_SESSION_NOT_FOUND
+    assert second.acknowledge((1, 1, ACCEPT)) == Code.SHARE_SESSION_NOT_FOUND
 
 
 def test_session_errors(partition: Partition) -> None:
     """Clients have sent acknowledgements with epoch 0 after a reconnect (KAFKA-19485, KAFKA-18164)."""
     member = Member(Queue(partition))
-    assert member.acknowledge((0, 0, ACCEPT)) == Error.INVALID_SHARE_SESSION_EPOCH
-    assert member.acknowledge(ShareSessionEpoch=-1) == Error.SHARE_SESSION_NOT_FOUND
-    assert errors(member.send("ShareFetch", [(0, 0, ACCEPT)])) == {Error.INVALID_REQUEST}
+    assert member.acknowledge((0, 0, ACCEPT)) == Code.INVALID_SHARE_SESSION_EPOCH
+    assert member.acknowledge(ShareSessionEpoch=-1) == Code.SHARE_SESSION_NOT_FOUND
+    assert errors(member.send("ShareFetch", [(0, 0, ACCEPT)])) == {Code.INVALID_REQUEST}
     for ids in ({"MemberId": ""}, {"MemberId": "m" * 37}, {"GroupId": None}):
-        assert errors(member.send("ShareFetch", **ids)) == {Error.INVALID_REQUEST}, ids
+        assert errors(member.send("ShareFetch", **ids)) == {Code.INVALID_REQUEST}, ids
     member.poll()
-    assert errors(member.send("ShareFetch", ShareSessionEpoch=2)) == {Error.INVALID_SHARE_SESSION_EPOCH}
+    assert errors(member.send("ShareFetch", ShareSessionEpoch=2)) == {Code.INVALID_SHARE_SESSION_EPOCH}
     assert member.poll() == []
 
 
@@ -169,10 +170,10 @@ def test_a_follower_names_the_leader(partition: Partition, target: str) -> None:
     member.client = queue.connect(2)
     response = member.send("ShareFetch")
     (row,) = response["Responses"][0]["Partitions"]
-    assert (row["ErrorCode"], row["CurrentLeader"]["LeaderId"]) == (Error.NOT_LEADER_OR_FOLLOWER, 1)
+    assert (row["ErrorCode"], row["CurrentLeader"]["LeaderId"]) == (Code.NOT_LEADER_OR_FOLLOWER, 1)
     assert [node["NodeId"] for node in response["NodeEndpoints"]] == [1]
     unknown = [{"TopicId": b"u" * 16, "Partitions": [{}]}]
-    expected = Error.UNKNOWN_SERVER_ERROR if target == "kafka" else Error.UNKNOWN_TOPIC_ID
+    expected = Code.UNKNOWN_SERVER_ERROR if target == "kafka" else Code.UNKNOWN_TOPIC_ID
     assert errors(member.send("ShareFetch", ShareSessionEpoch=0, Topics=unknown)) == {expected}
 
 
@@ -225,19 +226,19 @@ def test_a_compacted_gap_larger_than_the_window_is_crossed(brokers: Brokers) -> 
 @pytest.mark.quick
 def test_offsets_are_administered_while_the_group_is_empty(partition: Partition) -> None:
     queue = Queue(partition, 10)
-    assert queue.delete_offsets() == {Error.GROUP_ID_NOT_FOUND}
+    assert queue.delete_offsets() == {Code.GROUP_ID_NOT_FOUND}
     for change, start in (
         (lambda: queue.reset(7), 7), (lambda: queue.reset(2), 2), (queue.delete_offsets, 0), (queue.delete, 0),
     ):
         assert not change()
         member = Member(queue)
         assert member.take() == [(start, 9, 1)]
-        assert queue.reset(0) == queue.delete_offsets() == queue.delete() == {Error.NON_EMPTY_GROUP}
+        assert queue.reset(0) == queue.delete_offsets() == queue.delete() == {Code.NON_EMPTY_GROUP}
         assert not member.acknowledge((start, 9, ACCEPT), ShareSessionEpoch=-1)
         member.client = queue.connect()  # Kafka keeps its cached share partition until the connection closes.
         member.leave()
     assert not queue.delete_offsets()
-    assert queue.delete_offsets() == {Error.UNKNOWN_TOPIC_OR_PARTITION}
+    assert queue.delete_offsets() == {Code.UNKNOWN_TOPIC_OR_PARTITION}
     assert queue.progress() == (-1, -1)
 
 

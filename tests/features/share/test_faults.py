@@ -7,11 +7,12 @@ import pytest
 
 from harness import topics
 from harness.codec import errors
+from harness.codes import Code
 from harness.ottla import OttlaProcesses
 from harness.protocol import queues
 from harness.protocol.brokers import GROUP, LIMIT_S, Brokers
 from harness.protocol.partition import COMPACT, Partition
-from harness.protocol.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, RELEASE, Error, Member, Queue
+from harness.protocol.queues import ACCEPT, CONSENT, COPY_RECORD, DEAD_LETTERS, REJECT, RELEASE, Member, Queue
 from harness.waiting import until
 
 SETTINGS = queues.SETTINGS
@@ -122,7 +123,7 @@ def test_invalid_dead_letter_settings_are_rejected(partition: Partition) -> None
     queue = Queue(partition)
     names = "__consumer_offsets", "dlq.a:b", "unprefixed"
     for invalid in *({DEAD_LETTERS: name} for name in names), {"ottla.share.dead.letter.topics": "a:b"}:
-        assert queues.alter_configs(queue.connect(), queue.group, invalid) == {Error.INVALID_CONFIG}, invalid
+        assert queues.alter_configs(queue.connect(), queue.group, invalid) == {Code.INVALID_CONFIG}, invalid
 
 
 def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition: Partition) -> None:
@@ -130,10 +131,10 @@ def test_a_session_without_a_member_cannot_undo_a_reset_or_a_deletion(partition:
     member.take()
     member.leave()
     assert not queue.reset(4)
-    assert member.acknowledge((0, 9, ACCEPT)) == Error.NOT_LEADER_OR_FOLLOWER
+    assert member.acknowledge((0, 9, ACCEPT)) == Code.NOT_LEADER_OR_FOLLOWER
     assert queue.progress() == (4, 6)
     assert not queue.delete()
-    assert errors(member.send("ShareFetch")) == {Error.NOT_LEADER_OR_FOLLOWER}
+    assert errors(member.send("ShareFetch")) == {Code.NOT_LEADER_OR_FOLLOWER}
     assert queue.progress() == (-1, -1)
 
 
@@ -146,14 +147,14 @@ def test_a_deleted_topic_loses_its_state(brokers: Brokers) -> None:
     until("a tombstone", LIMIT_S, lambda: any(
         queue.topic_id in record.key and record.value is None for found in log.stored_batches() for record in found
     ))
-    assert errors(member.send("ShareFetch")) == {Error.UNKNOWN_TOPIC_ID}
+    assert errors(member.send("ShareFetch")) == {Code.UNKNOWN_TOPIC_ID}
 
 
 def test_a_session_keeps_few_unknown_partitions(partition: Partition) -> None:
     member = Member(Queue(partition))
-    for indexes, later in (range(256), Error.UNKNOWN_TOPIC_ID), ([256], Error.SHARE_SESSION_NOT_FOUND):
+    for indexes, later in (range(256), Code.UNKNOWN_TOPIC_ID), ([256], Code.SHARE_SESSION_NOT_FOUND):
         topic = {"TopicId": b"u" * 16, "Partitions": [{"PartitionIndex": index} for index in indexes]}
-        assert errors(member.send("ShareFetch", Topics=[topic])) == {Error.UNKNOWN_TOPIC_ID}
+        assert errors(member.send("ShareFetch", Topics=[topic])) == {Code.UNKNOWN_TOPIC_ID}
         assert errors(member.send("ShareFetch")) == {later}
 
 
@@ -201,7 +202,7 @@ def test_locks_survive_a_coordinator_failover(start_cluster: Callable[..., Ottla
     brokers = Brokers(cluster := start_cluster(SETTINGS | {"group.share.max.share.sessions": "1"}))
     member = Member(queue := Queue(Partition(brokers), 2, group=brokers.key_on(2, GROUP)))
     member.take()
-    assert errors(Member(queue).send("ShareFetch")) == {Error.SHARE_SESSION_LIMIT_REACHED}
+    assert errors(Member(queue).send("ShareFetch")) == {Code.SHARE_SESSION_LIMIT_REACHED}
     cluster.kill(2)
     assert not member.acknowledge((0, 1, ACCEPT))
     assert queue.progress() == (2, 0)

@@ -4,13 +4,14 @@ The verifier checks that the responses are linearizable (K-25).
 """
 
 import itertools
-import threading
+from functools import partial
 from random import Random
 
 from harness import raw
 from harness.chaos.rig import Rig
 from harness.codes import Code
 from harness.history import History
+from harness.threads import Threads
 
 PREFIX = "name-"
 _PAUSE_S = 0.4
@@ -19,30 +20,16 @@ _LIMIT_S = 5.0
 _OPERATIONS = 8
 
 
-class TopicChurn:
+class TopicChurn(Threads):
     """Two clients that race to create and delete the same topics, for the duration of a `with` block."""
 
     def __init__(self, rig: Rig, history: History, seed: int) -> None:
         self._rig, self._history = rig, history
-        self._stopping = threading.Event()
-        self._threads = [
-            threading.Thread(target=self._run, args=(f"names-{number}", Random(seed + number)), name=f"names-{number}")
-            for number in range(2)
-        ]
-
-    def __enter__(self) -> "TopicChurn":
-        for thread in self._threads:
-            thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stopping.set()
-        for thread in self._threads:
-            thread.join()
+        super().__init__(partial(self._run, f"names-{number}", Random(seed + number)) for number in range(2))
 
     def _run(self, process: str, random: Random) -> None:
         for number in itertools.count():
-            if self._stopping.wait(_PAUSE_S):
+            if self.stopping.wait(_PAUSE_S):
                 return
             self._change(process, random, f"{PREFIX}{number // _OPERATIONS}", random.choice(("create", "delete")))
 

@@ -1,13 +1,13 @@
 """Polls a group's committed offsets as a non-member and checks that they never decrease (P-44)."""
 
 import os
-import threading
 from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
 from harness.commits import Offsets
 from harness.history import History
+from harness.threads import Threads
 from harness.topics import CLIENT
 
 _EVERY_S = 0.2
@@ -15,7 +15,7 @@ _EVERY_S = 0.2
 _NONE = -1
 
 
-class CommitWatch:
+class CommitWatch(Threads):
     """A thread that polls committed offsets during a `with` block, and once more on exit."""
 
     def __init__(
@@ -30,21 +30,15 @@ class CommitWatch:
         # Discard the operations if the run has no history.
         sink = history or History(Path(os.devnull))
         self._stored = Offsets(self._consumer, sink, f"watch-{group}", group)
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=f"watch {group}")
-
-    def __enter__(self) -> "CommitWatch":
-        self._thread.start()
-        return self
+        super().__init__([self._run])
 
     def __exit__(self, *_: object) -> None:
-        self._stop.set()
-        self._thread.join()
+        super().__exit__()
         self._fetch(30)
         self._consumer.close()
 
     def _run(self) -> None:
-        while not self._stop.wait(_EVERY_S):
+        while not self.stopping.wait(_EVERY_S):
             self._fetch(5)
 
     def _fetch(self, limit_s: float) -> None:

@@ -3,11 +3,11 @@
 import base64
 import uuid
 from collections.abc import Mapping, Sequence
-from enum import IntEnum
 from typing import Any
 
 from harness import topics
 from harness.codec import Client, Message, errors
+from harness.codes import Code
 from harness.names import unique
 from harness.protocol import brokers
 from harness.protocol.brokers import GROUP, LIMIT_S
@@ -29,23 +29,6 @@ _GROUP_RESOURCE = 32
 _COORDINATOR_ERRORS = {14, 15, 16}
 #: First offset, last offset, and the delivery count or the acknowledgement types.
 Span = tuple[int, ...]
-
-
-class Error(IntEnum):
-    UNKNOWN_SERVER_ERROR = -1
-    NONE = 0
-    UNKNOWN_TOPIC_OR_PARTITION = 3
-    NOT_LEADER_OR_FOLLOWER = 6
-    TOPIC_AUTHORIZATION_FAILED = 29
-    INVALID_CONFIG = 40
-    INVALID_REQUEST = 42
-    NON_EMPTY_GROUP = 68
-    GROUP_ID_NOT_FOUND = 69
-    UNKNOWN_TOPIC_ID = 100
-    INVALID_RECORD_STATE = 121
-    SHARE_SESSION_NOT_FOUND = 122
-    INVALID_SHARE_SESSION_EPOCH = 123
-    SHARE_SESSION_LIMIT_REACHED = 133
 
 
 def alter_configs(client: Client, group: str, configs: Mapping[str, object]) -> set[int]:
@@ -170,10 +153,10 @@ class Member:
         """Polls until records arrive. The limit is below the default lock duration."""
         return until("records", 10, lambda: self.poll(**fields) or None)
 
-    def acknowledge(self, *acks: Span, **fields: Any) -> Error:
+    def acknowledge(self, *acks: Span, **fields: Any) -> Code:
         """Sends ShareAcknowledge and returns its error."""
         (error,) = errors(self.send("ShareAcknowledge", acks, **fields)) or {0}
-        return Error(error)
+        return Code(error)
 
     def _heartbeat(self) -> list[int]:
         response = self.queue.call(

@@ -1,6 +1,6 @@
 """Every broker describes the value that is enforced, whichever node's file sets it, and whenever (P-47)."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 import pytest
 
@@ -8,7 +8,7 @@ from harness import configs, requests, topics
 from harness.batches import valid_batch
 from harness.codec import errors
 from harness.codes import Code
-from harness.ottla import OttlaProcesses
+from harness.ottla import OttlaProcesses, Start
 from harness.waiting import until
 
 pytestmark = pytest.mark.full
@@ -29,8 +29,6 @@ DEFAULTS = {
     "log.retention.ms": ("retention.ms", "1000", "3600000"),
     "log.segment.delete.delay.ms": ("file.delete.delay.ms", "1000", "2000"),
 }
-
-Start = Callable[..., OttlaProcesses]
 
 
 def connect(cluster: OttlaProcesses, node: int) -> configs.ConfigRequests:

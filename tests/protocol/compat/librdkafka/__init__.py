@@ -3,9 +3,10 @@
 from collections.abc import Sequence
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
 from harness.assertions import equal
+from harness.clients.librdkafka import send
 from harness.waiting import until
 from protocol.compat.cases import World
 
@@ -15,16 +16,7 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 def produce(world: World, topic: str, values: Sequence[bytes | None], **config: Any) -> list[Message]:
     """Produces the values to partition 0 and returns the acknowledged messages."""
     producer = Producer({"bootstrap.servers": world.bootstrap, "acks": "all", "linger.ms": 5, **config})
-    responses: list[tuple[KafkaError | None, Message]] = []
-    for value in values:
-        producer.produce(
-            topic, value, key=b"key", partition=0, headers=[("h", b"1")], on_delivery=lambda *a: responses.append(a)
-        )
-    equal(producer.flush(30), 0, "undelivered messages")
-    for error, _ in responses:
-        if error is not None:
-            raise KafkaException(error)
-    return [message for _, message in responses]
+    return send(producer, topic, (dict(value=it, key=b"key", partition=0, headers=[("h", b"1")]) for it in values))
 
 
 def consume(consumer: Consumer, count: int, limit_s: float = 30) -> list[Message]:
