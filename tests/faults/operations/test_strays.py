@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from confluent_kafka import Producer
 
-from harness import http, tagged
+from harness import tagged
 from harness.clients import librdkafka
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
@@ -35,8 +35,7 @@ def directories(cluster: OttlaProcesses, broker: int, pattern: str) -> list[str]
 
 def wait_for_strays(cluster: OttlaProcesses, count: int) -> None:
     name = "kafka_server_replicamanager_straypartitionscount"
-    brokers = [cluster.nodes[broker].http for broker in cluster.broker_ids]
-    until(f"{count} strays", 20, lambda: sum(http.metric(broker, name) or 0 for broker in brokers) == count)
+    until(f"{count} strays", 20, lambda: sum(cluster.metric(node, name) or 0 for node in cluster.broker_ids) == count)
 
 
 def move(cluster: OttlaProcesses, placement: str) -> None:

@@ -1,4 +1,4 @@
-"""Fixtures of the bucket tests. `on(...)` of rig.py selects the stores of a test."""
+"""Fixtures of the bucket tests. `on(...)` of harness/bucket/rig.py selects the stores of a test."""
 
 import functools
 import shutil

@@ -8,8 +8,8 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import ConfigResource, ResourceType
 
-from features.compaction import topic as compacted
-from features.compaction.topic import EAGER, LIMIT_S, Topic
+from harness import compacted as compacted
+from harness.compacted import EAGER, LIMIT_S, Topic
 from harness.local import LocalCluster
 from harness.waiting import until
 

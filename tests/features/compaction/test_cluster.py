@@ -6,8 +6,8 @@ import time
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from features.compaction.topic import EAGER, LIMIT_S, SETTINGS, Topic
 from harness import topics
+from harness.compacted import EAGER, LIMIT_S, SETTINGS, Topic
 from harness.ottla import OttlaProcesses, Start
 from harness.waiting import until
 

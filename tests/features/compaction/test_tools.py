@@ -7,9 +7,9 @@ from pathlib import Path
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from features.compaction.topic import EAGER, LIMIT_S, SETTINGS, Topic
 from harness import topics
 from harness.cli import Cli
+from harness.compacted import EAGER, LIMIT_S, SETTINGS, Topic
 from harness.ottla import OttlaProcesses
 
 

@@ -69,7 +69,12 @@ def produce(bootstrap: str, topic: str, records: Iterable[Record]) -> None:
 
 def commit(admin: AdminClient, group: str, topic: str, *offsets: int) -> None:
     """Commits the offsets of partitions 0, 1 and so on, for a group without members."""
-    request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, *entry) for entry in enumerate(offsets)])
+    commit_offsets(admin, group, [TopicPartition(topic, *entry) for entry in enumerate(offsets)])
+
+
+def commit_offsets(admin: AdminClient, group: str, offsets: list[TopicPartition]) -> None:
+    """Like `commit`, for any partitions."""
+    request = ConsumerGroupTopicPartitions(group, offsets)
 
     def accepted() -> bool:
         result = admin.alter_consumer_group_offsets([request])[group].result(60)

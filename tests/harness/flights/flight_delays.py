@@ -1,4 +1,4 @@
-"""Runs examples/streams/FlightDelays.java, and computes its input and its expected output."""
+"""Runs examples/streams/FlightDelays.java, and computes its expected output."""
 
 import json
 from collections import defaultdict
