@@ -3,7 +3,6 @@
 import itertools
 import json
 import os
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any, TypeVar
 
 from bench.systems import System
 from harness import target, topics
+from harness.cli import Cli
 from harness.console import Console
 from harness.kafka import KafkaNodes, kafka_home
 from harness.local import LocalCluster
@@ -83,8 +83,7 @@ class Run(ExitStack):
 
     def cli(self, line: str, *words: str | Path) -> str:
         """Runs `ottla LINE WORDS` against the cluster, and returns its output."""
-        command = [self.client, *line.split(), *words, "--bootstrap-server", self.cluster.bootstrap]
-        return subprocess.check_output(command, text=True, timeout=_LIMIT_S)
+        return Cli(self.client, self.cluster.bootstrap, limit_s=_LIMIT_S).run(line, *words).out
 
     def json(self, line: str) -> Any:
         """Runs `ottla LINE` and returns its parsed JSON output."""

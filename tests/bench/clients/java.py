@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.run import Run
+from harness.clients.program import Program
 from harness.kafka import FULL_JVM, kafka_home, tool
 from harness.scenario import Skipped
-from protocol.compat.program import Program
 
 _LIMIT_S = 600
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from bench.run import Run
-from faults.nodes.flow import warm_up
 from harness import topics
+from harness.flow import warm_up
 from harness.load import SteadyLoad
 
 TOPIC = "steady"

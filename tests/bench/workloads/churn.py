@@ -6,10 +6,10 @@ from contextlib import ExitStack
 from bench.clients.pipelined import call_all
 from bench.measurement import Measurement
 from bench.run import Run
-from features.transactions.brokers import Brokers
-from features.transactions.partition import batch
 from harness import requests
 from harness.codec import Client, Message
+from harness.protocol.brokers import Brokers
+from harness.protocol.partition import batch
 
 #: Cycles that run at the same time, on the same connections.
 _TOGETHER = 50

@@ -8,8 +8,8 @@ from confluent_kafka import Producer
 
 from bench.measurement import Measurement, p99
 from bench.run import Run
-from features.compaction.topic import SETTINGS, Topic
 from harness import topics
+from harness.compacted import SETTINGS, Topic
 from harness.local import LocalCluster
 
 _RECORD_BYTES = 256

@@ -4,13 +4,14 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
 from bench.measurement import Measurement
 from bench.run import Run
-from features.console import data
-from features.console.site import Site
 from harness import http, topics
+from harness.clients import librdkafka
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 
 _PAGES = (
@@ -61,10 +62,11 @@ def _populate(cluster: OttlaProcesses, count: int) -> None:
         for created in admin.create_topics(batch, request_timeout=_LIMIT_S).values():
             created.result()
         # An acknowledgement shows that the brokers have caught up with creating logs.
-        data.produce(cluster, batch[-1].topic, 1)
-    data.produce(cluster, "topic-0", 100)
+        _produce(cluster, batch[-1].topic, 1)
+    _produce(cluster, "topic-0", 100)
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda n: data.commit(admin, f"group-{n}", f"topic-{n}", *[0] * _PARTITIONS), range(count)))
+        offsets = [0] * _PARTITIONS
+        list(pool.map(lambda n: librdkafka.commit(admin, f"group-{n}", f"topic-{n}", *offsets), range(count)))
 
 
 def _load_ms(cluster: OttlaProcesses, path: str) -> float:
@@ -72,3 +74,8 @@ def _load_ms(cluster: OttlaProcesses, path: str) -> float:
     response = http.get(cluster.nodes[1].http, path, _LIMIT_S)
     assert response and response[0] == 200, f"{path}: {response}"
     return (time.perf_counter() - began) * 1000
+
+
+def _produce(cluster: OttlaProcesses, topic: str, count: int) -> None:
+    records = (dict(value=str(number), partition=0) for number in range(count))
+    librdkafka.send(Producer({"bootstrap.servers": cluster.bootstrap}), topic, records)

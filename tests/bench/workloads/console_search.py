@@ -13,8 +13,8 @@ from confluent_kafka.admin import NewTopic
 
 from bench.measurement import Measurement
 from bench.run import Run
-from features.console.site import Site
 from harness import topics
+from harness.clients.web_console import Site
 from harness.ottla import OttlaProcesses
 
 _RECORD_BYTES = 512

@@ -9,9 +9,9 @@ from bench.clients import steady
 from bench.clients.steady import PARTITIONS, TOPIC
 from bench.measurement import Measurement
 from bench.run import Run
-from faults.nodes.flow import slowest
 from harness import raw, topics
 from harness.cluster import Cluster
+from harness.flow import slowest
 from harness.load import SteadyLoad
 from harness.waiting import until
 
@@ -65,7 +65,7 @@ def controller_killed(run: Run) -> Iterator[Measurement]:
     """F-3: the time from SIGKILL of the active controller until a topic is created."""
     cluster = run.cluster
     victim = _active_controller(cluster)
-    addresses = itertools.cycle([(node.host, node.kafka_port) for node in cluster.nodes.values() if node.id != victim])
+    addresses = itertools.cycle([node.address for node in cluster.nodes.values() if node.id != victim])
     killed_at = cluster.kill(victim)
     until("a topic", 60, lambda: raw.create(next(addresses), f"after-{run.round}", 1, 2.0) is None, poll_s=0.005)
     yield Measurement("topic created (F-3), ms", (time.monotonic() - killed_at) * 1000, target=2_000, hard_limit=6_000)

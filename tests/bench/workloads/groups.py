@@ -8,12 +8,12 @@ from contextlib import suppress
 
 from bench.measurement import Measurement
 from bench.run import Run
-from features.transactions.brokers import GROUP, Brokers
 from harness import requests, topics
 from harness.codec import Client, errors
 from harness.local import LocalCluster
+from harness.protocol.brokers import GROUP, Brokers
+from harness.protocol.consumer_group import Member
 from harness.waiting import until
-from protocol.contract.members import Member
 
 _CONNECTIONS = 16
 _TOPICS = 10

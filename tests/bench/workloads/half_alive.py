@@ -8,8 +8,8 @@ from functools import partial
 from bench.clients import steady
 from bench.measurement import Measurement, p50, p99
 from bench.run import Run
-from faults.nodes.flow import await_flow
 from harness.acks import NEVER
+from harness.flow import await_flow
 from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.shim import Shim

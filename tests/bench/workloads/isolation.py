@@ -13,14 +13,14 @@ from urllib.request import Request, urlopen
 
 from bench.measurement import Measurement, p50, p99
 from bench.run import Run
-from features.registry.rest import Rest
-from features.security.access.authorized import AuthorizedNode
 from harness import requests
+from harness.authorized import AuthorizedNode
+from harness.clients.rest import Rest
 from harness.codec import Client
+from harness.hostile import attacker, tenant
 from harness.ports import free_block
 from harness.requests import Kind, Op, acl
 from harness.waiting import until
-from protocol.hostile import attacker, tenant
 
 _TOPIC = "alice"
 _RECORD_BYTES = 1024
@@ -42,7 +42,7 @@ def setup(run: Run) -> _Victim:
     settings = {"ottla.schema.registry.listener": registry, "ottla.http.security.listener.name": "USERS"}
     node = run.launch(AuthorizedNode("processes", run.server, {**run.system.settings, **settings}))
     _prepare(node, registry)
-    return _Victim(tenant.Target(node.address, node.http, registry), node.connect("alice"), node.rss_bytes(1))
+    return _Victim(tenant.Target(node.address(1), node.http, registry), node.connect("alice"), node.rss_bytes(1))
 
 
 def measure(run: Run, *, seconds: int = 20) -> Iterator[Measurement]:

@@ -15,10 +15,10 @@ from bench.clients import librdkafka
 from bench.measurement import Measurement
 from bench.run import Run
 from bench.usage import largest_node
-from examples import clients
-from examples.schemas import serdes
-from features.registry import rest
 from harness import topics
+from harness.clients import rest
+from harness.clients.librdkafka import COMPACT, leader, produce
+from harness.flights import serdes
 from harness.properties import REGISTRY
 
 _FEW = 50
@@ -40,13 +40,13 @@ def lookups(run: Run, *, schemas: int = 50_000) -> Iterator[Measurement]:
     times = {count: defaultdict(list) for count in clusters}
     followers = {}
     for count, cluster in clusters.items():
-        topics.create(cluster.bootstrap, rest.TOPIC, 1, clients.COMPACT)
+        topics.create(cluster.bootstrap, rest.TOPIC, 1, COMPACT)
         records = (rest.stored("SCHEMA", f"s{n}", version=1, id=n, **_schema(n)) for n in range(1, count + 1))
-        clients.produce(cluster.bootstrap, rest.TOPIC, records)
+        produce(cluster.bootstrap, rest.TOPIC, records)
         for node in cluster.nodes.values():
             times[count]["first request"] += _time(node.registry, "GET", "/schemas/ids/{}", [count])
         rest.nodes(cluster)[1]("PUT /mode?force=true", {"mode": "READWRITE"})
-        followers[count] = cluster.nodes[clients.leader(cluster, rest.TOPIC) % 3 + 1].registry
+        followers[count] = cluster.nodes[leader(cluster, rest.TOPIC) % 3 + 1].registry
     for turn in range(_REGISTRATIONS):
         for count, address in followers.items():
             for name, request in _REQUESTS.items():

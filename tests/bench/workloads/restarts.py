@@ -7,8 +7,8 @@ from bench.clients import steady
 from bench.measurement import Measurement
 from bench.run import Run
 from bench.systems import NO_FSYNC
-from faults.nodes.flow import slowest
 from harness import raw, topics
+from harness.flow import slowest
 from harness.load import SteadyLoad
 from harness.waiting import until
 
@@ -60,7 +60,7 @@ def catch_up(run: Run) -> Iterator[Measurement]:
 
 def metadata_propagation(run: Run) -> Iterator[Measurement]:
     """F-7: the time from a topic's creation until every broker describes it."""
-    addresses = [(node.host, node.kafka_port) for node in run.cluster.nodes.values()]
+    addresses = [node.address for node in run.cluster.nodes.values()]
     name = f"seen-{run.round}"
     error = raw.create(addresses[run.round % len(addresses)], name, 3, 10)
     answered = time.monotonic()

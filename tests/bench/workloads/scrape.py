@@ -12,8 +12,8 @@ from bench.clients import librdkafka
 from bench.measurement import Measurement
 from bench.run import Run
 from bench.usage import touch_memory
-from features.monitoring.scraping import commit_with
 from harness import http, topics
+from harness.clients.librdkafka import commit_offsets
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
@@ -42,7 +42,7 @@ def setup(run: Run, *, topic_count: int = 100) -> None:
             commits[f"{topic}-group-{first}"] = offsets
     assert producer.flush(_LIMIT_S) == 0
     with ThreadPoolExecutor(16) as pool:
-        list(pool.map(lambda commit: commit_with(admin, *commit), commits.items()))
+        list(pool.map(lambda commit: commit_offsets(admin, *commit), commits.items()))
 
     def lag() -> float:
         lines = "".join(_scrape(cluster)).splitlines()

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from bench.clients import java
 from bench.measurement import Measurement
 from bench.run import Run
-from features.share.queues import SETTINGS, create_group
-from features.transactions.brokers import GROUP, Brokers
 from harness import topics
+from harness.protocol.brokers import GROUP, Brokers
+from harness.protocol.queues import SETTINGS, create_group
 
 #: Heartbeats are frequent, because Kafka assigns no partition before the second one and the tool counts that time.
 _SETTINGS = {key: value for key, value in SETTINGS.items() if key.startswith("group.share.")}

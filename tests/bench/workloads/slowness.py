@@ -47,7 +47,7 @@ def disk_stalled(run: Run) -> Iterator[Measurement]:
     """F-8: the time from a stall of fsync until the node leads no partition."""
     cluster = run.cluster
     shim: Shim = run.fixture
-    addresses = [(node.host, node.kafka_port) for node in cluster.nodes.values() if node.id != _VICTIM]
+    addresses = [node.address for node in cluster.nodes.values() if node.id != _VICTIM]
     with steady.producer(run):
         # Trigger a preferred election instead of waiting minutes for the automatic one.
         until("a leadership to give up", 60, lambda: _leads_again(cluster.bootstrap, addresses), poll_s=0.2)
@@ -120,7 +120,7 @@ def _delay(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
             wires.enter_context(network.bad_wire(node, delay_s=0.03, jitter_s=0.02, twice=0.0))
         for node in cluster.nodes.values():
             began = time.monotonic()
-            socket.create_connection((node.host, node.kafka_port), timeout=5).close()
+            socket.create_connection(node.address, timeout=5).close()
             if time.monotonic() - began < _ROUND_TRIP_S:
                 raise RuntimeError(f"traffic to node {node.id} is not delayed")
         yield
@@ -128,7 +128,7 @@ def _delay(network: Network, cluster: OttlaProcesses) -> Iterator[None]:
 
 def _most_changes(cluster: OttlaProcesses) -> int:
     """Returns the highest number of leader changes of any partition during the fault."""
-    addresses = [(node.host, node.kafka_port) for node in cluster.nodes.values()]
+    addresses = [node.address for node in cluster.nodes.values()]
     changes = dict.fromkeys(range(PARTITIONS), 0)
     leaders = _leaders(addresses)
     end = time.monotonic() + _FAULT_S

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from bench.clients import steady
 from bench.measurement import Measurement
 from bench.run import Run
-from faults.nodes.flow import slowest
 from harness import demotions, http, topics
+from harness.flow import slowest
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 

@@ -7,12 +7,12 @@ from contextlib import ExitStack
 from bench.clients.pipelined import call_all, repeat
 from bench.measurement import Measurement
 from bench.run import Run
-from features.transactions.brokers import TRANSACTION, Brokers
-from features.transactions.partition import batch
-from features.transactions.protocol import V2
 from harness import http, requests
 from harness.codec import Client, framed, header
 from harness.ottla import OttlaProcesses
+from harness.protocol.brokers import TRANSACTION, Brokers
+from harness.protocol.partition import batch
+from harness.protocol.versions import V2
 from harness.waiting import until
 
 _NODE = 1

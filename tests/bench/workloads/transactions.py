@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from bench.clients import java
 from bench.measurement import Measurement
 from bench.run import Run
-from features.transactions.brokers import TRANSACTION, Brokers, unique
 from harness import topics
+from harness.names import unique
+from harness.protocol.brokers import TRANSACTION, Brokers
 from harness.waiting import until
 
 _TOPIC = "transactions"

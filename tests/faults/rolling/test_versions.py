@@ -12,19 +12,19 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from faults.chaos.transactions import OutputRead
-from faults.operations.steps import Operator
-from faults.operations.test_refused_start import assert_refused
-from faults.operations.test_upgrading import FINALIZED, SUPPORTED, gauge
 from faults.rolling.release import release_binary
 from faults.rolling.test_rolling import FAULT, TOPIC, restart_node
 from harness import recorded, topics
+from harness.cli import Cli
 from harness.console import Console
 from harness.history import History, require_verifier
+from harness.levels import FINALIZED, SUPPORTED, gauge
 from harness.load import SteadyLoad, number_in
 from harness.logread import read_to_eof
 from harness.ottla import Launch, OttlaProcesses
 from harness.process import Process
+from harness.recorded import OutputRead
+from harness.refusals import assert_refused
 from harness.waiting import until
 
 # The first run compiles the release.
@@ -62,14 +62,15 @@ def test_upgrade_roll_back_upgrade_and_finalize(binary: Path, console: Console, 
                 restart_node(cluster, node, history)
                 console.step(f"node {node} runs {name}")
 
-        operator, first_level = Operator(binary, cluster), gauge(cluster, 1, FINALIZED)
+        cli = Cli(binary, cluster.bootstrap)
+        first_level = gauge(cluster, 1, FINALIZED)
         roll("this build", binary)
         roll("the release", old)
         level = gauge(cluster, 1, FINALIZED)
         assert level == first_level
-        assert "cannot be raised" in operator.run(f"cluster upgrade --to {level + 1}", code=1)
+        assert "cannot be raised" in cli.run(f"cluster upgrade --to {level + 1}", code=1).err
         roll("this build", binary)
-        console.step(operator.run("cluster upgrade").strip())
+        console.step(cli.run("cluster upgrade").out.strip())
         level = gauge(cluster, 1, SUPPORTED)
         until("the new level", 30, lambda: all(gauge(cluster, node, FINALIZED) == level for node in cluster.node_ids))
         roll("this build at the new level", binary)
