@@ -68,6 +68,10 @@ power ROUNDS="20" *ARGUMENTS="":
     {{ cargo }} build --profile {{ profile }} --package ottla
     tests/python.sh -m faults.chaos.power --rounds {{ ROUNDS }} {{ ARGUMENTS }}
 
+# Runs the simulator's scenarios, or those whose name contains NAME.
+scenario *NAME:
+    tests/scenarios.sh {{ NAME }}
+
 # Replays one simulation seed.
 sim SEED:
     {{ cargo }} run --profile {{ profile }} --package ottla-sim -- replay {{ SEED }}

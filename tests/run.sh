@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [STEP...]
 #
-# The quick tier has the lints, the unit tests, the known seeds, the demo and a sample of every end-to-end suite.
+# The quick tier has the lints, the unit tests and scenarios, the known seeds, the demo and a sample of every end-to-end suite.
 # It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
 # OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
@@ -98,9 +98,10 @@ step_sim-fresh() {
     "$built/ottla-sim" hunt 20 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
 }
 
-# Each planted bug must violate the guarantee that docs/internals/mutants.md names.
+# Each planted bug must fail a scenario, and in a seed search violate the guarantee that docs/internals/mutants.md names.
 step_sim-mutants() {
-    in_profile build --package ottla-sim --features mutants --bin ottla-sim-mutants && "$built/ottla-sim-mutants"
+    in_profile test --package ottla-sim --features mutants --test scenarios &&
+        in_profile build --package ottla-sim --features mutants --bin ottla-sim-mutants && "$built/ottla-sim-mutants"
 }
 
 step_e2e() {

@@ -22,7 +22,7 @@ use ottla_types::MonotonicMs;
 use crate::{
     event::{Event, Heartbeat, NodeEvent, Proposal, Request, Response},
     mix::Feature,
-    net::Place,
+    net::{Defect, Place},
     params::{MS, Micros, true_time},
     world::World,
 };
@@ -133,6 +133,9 @@ impl World {
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
         let can_send = !self.is_controller_stopped()
+            && !self
+                .net
+                .has(Place::Controllers, Place::Broker(node), Defect::NoMetadata)
             && (self.net).carries_response(Place::Broker(node), Place::Controllers);
         if can_send && self.exit_if_ahead(node) {
             return;
@@ -243,8 +246,16 @@ impl World {
             ..
         } = proposal;
         let same = self.controllers.term == term;
+        let is_held = self.net.has(
+            Place::Broker(from),
+            Place::Controllers,
+            Defect::HeldCommands,
+        );
         // The next active controller may have the entry in its log.
-        if self.controllers.active.is_none() || (same && !self.is_replicated(proposal.at)) {
+        if is_held
+            || self.controllers.active.is_none()
+            || (same && !self.is_replicated(proposal.at))
+        {
             self.queue.put(self.now + 50 * MS, Event::Commit(proposal));
             return;
         }

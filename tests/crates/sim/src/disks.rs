@@ -11,9 +11,11 @@ use crate::{params::Micros, rng::Rng};
 
 /// One disk. Clones share its files.
 #[derive(Clone)]
-pub(crate) struct Disk {
-    pub(crate) path: PathBuf,
-    pub(crate) files: MemFiles,
+pub struct Disk {
+    /// The log directory: `/disk0`, `/disk1` and so on.
+    pub path: PathBuf,
+    /// The file system, until the broker next starts or ends.
+    pub files: MemFiles,
     /// The injected faults, which outlast a restart.
     pub(crate) faults: Faults,
     /// Whether the disk becomes full when its broker next rolls a segment, before the flush.

@@ -149,6 +149,10 @@ impl<W> Queue<W> {
         self.events.insert((at, self.number), event);
     }
 
+    pub(crate) fn next_time(&self) -> Option<Micros> {
+        self.events.keys().next().map(|(at, _)| *at)
+    }
+
     /// Returns the next event, unless that is after `until`.
     pub(crate) fn next(&mut self, until: Micros) -> Option<(Micros, Event<W>)> {
         let ((at, _), event) = self

@@ -19,12 +19,17 @@ const STEPS_MAX: u64 = 2_000_000;
 const TICK: Micros = 20 * MS;
 
 impl World {
-    /// Processes events until the cluster converges or an invariant is violated.
-    pub(crate) fn run(&mut self) {
-        self.form(1);
-        self.begin();
-        self.schedule_faults();
+    /// Ends the faults, and processes events until the cluster converges or an invariant is violated.
+    pub(crate) fn converge(&mut self) {
+        self.queue.put(self.now, Event::EndFaults);
         self.run_until(Micros::MAX);
+    }
+
+    /// Processes the events up to this time, and then sets all clocks to it.
+    pub(crate) fn advance_to(&mut self, time: Micros) {
+        self.run_until(time);
+        self.now = self.now.max(time);
+        self.nodes.iter().for_each(|node| node.set_clock(self.now));
     }
 
     pub(crate) fn run_until(&mut self, until: Micros) {

@@ -15,7 +15,7 @@
 //!
 //! Above them, `recovery` runs several such clusters, with mirrors and restores between them.
 //!
-//! Start at [`run`]. See `docs/internals/simulation.md` for usage.
+//! Start at [`Scenario`] for a scripted test, and at [`run`] for a random one. See `docs/internals/simulation.md` for usage.
 
 mod admins;
 mod balancer;
@@ -58,14 +58,13 @@ mod recovery;
 mod restore;
 mod rewind;
 mod rng;
+mod scenario;
 mod shrink;
 mod sickness;
 mod standby;
 mod state;
 mod streams;
 mod tasks;
-#[cfg(test)]
-mod tests;
 mod topics;
 mod trace;
 mod transactions;
@@ -74,16 +73,23 @@ mod voters;
 mod world;
 
 use std::{
+    any::Any,
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
 use ottla_invariants::Violation;
 
+pub use disks::Disk;
 pub use mix::{Factor, FaultKind, Feature, Mix, Recovery, search_seed};
-pub use params::{Fault, Params};
-pub use shrink::shrink;
+pub use params::{
+    BucketParams, CompactionParams, Fault, GroupParams, HUNG, MS, Micros, Params, SECOND,
+    TransactionParams,
+};
+pub use scenario::{Cluster, Scenario, batch, built_batch, idempotent_batch};
+pub use shrink::{script, shrink};
 
+pub use state::transactions::OUTPUT_TOPIC;
 use world::World;
 
 /// The result of one simulation run.
@@ -101,6 +107,8 @@ pub struct Outcome {
     pub reached: BTreeMap<String, u64>,
     /// The human-readable trace, if requested.
     pub lines: Vec<String>,
+    /// The faults that were injected, each with the broker that it hit. Empty with several clusters.
+    pub faults: Vec<Fault>,
 }
 
 impl Outcome {
@@ -123,13 +131,24 @@ pub fn run(seed: u64, with_lines: bool) -> Outcome {
 /// plan, and draws the faults of each as it goes.
 #[must_use]
 pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
-    let mut world = World::new(params, plan, with_lines);
+    let mut world = World::new(params, with_lines);
+    let mut faults = Vec::new();
     // Report a panic in the code under test as a violation.
     let ran = catch_unwind(AssertUnwindSafe(|| {
         if world.params.mix.has_recovery() {
             return recovery::run(&mut world);
         }
-        world.run();
+        world.form(1);
+        world.begin();
+        let faults_until = world.params.faults_until;
+        for fault in plan.into_iter().filter(|fault| fault.at <= faults_until) {
+            world.advance_to(fault.at);
+            if world.violations.is_empty() {
+                faults.push(world.inject_now(fault));
+            }
+        }
+        world.advance_to(faults_until);
+        world.converge();
         // Keep the first violation at the end of the trace.
         if world.violations.is_empty() {
             let found = admins::play(world.params.seed, &mut world.trace);
@@ -137,12 +156,7 @@ pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
         }
     }));
     if let Err(panic) = ran {
-        let text = panic
-            .downcast_ref::<String>()
-            .cloned()
-            .or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
-        let message = text.unwrap_or_else(|| "a panic".to_owned());
-        world.violated("panic", message);
+        world.violated("panic", panic_message(&*panic));
     }
     Outcome {
         hash: world.trace.hash(),
@@ -151,8 +165,15 @@ pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
         violations: std::mem::take(&mut world.violations),
         reached: BTreeMap::new(),
         lines: Vec::new(),
+        faults,
     }
     .with_trace(world)
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let literal = panic.downcast_ref::<&str>().copied();
+    formatted.or(literal).unwrap_or("a panic").to_owned()
 }
 
 impl Outcome {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use ottla_sim::{Factor, Params, run, run_plan, shrink};
+use ottla_sim::{Factor, Params, run, run_plan, script, shrink};
 
 #[derive(Parser)]
 #[command(about = "Simulate a whole cluster deterministically from a seed")]
@@ -18,7 +18,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one seed; if it fails, minimize the faults and print the trace
+    /// Run one seed; if it fails, minimize the faults and print the trace and a scenario
     Replay {
         /// Seed to run
         seed: u64,
@@ -96,14 +96,11 @@ fn replay(seed: u64, trace: bool, no_shrink: bool, lines: usize) -> bool {
     println!("{params:?}");
     let mut outcome = run(seed, trace);
     if let Some(violation) = outcome.failed().cloned() {
-        let plan = params.plan();
         outcome = if no_shrink || params.mix.has_recovery() {
-            run_plan(params, plan, true)
+            run_plan(params.clone(), params.plan(), true)
         } else {
             println!("fails: {violation}; minimizing the fault plan");
-            let (fewer, outcome) = shrink(&params, violation.id, 300);
-            println!("{} of {} faults are enough", fewer.len(), plan.len());
-            outcome
+            shrink(&params, violation.id, 300)
         };
     }
     let from = outcome.lines.len().saturating_sub(lines);
@@ -119,6 +116,9 @@ fn replay(seed: u64, trace: bool, no_shrink: bool, lines: usize) -> bool {
     );
     for violation in &outcome.violations {
         println!("seed {seed} VIOLATES {violation}");
+    }
+    if outcome.failed().is_some() {
+        println!("\n{}", script(&params, &outcome.faults));
     }
     outcome.violations.is_empty()
 }

@@ -85,9 +85,14 @@ impl Mix {
     #[must_use]
     pub fn with(&self, factor: Factor) -> Option<Mix> {
         let mut mix = self.clone();
-        let required = |factor: &Factor| factor.requirement().map(Factor::Feature);
-        mix.0.extend(std::iter::successors(Some(factor), required));
+        mix.insert(factor);
         (!mix.has_conflict()).then_some(mix)
+    }
+
+    /// Like [`Mix::with`] for a script, whose author sees to it that the cluster can survive.
+    pub(crate) fn insert(&mut self, factor: Factor) {
+        let required = |factor: &Factor| factor.requirement().map(Factor::Feature);
+        self.0.extend(std::iter::successors(Some(factor), required));
     }
 
     /// Returns whether a feature or kind of fault is turned on.

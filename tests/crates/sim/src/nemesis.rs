@@ -20,12 +20,21 @@ use crate::{
 pub(crate) use self::crashes::End;
 
 impl World {
+    /// Injects a fault, and returns it with the broker that it has hit.
+    pub(crate) fn inject_now(&mut self, fault: Fault) -> Fault {
+        let number = self.plan.len();
+        self.plan.push(fault);
+        self.fault(number);
+        self.plan[number]
+    }
+
     pub(crate) fn fault(&mut self, number: usize) {
         let Some(fault) = self.plan.get(number).copied() else {
             return;
         };
         let mut rng = Rng::new(fault.choice);
-        let node = self.target(fault.kind, &mut rng);
+        let drawn = self.target(fault.kind, &mut rng);
+        let node = *self.plan[number].node.get_or_insert(drawn);
         let id = self.nodes[node].id;
         self.trace.mix(&[6, number as u64, node as u64]);
         let (kind, lasts) = (fault.kind, fault.lasts);

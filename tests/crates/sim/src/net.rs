@@ -28,6 +28,10 @@ pub(crate) enum Defect {
     NoCalls,
     /// Delays all packets.
     Lag(Micros),
+    /// Withholds new metadata from a broker, whose heartbeats and commands still work.
+    NoMetadata,
+    /// Keeps the commands of a broker from being committed until the defect is repaired.
+    HeldCommands,
 }
 
 /// Connectivity of the simulated network.
@@ -87,12 +91,12 @@ impl Net {
     pub(crate) fn lag(&self, from: Place, to: Place) -> Micros {
         let lags = self.defects_of(from, to).map(|defect| match defect {
             Defect::Lag(lag) => lag,
-            Defect::Cut | Defect::NoCalls => 0,
+            Defect::Cut | Defect::NoCalls | Defect::NoMetadata | Defect::HeldCommands => 0,
         });
         lags.max().unwrap_or(0)
     }
 
-    fn has(&self, from: Place, to: Place, defect: Defect) -> bool {
+    pub(crate) fn has(&self, from: Place, to: Place, defect: Defect) -> bool {
         !self.defects.is_empty() && self.defects_of(from, to).any(|known| known == defect)
     }
 

@@ -58,6 +58,8 @@ pub(crate) struct Link {
 pub(crate) struct Node {
     pub(crate) id: BrokerId,
     pub(crate) disks: Vec<Disk>,
+    /// Changes the broker's configuration at each start.
+    pub(crate) configure: fn(&mut BrokerConfig),
     /// Number of times the broker process has started.
     pub(crate) incarnation: u32,
     pub(crate) broker: Option<DrivenBroker>,
@@ -87,6 +89,8 @@ pub(crate) struct Node {
     pub(crate) jobs: BTreeMap<u64, (DiskJob, Micros)>,
     /// How much longer than usual a sync of each disk takes.
     pub(crate) sync_delays: Vec<Micros>,
+    /// Whether the next sync never returns.
+    pub(crate) hangs_next_sync: bool,
     /// The shard that is stuck in a call, until that returns or the process ends.
     pub(crate) blocked_shard: Option<usize>,
     /// When the controller in this process last handed over its role.
@@ -125,6 +129,7 @@ impl Node {
             id: BrokerId(id),
             sync_delays: vec![0; disks.len()],
             disks,
+            configure: |_| {},
             incarnation: 0,
             broker: None,
             groups: None,
@@ -142,6 +147,7 @@ impl Node {
             pump_at: None,
             jobs: BTreeMap::new(),
             blocked_shard: None,
+            hangs_next_sync: false,
             resigned_at: None,
             link: Link::default(),
             calls: BTreeMap::new(),
@@ -199,6 +205,7 @@ impl Node {
         self.disks.iter_mut().for_each(Disk::release);
         self.pump_at = None;
         let mut config = config(self.id, &self.disks, params);
+        (self.configure)(&mut config);
         let (client, work) = Client::new(store.clone());
         let open = |bytes| Bucket::new(Arc::new(client.clone()), bytes);
         config.bucket = params.bucket.map(|bucket| open(bucket.cache_bytes));

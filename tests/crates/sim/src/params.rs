@@ -4,6 +4,7 @@ mod bucket;
 mod compaction;
 mod groups;
 mod plan;
+mod scripted;
 mod transactions;
 
 use ottla_types::WallClockMs;
@@ -13,28 +14,36 @@ use crate::{
     rng::Rng,
 };
 
-pub use self::plan::Fault;
-pub(crate) use self::{
-    bucket::BucketParams,
-    compaction::{CompactionParams, NEVER_MS},
-    groups::GroupParams,
+pub(crate) use self::compaction::NEVER_MS;
+pub use self::{
+    bucket::BucketParams, compaction::CompactionParams, groups::GroupParams, plan::Fault,
     transactions::TransactionParams,
 };
 
 /// Virtual time, in microseconds since the start of the run.
-pub(crate) type Micros = u64;
+pub type Micros = u64;
 
-pub(crate) const SECOND: Micros = 1_000_000;
+/// One second.
+pub const SECOND: Micros = 1_000_000;
 /// The delay of a call that returns only when its fault ends.
-pub(crate) const HUNG: Micros = 1_000_000 * SECOND;
+pub const HUNG: Micros = 1_000_000 * SECOND;
 /// For how long the fault of [`Feature::LoneFault`] lasts.
 const LONE_FAULT: Micros = 13 * SECOND;
 /// One millisecond.
-pub(crate) const MS: Micros = 1_000;
+pub const MS: Micros = 1_000;
 
 /// Returns the correct wall clock time at a simulation time.
 pub(crate) fn true_time(now: Micros) -> WallClockMs {
     WallClockMs(1_700_000_000_000 + i64::try_from(now / 1_000).unwrap_or(0))
+}
+
+/// Where the parameters of a run come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// They are drawn from the seed, and the controller places the replicas.
+    Seed,
+    /// They are fixed, and the first partition of each topic is on brokers 1, 2 and 3 in this order.
+    Script,
 }
 
 /// The cluster and workload parameters of one run.
@@ -44,51 +53,52 @@ pub struct Params {
     pub seed: u64,
     /// The features and kinds of faults that are turned on.
     pub mix: Mix,
-    pub(crate) brokers: usize,
+    pub(crate) origin: Origin,
+    pub brokers: usize,
     /// The replication factor of all topics.
-    pub(crate) replicas: usize,
+    pub replicas: usize,
     /// Number of log directories of each broker.
-    pub(crate) disks: usize,
+    pub disks: usize,
     /// Interval between the checkpoints of high watermarks.
-    pub(crate) checkpoint_ms: u64,
+    pub checkpoint_ms: u64,
     /// The size limit of topics with the policy `delete`.
-    pub(crate) retention_bytes: Option<u64>,
+    pub retention_bytes: Option<u64>,
     /// Number of producers that a partition or a broker remembers, in runs with such a limit.
-    pub(crate) producers_max: usize,
-    pub(crate) partitions: i32,
-    pub(crate) shards: usize,
-    pub(crate) min_isr: usize,
+    pub producers_max: usize,
+    pub partitions: i32,
+    pub shards: usize,
+    pub min_isr: usize,
     /// Whether topics use flush mode `page` (acknowledge before fsync) instead of `ack`.
-    pub(crate) page: bool,
-    pub(crate) segment_bytes: u64,
-    pub(crate) lag_ms_max: u64,
+    pub page: bool,
+    pub segment_bytes: u64,
+    pub lag_ms_max: u64,
     /// The controller's `broker.session.timeout.ms`.
-    pub(crate) session_timeout: Micros,
-    pub(crate) window_bytes: usize,
-    pub(crate) producers: usize,
+    pub session_timeout: Micros,
+    pub window_bytes: usize,
+    pub producers: usize,
     /// Number of producers that use acks=1.
-    pub(crate) acks_one_producers: usize,
-    pub(crate) delay: (Micros, Micros),
+    pub acks_one_producers: usize,
+    pub delay: (Micros, Micros),
     /// Replica stream messages duplicated or reordered, per thousand.
-    pub(crate) stream_faults: u64,
-    pub(crate) pause_between_sends: Micros,
+    pub stream_faults: u64,
+    pub pause_between_sends: Micros,
     /// Controller commands that take up to seconds to commit, per thousand.
-    pub(crate) slow_commands: u64,
+    pub slow_commands: u64,
     /// Interval between scrubs, in which a broker verifies the checksums of all its logs.
-    pub(crate) scrub_every: Micros,
+    pub scrub_every: Micros,
     /// Whether retention is one hour. No run lasts that long, so no record may expire even if
     /// clocks jump (P-22).
-    pub(crate) expiring: bool,
+    pub expiring: bool,
     /// Time at which fault injection ends.
-    pub(crate) faults_until: Micros,
+    pub faults_until: Micros,
     /// Consumer group settings; `None` in runs without groups.
-    pub(crate) groups: Option<GroupParams>,
+    pub groups: Option<GroupParams>,
     /// Compaction settings; `None` in runs without compaction.
-    pub(crate) compaction: Option<CompactionParams>,
+    pub compaction: Option<CompactionParams>,
     /// Transaction settings; `None` in runs without transactions.
-    pub(crate) transactions: Option<TransactionParams>,
+    pub transactions: Option<TransactionParams>,
     /// Settings of the object store; `None` in runs without one.
-    pub(crate) bucket: Option<BucketParams>,
+    pub bucket: Option<BucketParams>,
 }
 
 impl Params {
@@ -105,6 +115,7 @@ impl Params {
         let acks_one_producers = usize::from(has(Feature::AcksOne));
         let mut params = Params {
             seed,
+            origin: Origin::Seed,
             session_timeout: 2 * SECOND,
             brokers: rng.index(3) + mix.replicas(),
             replicas: mix.replicas(),

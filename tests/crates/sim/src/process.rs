@@ -6,7 +6,7 @@ use crate::{
     event::{Event, NodeEvent},
     mix::FaultKind,
     nemesis::End,
-    params::{MS, Micros},
+    params::{HUNG, MS, Micros},
     world::World,
 };
 
@@ -137,7 +137,9 @@ impl World {
                 _ => self.rng.between(60, 3_000),
             };
             let done = NodeEvent::Disk { job: number };
-            if job.syncs.is_none() || !self.armed.contains_key(&FaultKind::PowerCut) {
+            if job.syncs.is_some() && std::mem::take(&mut self.nodes[node].hangs_next_sync) {
+                self.node_later(node, HUNG, done);
+            } else if job.syncs.is_none() || !self.armed.contains_key(&FaultKind::PowerCut) {
                 self.node_later(node, took, done);
             } else if self.rng.chance(20)
                 && let Some(fault) = self.armed.remove(&FaultKind::PowerCut)

@@ -72,21 +72,24 @@ impl World {
             if world.may_rewind() {
                 world.stop_or_kill(node, choice, 300 * MS);
                 for id in shorten(world).unwrap_or_default() {
-                    let led = world
-                        .controllers
-                        .image()
-                        .partition(id)
-                        .filter(|record| record.leader() == Some(world.nodes[node].id));
-                    world
-                        .losses
-                        .interrupted_epochs
-                        .extend(led.map(|record| (id, record.leader_epoch().get())));
-                    world.losses.rewound.insert(id, Vec::new());
-                    world.losses.may_need_operator.insert(id);
+                    world.note_rewound(node, id);
                 }
             }
         });
         Some(())
+    }
+
+    /// Tells the checks that a stopped replica may have lost committed records without a trace.
+    pub(crate) fn note_rewound(&mut self, node: usize, id: PartitionId) {
+        if let Some(record) = self.controllers.image().partition(id)
+            && record.leader() == Some(self.nodes[node].id)
+        {
+            self.losses
+                .interrupted_epochs
+                .insert((id, record.leader_epoch().get()));
+        }
+        self.losses.rewound.insert(id, Vec::new());
+        self.losses.may_need_operator.insert(id);
     }
 
     fn may_rewind(&self) -> bool {

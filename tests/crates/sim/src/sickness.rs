@@ -164,3 +164,37 @@ fn paths_of_three(choice: u64) -> Vec<Path> {
 fn touches((from, to): Path, node: usize) -> bool {
     [from, to].contains(&Place::Broker(node))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::{Feature, Scenario, params::SECOND};
+
+    #[test]
+    #[ignore = "128 runs take minutes"]
+    fn writes_go_on_with_every_set_of_one_way_cuts_between_three_nodes() {
+        for kind in [FaultKind::CutThree, FaultKind::BlockCalls] {
+            let params = Params::scripted(0, Default::default());
+            let mut faults = BTreeMap::new();
+            for variant in 0..1_000 {
+                let fault = Fault::new(kind, 1, 13 * SECOND).variant(variant);
+                if let Some(Sickness::Links { paths, .. }) = Sickness::of(fault, 0, &params) {
+                    faults.insert(paths, fault);
+                }
+            }
+            assert_eq!(faults.len(), 64);
+            for fault in faults.into_values() {
+                Scenario::default()
+                    .with(Feature::Combined)
+                    .with(Feature::LoneFault)
+                    .run(|cluster| {
+                        cluster.run_for(3 * SECOND);
+                        cluster.inject(fault);
+                        cluster.run_for(fault.lasts);
+                    });
+            }
+        }
+    }
+}

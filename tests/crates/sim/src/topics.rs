@@ -14,7 +14,7 @@ use ottla_types::{PartitionId, PartitionIndex, TopicId};
 use crate::{
     event::{ClientMessage, Event},
     mix::Feature,
-    params::MS,
+    params::{MS, Origin},
     rng::Rng,
     state::{clients::Producer, transactions::OUTPUT_TOPIC},
     world::World,
@@ -116,16 +116,45 @@ impl World {
         let mut configs = self.tiering_configs();
         let flush = if self.params.page { "1000000" } else { "1" };
         configs.insert("flush.messages".to_owned(), flush.to_owned());
+        let topic_id = TopicId::new(id).expect("the id is not reserved");
         CreateTopic {
-            name: TOPIC.to_owned(),
-            topic_id: TopicId::new(id).expect("the id is not reserved"),
-            partitions: Some(self.params.partitions),
-            replication_factor: self.params.replicas.try_into().ok(),
-            assignments: BTreeMap::new(),
             configs,
+            ..self.describe_topic(TOPIC, topic_id, self.params.partitions)
+        }
+    }
+
+    /// Describes a topic without configs, and with the replication factor of the run.
+    pub(crate) fn describe_topic(
+        &self,
+        name: &str,
+        topic_id: TopicId,
+        partitions: i32,
+    ) -> CreateTopic {
+        let mut topic = CreateTopic {
+            name: name.to_owned(),
+            topic_id,
+            partitions: None,
+            replication_factor: None,
+            assignments: BTreeMap::new(),
+            configs: BTreeMap::new(),
             seed: self.params.seed,
             owner: String::new(),
+        };
+        match self.params.origin {
+            Origin::Seed => {
+                topic.partitions = Some(partitions);
+                topic.replication_factor = self.params.replicas.try_into().ok();
+            }
+            Origin::Script => {
+                for (first, partition) in (0..partitions).enumerate() {
+                    let brokers = self.nodes.iter().map(|node| node.id).cycle().skip(first);
+                    topic
+                        .assignments
+                        .insert(partition, brokers.take(self.params.replicas).collect());
+                }
+            }
         }
+        topic
     }
 
     /// Creates a topic that lasts for the whole run and returns its partitions. `number` determines
@@ -147,14 +176,8 @@ impl World {
         }
         self.commit(Command::CreateTopics {
             topics: vec![CreateTopic {
-                name: name.to_owned(),
-                topic_id,
-                partitions: Some(partitions),
-                replication_factor: self.params.replicas.try_into().ok(),
-                assignments: BTreeMap::new(),
                 configs: configs.unwrap_or_default(),
-                seed: self.params.seed,
-                owner: String::new(),
+                ..self.describe_topic(name, topic_id, partitions)
             }],
             validate_only: false,
         });
@@ -208,7 +231,7 @@ impl World {
     }
 
     /// Deletes a topic, which can be undeleted for `delay_ms`.
-    fn delete(&mut self, name: &str, delay_ms: Option<u64>) -> Option<TopicId> {
+    pub(crate) fn delete(&mut self, name: &str, delay_ms: Option<u64>) -> Option<TopicId> {
         let topic_id = self.controllers.image().topic(name)?.topic_id;
         let delay = delay_ms.map(|delay_ms| ottla_metadata::DeleteDelay {
             requester: 0,

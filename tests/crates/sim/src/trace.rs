@@ -47,6 +47,15 @@ impl Trace {
         *self.reached.entry(point).or_default() += 1;
     }
 
+    /// Returns how often a coverage point was hit, or a message logged.
+    pub(crate) fn count(&self, point: &str) -> u64 {
+        self.reached
+            .get(point)
+            .or(self.logged.get(point))
+            .copied()
+            .unwrap_or(0)
+    }
+
     pub(crate) fn has_lines(&self) -> bool {
         self.lines.is_some()
     }

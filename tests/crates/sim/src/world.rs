@@ -87,7 +87,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(params: Params, plan: Vec<Fault>, with_lines: bool) -> World {
+    pub(crate) fn new(params: Params, with_lines: bool) -> World {
         let mut rng = Rng::new(params.seed);
         let nodes = (1..=params.brokers).map(|id| {
             let drift = i64::try_from(rng.below(20_001)).unwrap_or(0) - 10_000;
@@ -137,7 +137,7 @@ impl World {
             done: false,
             rng,
             params,
-            plan,
+            plan: Vec::new(),
             armed: BTreeMap::new(),
             may_have_strays: false,
         }

@@ -8,6 +8,22 @@ use ottla_sim::run;
 const SEEDS: [u64; 5] = [1, 2, 3, 4, 1_000_000_000_000_000_057];
 
 #[test]
+fn the_faults_of_an_outcome_repeat_its_run() {
+    let drawn = run(SEEDS[0], false);
+    let params = ottla_sim::Params::of(SEEDS[0]);
+    let script = ottla_sim::script(&params, &drawn.faults);
+    assert!(!drawn.faults.is_empty());
+    assert_eq!(
+        script.matches("cluster.inject(").count(),
+        drawn.faults.len()
+    );
+    assert_eq!(
+        ottla_sim::run_plan(params, drawn.faults, false).hash,
+        drawn.hash
+    );
+}
+
+#[test]
 fn d6_a_seed_twice_in_one_process_leaves_the_same_trace() {
     for seed in SEEDS {
         let (one, two) = (run(seed, true), run(seed, true));

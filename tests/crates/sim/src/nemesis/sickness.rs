@@ -57,7 +57,7 @@ impl World {
         }
     }
 
-    fn delay_syncs(&mut self, node: usize, disk: Option<usize>, delay: Micros) {
+    pub(crate) fn delay_syncs(&mut self, node: usize, disk: Option<usize>, delay: Micros) {
         // A broker may give up a disk that hangs, and rebuild its replicas on another.
         self.may_have_strays |= self.params.disks > 1 && delay > SECOND;
         let at = &mut self.nodes[node];

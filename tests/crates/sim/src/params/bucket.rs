@@ -8,20 +8,20 @@ use crate::{
 
 /// The bucket settings of one run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BucketParams {
+pub struct BucketParams {
     /// The longest time that a healthy request takes in each direction.
-    pub(crate) delay: Micros,
+    pub delay: Micros,
     /// Faulty requests per thousand.
-    pub(crate) faults: u64,
-    pub(crate) cache_bytes: usize,
-    pub(crate) segment_bytes: u64,
-    pub(crate) local_retention_bytes: u64,
+    pub faults: u64,
+    pub cache_bytes: usize,
+    pub segment_bytes: u64,
+    pub local_retention_bytes: u64,
     /// The interval of retention, of remote compaction and of the collector.
-    pub(crate) maintenance_ms: u64,
-    upload_ms: u64,
+    pub maintenance_ms: u64,
+    pub upload_ms: u64,
     /// Zero in runs without backups.
-    pub(crate) backup_ms: u64,
-    pub(crate) backup_retention_ms: u64,
+    pub backup_ms: u64,
+    pub backup_retention_ms: u64,
 }
 
 impl BucketParams {

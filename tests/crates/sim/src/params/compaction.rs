@@ -14,16 +14,16 @@ pub(crate) const NEVER_MS: u64 = 3_600_000;
 
 /// The compaction settings of one run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CompactionParams {
-    pub(crate) config: CompactionConfig,
-    pub(crate) cleaner: CleanerConfig,
-    pub(crate) segment_bytes: u64,
+pub struct CompactionParams {
+    pub config: CompactionConfig,
+    pub cleaner: CleanerConfig,
+    pub segment_bytes: u64,
     /// Number of distinct keys in use at any time.
-    pub(crate) keys: u64,
+    pub keys: u64,
     /// Tombstones per thousand records.
-    pub(crate) tombstones: u64,
+    pub tombstones: u64,
     /// Power failures per thousand segment swaps.
-    pub(crate) swap_crashes: u64,
+    pub swap_crashes: u64,
 }
 
 impl CompactionParams {

@@ -11,22 +11,22 @@ use crate::{
 
 /// The consumer group settings of one run.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupParams {
-    pub(crate) partitions: i32,
-    pub(crate) groups: usize,
-    pub(crate) members: usize,
-    pub(crate) session_ms: u64,
-    pub(crate) rebalance_ms: u64,
+pub struct GroupParams {
+    pub partitions: i32,
+    pub groups: usize,
+    pub members: usize,
+    pub session_ms: u64,
+    pub rebalance_ms: u64,
     /// Mean interval between a member's offset commits.
-    pub(crate) commit_every: Micros,
+    pub commit_every: Micros,
     /// Probability, per thousand timer ticks, that a member crashes, pauses or leaves.
-    pub(crate) fault_chance: u64,
-    pub(crate) initial_delay_ms: u64,
-    pub(crate) commit_timeout_ms: u64,
-    pub(crate) retention_ms: u64,
-    pub(crate) checkpoint_ms: u64,
+    pub fault_chance: u64,
+    pub initial_delay_ms: u64,
+    pub commit_timeout_ms: u64,
+    pub retention_ms: u64,
+    pub checkpoint_ms: u64,
     /// Number of members of the KIP-848 group.
-    pub(crate) consumers: usize,
+    pub consumers: usize,
 }
 
 impl GroupParams {

@@ -14,6 +14,28 @@ pub struct Fault {
     pub(crate) lasts: Micros,
     /// Random seed that selects the fault's target at injection time.
     pub(crate) choice: u64,
+    /// The index of the node to hit, in place of the one that `choice` selects.
+    pub(crate) node: Option<usize>,
+}
+
+impl Fault {
+    /// Describes a fault that hits the broker with this id, and heals by itself after `lasts`.
+    #[must_use]
+    pub fn new(kind: FaultKind, broker: i32, lasts: Micros) -> Fault {
+        Fault {
+            at: 0,
+            kind,
+            lasts,
+            choice: 0,
+            node: usize::try_from(broker - 1).ok(),
+        }
+    }
+
+    /// Sets the seed of the fault's details, such as the disk that fails or the file that is removed.
+    #[must_use]
+    pub fn variant(self, choice: u64) -> Fault {
+        Fault { choice, ..self }
+    }
 }
 
 impl Params {
@@ -38,6 +60,7 @@ impl Params {
                 kind,
                 lasts: rng.between(10 * MS, longest),
                 choice: rng.draw(),
+                node: None,
             };
             // Some faults hit the target of another one while the cluster still reacts to that.
             if let Some(other) = rng.pick(&plan).filter(|_| rng.chance(250)) {
@@ -90,6 +113,7 @@ impl Params {
             kind,
             lasts: LONE_FAULT,
             choice: rng.draw(),
+            node: None,
         };
         let first = (kind == FaultKind::Relapse).then_some(Fault {
             at: 3 * SECOND,
@@ -122,6 +146,7 @@ fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mu
             kind,
             lasts,
             choice: rng.draw(),
+            node: None,
         });
     };
     if rng.chance(500) {

@@ -6,22 +6,22 @@ use crate::rng::Rng;
 
 /// The transaction settings of one run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TransactionParams {
+pub struct TransactionParams {
     /// Number of copy jobs. Each has its own transactional id and group.
-    pub(crate) jobs: usize,
-    pub(crate) state_partitions: i32,
-    pub(crate) output_partitions: i32,
-    pub(crate) timeout_ms: u64,
-    pub(crate) id_expiration_ms: u64,
-    pub(crate) checkpoint_ms: u64,
+    pub jobs: usize,
+    pub state_partitions: i32,
+    pub output_partitions: i32,
+    pub timeout_ms: u64,
+    pub id_expiration_ms: u64,
+    pub checkpoint_ms: u64,
     /// Longest pause between two transactions of a producer.
-    pub(crate) pause_ms: u64,
+    pub pause_ms: u64,
     /// Aborts per thousand transactions.
-    pub(crate) aborts: u64,
+    pub aborts: u64,
     /// Probability, per thousand steps, that a producer crashes, stalls or gets a rival.
-    pub(crate) fault_chance: u64,
+    pub fault_chance: u64,
     /// Requests per thousand that arrive after their sender has retried them.
-    pub(crate) late_requests: u64,
+    pub late_requests: u64,
 }
 
 impl TransactionParams {

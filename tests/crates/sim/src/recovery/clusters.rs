@@ -74,7 +74,7 @@ impl Clusters {
     /// Starts a cluster on empty disks, without faults. `form` creates its metadata, given its number.
     pub(super) fn start(&self, params: Params, form: impl FnOnce(&mut World, u32)) -> Rc<Cluster> {
         let number = u32::try_from(self.all.borrow().len()).expect("a run has few clusters") + 1;
-        let mut world = World::new(params, Vec::new(), self.with_lines);
+        let mut world = World::new(params, self.with_lines);
         (world.now, world.faults_ended) = (self.now(), true);
         // The id of a process follows from its incarnation.
         world

@@ -21,7 +21,7 @@ use crate::{
     mix::{Factor, FaultKind, Recovery},
     nemesis::End,
     net::Place,
-    params::{HUNG, MS, Micros, Params, SECOND, true_time},
+    params::{HUNG, MS, Micros, Origin, Params, SECOND, true_time},
     rng::Rng,
     tasks::{Sim, until},
     world::World,
@@ -29,6 +29,7 @@ use crate::{
 
 /// How long any step may take. A period of faults lasts ten seconds at most.
 const PATIENCE: Micros = 100 * SECOND;
+const PATIENCE_WITHOUT_FAULTS: Micros = 15 * SECOND;
 /// A consumer can miss a tombstone that expires while it reads, but not each time.
 const READS_MAX: usize = 3;
 
@@ -60,7 +61,14 @@ impl<'a> Operator<'a> {
 
     /// Draws the parameters of another cluster with the same features.
     pub(super) fn draw_params(&mut self) -> Params {
-        Params::with_mix(self.rng.draw(), self.params.mix.clone())
+        let seed = self.rng.draw();
+        match self.params.origin {
+            Origin::Seed => Params::with_mix(seed, self.params.mix.clone()),
+            Origin::Script => Params {
+                seed,
+                ..self.params.clone()
+            },
+        }
     }
 
     /// Traces a step, and counts it as a coverage point.
@@ -75,6 +83,11 @@ impl<'a> Operator<'a> {
         until(|| (self.clusters.now() >= end).then_some(())).await;
     }
 
+    /// Draws whether to take the harder of two ways. A scenario always does.
+    pub(super) fn takes_hard_way(&mut self, per_thousand: u64) -> bool {
+        self.params.origin == Origin::Script || self.rng.chance(per_thousand)
+    }
+
     /// Lets a random time of up to `longest` pass.
     pub(super) async fn idle(&mut self, longest: Micros) {
         let duration = self.rng.below(longest);
@@ -87,7 +100,14 @@ impl<'a> Operator<'a> {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> Checked<T> {
-        let deadline = self.clusters.now() + PATIENCE;
+        let has_faults =
+            self.params.mix.faults().next().is_some() || self.params.origin == Origin::Seed;
+        let deadline = self.clusters.now()
+            + if has_faults {
+                PATIENCE
+            } else {
+                PATIENCE_WITHOUT_FAULTS
+            };
         loop {
             match attempt().await {
                 Ok(value) => return Ok(value),

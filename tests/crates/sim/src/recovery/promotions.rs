@@ -189,7 +189,7 @@ impl Operator<'_> {
         self.wait_caught_up(standby).await?;
         if !self.take_partition_offline().await? {
             self.reach(Recovery::StuckTopic.name());
-            if self.rng.chance(700) {
+            if self.takes_hard_way(700) {
                 self.active.world().source_link = SourceLink::Denies(FRAGILE);
             } else {
                 self.delete_topic(&self.active, SCRATCH).await;
@@ -230,13 +230,18 @@ impl Operator<'_> {
         } else {
             self.active.world().source_link = SourceLink::Cut;
         }
-        self.idle(12 * SECOND).await;
+        if self.takes_hard_way(200) {
+            self.sleep(12 * SECOND).await;
+        } else {
+            self.idle(12 * SECOND).await;
+        }
         self.active.world().source_link = SourceLink::Open;
         self.set_state(standby, MirrorState::Copying).await;
     }
 
     /// Has a replica of the source lead that has missed the last seconds.
     async fn elect_uncleanly(&mut self) -> Checked<()> {
+        let is_unseen = self.takes_hard_way(500);
         let source = &self.active;
         self.wait_for_calm(source).await?;
         self.reach(Recovery::UncleanElection.name());
@@ -248,6 +253,9 @@ impl Operator<'_> {
         let stale = source.world().leader_of(id).expect("the cluster is calm");
         source.world().end(stale, End::Kill, 3 * SECOND);
         self.sleep(2_900 * MS).await;
+        if is_unseen {
+            source.world().source_link = SourceLink::Cut;
+        }
         let nodes = 0..source.world().nodes.len();
         nodes
             .filter(|node| *node != stale)
@@ -259,7 +267,13 @@ impl Operator<'_> {
         };
         self.command(source, Command::ElectLeaders { request })
             .await;
-        self.wait_for_calm(source).await
+        self.wait_for_calm(source).await?;
+        if is_unseen {
+            // The new log grows beyond the end of the copy.
+            self.sleep(5 * SECOND).await;
+            source.world().source_link = SourceLink::Open;
+        }
+        Ok(())
     }
 
     /// Checks that a mirror which has caught up has the offsets too, unless its metadata can go back.

@@ -96,7 +96,7 @@ impl Operator<'_> {
         let restoration = restoration
             .map_err(|error| Violation::new("P-63", format!("the restore fails: {error}")))?;
         // The new brokers' retention would delete everything, unless it is held.
-        let (point, is_held) = (restoration.restored.point, self.rng.chance(500));
+        let (point, is_held) = (restoration.restored.point, self.takes_hard_way(500));
         let params = Params {
             brokers: original.world().nodes.len(),
             retention_bytes: is_held.then_some(1),

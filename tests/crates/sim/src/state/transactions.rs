@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The topic to which the transactions write.
-pub(crate) const OUTPUT_TOPIC: &str = "x";
+pub const OUTPUT_TOPIC: &str = "x";
 pub(crate) const DEAD_LETTER_TOPIC: &str = "dead";
 pub(crate) const LOCK_MS: u64 = 1_000;
 pub(crate) const DELIVERY_LIMIT: u8 = 3;

@@ -1,0 +1,183 @@
+//! What a script does to disks and files. A broker's disks have the numbers 0, 1 and so on.
+
+use std::path::{Path, PathBuf};
+
+use ottla_records::batches;
+use ottla_storage::testing::Faults;
+use ottla_types::PartitionId;
+
+use super::cluster::{Cluster, node};
+use crate::{disks::Disk, mix::FaultKind, params::Micros, state::faults::CorruptBatch};
+
+impl Cluster {
+    /// Returns a mounted disk.
+    pub fn disk(&self, broker: i32, disk: usize) -> &Disk {
+        &self.world.nodes[node(broker)].disks[self.position(broker, disk)]
+    }
+
+    /// Lists a broker's files whose path contains `part`, such as `/disk1/t-0/` or `-stray/`.
+    pub fn files(&self, broker: i32, part: &str) -> Vec<PathBuf> {
+        let mut paths = self.world.nodes[node(broker)].paths();
+        paths.retain(|path| path.to_string_lossy().contains(part));
+        paths
+    }
+
+    /// Returns whether [`Cluster::files`] finds any.
+    pub fn has_file(&self, broker: i32, part: &str) -> bool {
+        !self.files(broker, part).is_empty()
+    }
+
+    /// Replaces the faults of a disk, which outlast restarts. Those that block a thread do not work here.
+    pub fn set_disk_faults(&mut self, broker: i32, disk: usize, faults: Faults) {
+        assert!(!faults.hold_syncs && !faults.hold_writes, "use delay_syncs");
+        if faults.space_left.is_some() || faults.fail_truncations {
+            self.note(FaultKind::DiskFull);
+        }
+        let position = self.position(broker, disk);
+        if faults.fail_syncs || faults.fail_writes {
+            self.world.nodes[node(broker)].disks[position].failed_at = Some(self.now());
+            self.note(FaultKind::SyncError);
+            self.world.nodes[node(broker)].degraded = true;
+            self.world.may_have_strays |= self.world.params.disks > 1;
+        }
+        self.world.nodes[node(broker)].disks[position].change_faults(|old| *old = faults);
+    }
+
+    /// Leaves a disk this many free bytes. Producers need 40,000 and replication needs 20,000.
+    pub fn fill_disk(&mut self, broker: i32, disk: usize, free_bytes: u64) {
+        self.set_disk_faults(
+            broker,
+            disk,
+            Faults {
+                space_left: Some(free_bytes),
+                ..Faults::default()
+            },
+        );
+    }
+
+    /// Makes every sync of a disk fail with an I/O error.
+    pub fn fail_disk(&mut self, broker: i32, disk: usize) {
+        self.set_disk_faults(
+            broker,
+            disk,
+            Faults {
+                fail_syncs: true,
+                ..Faults::default()
+            },
+        );
+    }
+
+    /// Makes the syncs of a disk take longer, or hang with [`crate::HUNG`].
+    pub fn delay_syncs(&mut self, broker: i32, disk: usize, delay: Micros) {
+        self.world
+            .delay_syncs(node(broker), Some(self.position(broker, disk)), delay);
+    }
+
+    /// Makes the next sync of a broker hang until its process ends. Later ones overtake it.
+    pub fn hang_next_sync(&mut self, broker: i32) {
+        self.world.nodes[node(broker)].hangs_next_sync = true;
+    }
+
+    /// Ends all faults and delays of a disk.
+    pub fn repair_disk(&mut self, broker: i32, disk: usize) {
+        self.set_disk_faults(broker, disk, Faults::default());
+        self.delay_syncs(broker, disk, 0);
+    }
+
+    /// Returns a crash-consistent copy of a disk.
+    pub fn copy_disk(&mut self, broker: i32, disk: usize) -> Disk {
+        self.disk(broker, disk)
+            .clone()
+            .snapshot(&mut self.world.rng)
+    }
+
+    /// Takes a disk out of a stopped broker and out of its `log.dirs`.
+    pub fn unmount(&mut self, broker: i32, disk: usize) -> Disk {
+        let position = self.position(broker, disk);
+        self.tamper(broker);
+        let at = &mut self.world.nodes[node(broker)];
+        at.sync_delays.remove(position);
+        at.disks.remove(position)
+    }
+
+    /// Gives a stopped broker a disk, in place of any with its number. It comes last in `log.dirs`.
+    pub fn mount(&mut self, broker: i32, disk: Disk) {
+        self.tamper(broker);
+        let at = &mut self.world.nodes[node(broker)];
+        at.disks.retain(|other| other.path != disk.path);
+        at.disks.push(disk);
+        at.sync_delays = vec![0; at.disks.len()];
+    }
+
+    /// Mounts an empty disk.
+    pub fn wipe(&mut self, broker: i32, disk: usize) {
+        let empty = Disk::empty(disk, &mut self.world.rng);
+        self.mount(broker, empty);
+    }
+
+    /// Tells the checks that the script changes the files of a stopped broker, which must notice that.
+    pub fn tamper(&mut self, broker: i32) {
+        assert!(
+            self.running(broker).is_none(),
+            "broker {broker} must be down"
+        );
+        self.note(FaultKind::Wipe);
+        self.world.mark_degraded(node(broker));
+        self.world.may_have_strays = true;
+    }
+
+    /// Like [`Cluster::tamper`] if a log loses records without a trace. It may then lead, but the
+    /// committed records of other replicas must come back or be kept as a stray.
+    pub fn allow_rewind(&mut self, broker: i32, id: PartitionId) {
+        self.tamper(broker);
+        self.world.note_rewound(node(broker), id);
+        self.producers.remove(&id);
+    }
+
+    /// Flips a bit in the synced batch that has this offset. `byte` counts from the start of the batch.
+    pub fn corrupt(&mut self, broker: i32, id: PartitionId, offset: i64, byte: usize) {
+        self.note(FaultKind::CorruptRecords);
+        let mut batch = self
+            .find_batch(broker, id, offset)
+            .expect("the broker has the batch");
+        batch.corrupt[byte] ^= 0x20;
+        let at = &mut self.world.nodes[node(broker)];
+        assert!(batch.inject(&at.disks), "the batch is not synced yet");
+        at.degraded = true;
+        at.had_corruption.insert(id);
+        at.corrupt.push(batch);
+    }
+
+    fn find_batch(&self, broker: i32, id: PartitionId, offset: i64) -> Option<CorruptBatch> {
+        let (disk, dir) =
+            self.world.nodes[node(broker)].find_log(&self.world.topic_name(id)?, id)?;
+        for path in disk.segments(&dir) {
+            let mut position = 0;
+            for (header, batch) in batches(&disk.files.content(&path)?).map_while(Result::ok) {
+                let next = header.next_offset().get();
+                if next > offset {
+                    let path = path.strip_prefix(&disk.path).ok()?.to_owned();
+                    return Some(CorruptBatch {
+                        id,
+                        path,
+                        position,
+                        original: batch.to_vec(),
+                        corrupt: batch.to_vec(),
+                        next,
+                    });
+                }
+                position += batch.len();
+            }
+        }
+        None
+    }
+
+    /// Returns the place of a disk in the broker's `log.dirs`.
+    fn position(&self, broker: i32, disk: usize) -> usize {
+        let path = format!("/disk{disk}");
+        let mut disks = self.world.nodes[node(broker)].disks.iter();
+        disks
+            .position(|disk| disk.path == Path::new(&path))
+            .expect("the disk is mounted")
+    }
+}

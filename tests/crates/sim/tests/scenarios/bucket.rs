@@ -1,0 +1,68 @@
+//! Tiering and backups within one cluster.
+
+use ottla_mutants::Mutant;
+use ottla_sim::{Cluster, Fault, FaultKind, Feature, SECOND, Scenario};
+use ottla_types::{Offset, PartitionId};
+
+fn wait_for_local_retention(cluster: &mut Cluster, id: PartitionId) {
+    cluster.wait_until("local retention", |cluster| {
+        (1..=3).all(|broker| !cluster.has_file(broker, "t-0/00000000000000000004.log"))
+            && cluster.image().remote_log(id).is_some()
+    });
+}
+
+#[test]
+fn uploads_and_backups_catch_up_after_an_outage_of_the_store() {
+    Scenario::default()
+        .with(Feature::Backups)
+        .under_load()
+        .run(|cluster| {
+            cluster.inject(Fault::new(FaultKind::CutBucket, 1, 2 * SECOND));
+            cluster.wait_until("a read from the bucket", |cluster| {
+                cluster.count("a fetch waited for the bucket") > 0
+            });
+            assert!(cluster.count("the store was unreachable") > 0);
+        });
+}
+
+#[test]
+fn a_leader_knows_the_end_of_an_epoch_that_is_only_in_the_bucket() {
+    Scenario::default()
+        .with(Feature::Bucket)
+        .catches(Mutant::EpochsOnlyLocal)
+        .run(|cluster| {
+            let id = cluster.partition();
+            let first_epoch = cluster.record(id).leader_epoch();
+            cluster.produce_many(id, 2);
+            cluster.elect(id, 2);
+            cluster.produce_many(id, 16);
+            wait_for_local_retention(cluster, id);
+            let end = cluster.wait(cluster.broker(2).offset_for_leader_epoch(
+                id,
+                None,
+                first_epoch,
+            ));
+            assert_eq!(end, Ok(Some((first_epoch, Offset::saturating(2)))));
+        });
+}
+
+#[test]
+fn a_leader_finds_and_keeps_the_uploads_that_a_recovered_quorum_has_missed() {
+    Scenario::default()
+        .with(Feature::Bucket)
+        .with(Feature::TimeRetention)
+        .catches(Mutant::NewerManifestIgnored)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.detach_controller();
+            cluster.produce_many(id, 18);
+            wait_for_local_retention(cluster, id);
+            cluster.recover_quorum();
+            // Retention runs before the leader can look into the bucket.
+            for broker in 1..=3 {
+                cluster.inject(Fault::new(FaultKind::CutBucket, broker, 4 * SECOND));
+            }
+            cluster.run_for(10 * SECOND);
+            assert_eq!(cluster.consume(id).len(), 18);
+        });
+}

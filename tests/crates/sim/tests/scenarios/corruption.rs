@@ -1,0 +1,144 @@
+//! Flipped bits in stored batches.
+
+use ottla_broker::{Acks, FetchError};
+use ottla_records::BatchBuilder;
+use ottla_sim::{Cluster, Feature, SECOND, Scenario, built_batch};
+use ottla_types::PartitionId;
+
+use crate::truncation::diverge;
+
+/// Positions in a batch. The CRC covers only the last of them.
+const BASE_OFFSET: usize = 7;
+const MAGIC: usize = 16;
+const RECORD: usize = 66;
+
+/// Writes five segments, and waits until they are synced.
+pub(crate) fn write_segments(cluster: &mut Cluster, id: PartitionId) {
+    cluster.produce_many(id, 18);
+    cluster.run_for(2 * SECOND);
+}
+
+#[track_caller]
+fn wait_for_repair(cluster: &mut Cluster, broker: i32) {
+    let metrics = cluster.broker(broker).metrics();
+    cluster.wait_until("the repair", |_| metrics.damaged_replicas_healed.get() == 1);
+    assert_eq!(metrics.damaged_replicas_found.get(), 1);
+}
+
+#[test]
+fn corruption_that_a_scrub_finds_is_repaired_and_disturbs_no_other_partition() {
+    for broker in [1, 2] {
+        Scenario::default().run(|cluster| {
+            let id = cluster.partition();
+            // With this topic, the stream from broker 1 to its successor is open already.
+            let other = cluster.create_topic("other", &[2, 1, 3]);
+            write_segments(cluster, id);
+            let before = cluster.record(other);
+            cluster.corrupt(broker, id, 4, RECORD);
+            cluster.broker(broker).scrub();
+            cluster.produce_many(id, 10);
+            wait_for_repair(cluster, broker);
+            assert_eq!(cluster.record(other), before);
+            assert!(cluster.broker(broker).scrub_status().damaged.is_empty());
+            assert!(!cluster.has_file(broker, "damaged"));
+        });
+    }
+}
+
+#[test]
+fn a_scrub_finds_a_base_offset_that_is_too_high_in_the_last_batch_of_a_segment() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        write_segments(cluster, id);
+        assert!(cluster.has_file(2, "t-0/00000000000000000008.log"));
+        cluster.corrupt(2, id, 7, BASE_OFFSET);
+        cluster.broker(2).scrub();
+        wait_for_repair(cluster, 2);
+    });
+}
+
+#[test]
+fn a_scrub_reads_the_batch_that_contains_the_log_start() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        let mut builder = BatchBuilder::new(1);
+        builder.push(1, None, Some(b"deleted"), &[]);
+        builder.push(1, None, Some(b"kept"), &[]);
+        cluster
+            .try_produce(1, built_batch(id, builder), Acks::All)
+            .unwrap();
+        write_segments(cluster, id);
+        cluster.delete_records(1, id, Some(1)).unwrap();
+        cluster.corrupt(2, id, 1, RECORD);
+        cluster.broker(2).scrub();
+        wait_for_repair(cluster, 2);
+    });
+}
+
+#[test]
+fn recovery_does_not_take_a_corrupt_base_offset_for_the_end_of_the_log() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        write_segments(cluster, id);
+        cluster.stop(2);
+        cluster.start(2);
+        cluster.kill(2);
+        cluster.corrupt(2, id, 16, BASE_OFFSET);
+        cluster.start(2);
+        wait_for_repair(cluster, 2);
+    });
+}
+
+#[test]
+fn a_leader_that_meets_corruption_while_it_replicates_steps_down() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        cluster.kill(3);
+        write_segments(cluster, id);
+        cluster.corrupt(1, id, 4, RECORD);
+        cluster.start(3);
+        wait_for_repair(cluster, 1);
+    });
+}
+
+#[test]
+fn a_corrupt_sole_replica_serves_valid_batches_and_reports_the_loss() {
+    Scenario::default().with(Feature::OneReplica).run(|cluster| {
+        let id = cluster.create_topic("alone", &[1]);
+        write_segments(cluster, id);
+        cluster.corrupt(1, id, 4, RECORD);
+        let broker = cluster.broker(1);
+        broker.scrub();
+        cluster.wait_until("the report", |_| {
+            matches!(&broker.scrub_status().damaged[..], [replica] if replica.is_lost && replica.offset.get() == 4)
+        });
+        assert_eq!(cluster.fetch(1, id, 4).unwrap_err(), FetchError::Lost);
+        for offset in [0, 3, 5] {
+            assert!(!cluster.fetch(1, id, offset).unwrap().records.is_empty());
+        }
+        assert_eq!(cluster.produce(id, "more"), 18);
+        assert_eq!(broker.metrics().damaged_replicas_healed.get(), 0);
+        cluster.delete_topic(id);
+    });
+}
+
+#[test]
+fn a_corrupt_header_is_repaired_whether_the_start_or_a_truncation_meets_it() {
+    // The start reads only the headers after a segment's last index entry.
+    for offset in [7, 4] {
+        Scenario::default().run(|cluster| {
+            let id = cluster.partition();
+            write_segments(cluster, id);
+            diverge(cluster, id);
+            cluster.stop(1);
+            cluster.corrupt(1, id, offset, MAGIC);
+            // Without older snapshots, the truncation rebuilds the producers from the whole log.
+            for snapshot in cluster.files(1, ".producers").iter().rev().skip(1) {
+                cluster.disk(1, 0).files.lose(snapshot);
+            }
+            cluster.repair_network();
+            cluster.start(1);
+            wait_for_repair(cluster, 1);
+        });
+    }
+}

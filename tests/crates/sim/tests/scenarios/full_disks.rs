@@ -1,0 +1,151 @@
+//! Brokers that run out of space.
+
+use ottla_broker::{Acks, ProduceError};
+use ottla_sim::{Feature, MS, SECOND, Scenario, batch};
+use ottla_storage::testing::Faults;
+
+use crate::truncation::diverge;
+
+#[test]
+fn a_follower_with_a_full_disk_stays_out_of_the_isr_until_it_has_space() {
+    // With a min ISR of 3, the high watermark stays where the follower is.
+    Scenario::default()
+        .tune(|params| params.min_isr = 3)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce(id, "one");
+            cluster.fill_disk(3, 0, 0);
+            cluster
+                .try_produce(1, batch(id, "two"), Acks::Leader)
+                .unwrap();
+            cluster.wait_for_isr(id, &[1, 2]);
+            let settled = cluster.record(id);
+            cluster.run_for(5 * SECOND);
+            assert_eq!(cluster.record(id), settled);
+            cluster.repair_disk(3, 0);
+            cluster.wait_in_sync(id);
+        });
+}
+
+#[test]
+fn a_broker_that_is_low_on_space_leads_only_as_a_last_resort() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        cluster.fill_disk(1, 0, 35_000);
+        cluster.wait_until("another leader", |cluster| cluster.leader(id) == Some(2));
+        cluster.produce(id, "kept");
+        cluster.kill(2);
+        cluster.kill(3);
+        cluster.wait_for_isr(id, &[1]);
+        assert_eq!(
+            cluster.try_produce(1, batch(id, "refused"), Acks::Leader),
+            Err(ProduceError::NoSpace)
+        );
+        cluster.start(2);
+        cluster.wait_until("another leader", |cluster| cluster.leader(id) == Some(2));
+    });
+}
+
+#[test]
+fn a_truncation_that_a_full_copy_on_write_disk_refuses_leaves_no_old_records_behind() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        cluster.produce(id, "common");
+        cluster.isolate(1);
+        for _ in 0..3 {
+            cluster
+                .try_produce(1, batch(id, "old"), Acks::Leader)
+                .unwrap();
+        }
+        cluster.wait_for_isr(id, &[2, 3]);
+        cluster.set_disk_faults(
+            1,
+            0,
+            Faults {
+                fail_truncations: true,
+                ..Faults::default()
+            },
+        );
+        cluster.repair_network();
+        cluster.run_for(2 * SECOND);
+        cluster.kill(1);
+        cluster.repair_disk(1, 0);
+        cluster.start(1);
+        cluster.produce(id, "new");
+    });
+}
+
+/// Broker 1 falls behind the log start of broker 2 and removes its segments, but cannot create a new one.
+/// The next leader still has the removed records, so it does not ask for the restart again.
+#[test]
+fn a_follower_does_not_report_the_records_that_an_interrupted_restart_of_its_log_has_removed() {
+    Scenario::default()
+        .with(Feature::MinIsrOne)
+        .tune(|params| params.checkpoint_ms = 600_000)
+        .run(|cluster| {
+            let id = cluster.partition();
+            // A first truncation shows how much space one needs to begin.
+            diverge(cluster, id);
+            cluster.repair_network();
+            cluster.wait_in_sync(id);
+            let floor = cluster.files(1, "recovery-floor").remove(0);
+            let floor_bytes = cluster.disk(1, 0).files.content(&floor).unwrap().len();
+            for _ in 0..3 {
+                cluster
+                    .try_produce(2, batch(id, "common"), Acks::All)
+                    .unwrap();
+            }
+            cluster.wait_in_sync(id);
+            cluster.kill(1);
+            cluster.kill(3);
+            cluster.produce_many(id, 5);
+            cluster.delete_records(2, id, None).unwrap();
+            cluster.cut_link(1, 2);
+            cluster.start(1);
+            cluster.run_for(1_200 * MS);
+            cluster.fill_disk(1, 0, floor_bytes as u64);
+            cluster.repair_network();
+            cluster.wait_until("the removal", |cluster| {
+                !cluster.has_file(1, "t-0/00000000000000000000.log")
+            });
+            cluster.kill(2);
+            cluster.isolate(1);
+            cluster.start(3);
+            cluster.run_for(3 * SECOND);
+            cluster.elect_uncleanly(id);
+            cluster.repair_disk(1, 0);
+            cluster.repair_network();
+            cluster.wait_for_isr(id, &[1, 3]);
+            cluster.kill(3);
+            cluster.produce(id, "new");
+            assert_eq!(cluster.consume(id), ["common", "common", "common", "new"]);
+        });
+}
+
+#[test]
+fn a_lack_of_descriptors_is_reported_for_as_long_as_it_lasts_although_nobody_retries() {
+    Scenario::default()
+        .with(Feature::OneReplica)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.set_disk_faults(
+                1,
+                0,
+                Faults {
+                    fail_opens: true,
+                    ..Faults::default()
+                },
+            );
+            assert!(
+                cluster
+                    .try_produce(1, batch(id, "refused"), Acks::All)
+                    .is_err()
+            );
+            cluster.run_for(15 * SECOND);
+            assert_eq!(cluster.broker(1).failing_replicas(1).len(), 1);
+            cluster.repair_disk(1, 0);
+            cluster.wait_until("the end of the report", |cluster| {
+                cluster.broker(1).failing_replicas(1).is_empty()
+            });
+        });
+}

@@ -1,0 +1,132 @@
+//! When a record is committed, and who is in the ISR.
+
+use std::sync::Arc;
+
+use ottla_broker::{Acks, ProduceError};
+use ottla_mutants::Mutant;
+use ottla_sim::{Feature, HUNG, MS, SECOND, Scenario, batch};
+
+#[test]
+fn a_record_is_acknowledged_and_visible_only_once_every_in_sync_replica_has_synced_it() {
+    Scenario::default()
+        .catches(Mutant::AckBeforeReplication)
+        .catches(Mutant::ReportBeforeFlush)
+        .catches(Mutant::FetchBeyondHighWatermark)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce(id, "first");
+            cluster.delay_syncs(3, 0, HUNG);
+            let mut response = cluster.send(1, batch(id, "second"), Acks::All);
+            assert_eq!(cluster.wait_at_most(300 * MS, &mut response), None);
+            assert_eq!(cluster.consume(id), ["first"]);
+            cluster.repair_disk(3, 0);
+            cluster.wait(response).unwrap();
+            assert_eq!(cluster.consume(id), ["first", "second"]);
+        });
+}
+
+#[test]
+fn a_lagging_follower_counts_until_the_controller_has_removed_it() {
+    Scenario::default()
+        .catches(Mutant::PendingRemovalCounts)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce(id, "first");
+            cluster.hold_commands(1);
+            cluster.delay_syncs(3, 0, HUNG);
+            let mut response = cluster.send(1, batch(id, "second"), Acks::All);
+            assert_eq!(cluster.wait_at_most(3 * SECOND, &mut response), None);
+            cluster.repair_network();
+            cluster.wait(response).unwrap();
+            assert_eq!(cluster.isr(id), [1, 2]);
+        });
+}
+
+#[test]
+fn a_delayed_isr_change_does_not_add_a_broker_that_was_wiped_meanwhile() {
+    Scenario::default()
+        .catches(Mutant::IncarnationNotChecked)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.kill(3);
+            cluster.produce(id, "first");
+            cluster.hold_commands(1);
+            cluster.start(3);
+            cluster.run_for(500 * MS);
+            cluster.kill(3);
+            cluster.wipe(3, 0);
+            cluster.cut_link(1, 3);
+            cluster.start(3);
+            cluster.repair_network();
+            cluster.cut_link(1, 3);
+            cluster.run_for(500 * MS);
+            assert_eq!(cluster.isr(id), [1, 2]);
+        });
+}
+
+#[test]
+fn below_the_min_isr_of_the_config_file_nothing_is_committed_and_reads_continue() {
+    Scenario::default()
+        .with(Feature::MinIsrInFile)
+        .catches(Mutant::FileMinIsrIgnored)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce(id, "one");
+            cluster.kill(2);
+            cluster.kill(3);
+            cluster.wait_for_isr(id, &[1]);
+            let refused = cluster.try_produce(1, batch(id, "two"), Acks::All);
+            assert!(matches!(
+                refused,
+                Err(ProduceError::NotEnoughReplicas { .. })
+            ));
+            cluster
+                .try_produce(1, batch(id, "three"), Acks::Leader)
+                .unwrap();
+            assert_eq!(cluster.consume(id), ["one"]);
+            cluster.start(2);
+            cluster.produce(id, "four");
+            assert_eq!(cluster.consume(id), ["one", "three", "four"]);
+        });
+}
+
+#[test]
+fn a_follower_without_fsync_syncs_for_a_leader_with_fsync() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.create_topic("mixed", &[1, 2]);
+        cluster.produce(id, "first");
+        cluster.stop(2);
+        cluster.configure(2, |config| {
+            config.tune_log = Some(Arc::new(|_, _, log| log.flush_messages = u64::MAX));
+        });
+        cluster.start(2);
+        cluster.wait_in_sync(id);
+        let before = cluster.record(id);
+        cluster.produce(id, "second");
+        assert_eq!(cluster.record(id), before);
+    });
+}
+
+/// No further append follows, which would make the follower report again.
+#[test]
+fn a_followers_sync_counts_even_if_the_new_leader_gets_its_metadata_late() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        cluster.produce(id, "first");
+        cluster.delay_syncs(3, 0, HUNG);
+        cluster
+            .try_produce(1, batch(id, "second"), Acks::Leader)
+            .unwrap();
+        cluster.run_for(100 * MS);
+        cluster.withhold_metadata(2);
+        cluster.elect(id, 2);
+        cluster.run_for(100 * MS);
+        cluster.repair_disk(3, 0);
+        cluster.run_for(200 * MS);
+        let before = cluster.record(id);
+        cluster.repair_network();
+        cluster.wait_in_sync(id);
+        assert_eq!(cluster.record(id), before);
+        assert_eq!(cluster.consume(id), ["first", "second"]);
+    });
+}
