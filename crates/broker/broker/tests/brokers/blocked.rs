@@ -192,4 +192,5 @@ async fn p60_a_frozen_disk_does_not_stop_the_rebuild_of_a_failed_one() {
         ..Faults::default()
     });
     rig.wait_rebuilt(lost).await;
+    assert!(broker.is_ready());
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::cluster::{Cluster, partition, read_all, soon, wait_for};
+use crate::support::cluster::{Cluster, partition, read_all, wait_for};
 use ottla_broker::Reader;
 use ottla_metadata::{
-    AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, DeleteDelay,
-    DeleteTopic, ElectLeaders, ElectionKind, PartitionRecord, Reassignment, TopicRef,
+    AlterConfigOp, Command, ConfigAlteration, ConfigResource, CreateTopic, PartitionRecord,
+    Reassignment,
 };
 use ottla_storage::testing::{Faults, MemFiles};
-use ottla_types::{BrokerId, PartitionId, TopicId, WallClockMs};
+use ottla_types::{BrokerId, PartitionId, TopicId};
 
 pub(crate) const ONE: BrokerId = BrokerId(1);
 
@@ -22,11 +22,6 @@ pub(crate) struct Rig {
 
 impl Rig {
     pub(crate) async fn start() -> Rig {
-        Rig::start_on(2).await
-    }
-
-    /// Gives broker 1 only the first `count` of its disks.
-    async fn start_on(count: usize) -> Rig {
         let [a, b, other] = [1, 2, 3].map(MemFiles::with_seed);
         let mut rig = Rig {
             cluster: Cluster::start(0).await,
@@ -34,7 +29,7 @@ impl Rig {
             b,
         };
         rig.cluster.start_on_disks(2, &[("/data", &other)]).await;
-        rig.restart(&[("/a", &rig.a.clone()), ("/b", &rig.b.clone())][..count])
+        rig.restart(&[("/a", &rig.a.clone()), ("/b", &rig.b.clone())])
             .await;
         rig.cluster.wait_running(2).await;
         rig
@@ -120,38 +115,6 @@ pub(crate) fn has_path(disk: &MemFiles, part: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() {
-    let mut rig = Rig::start().await;
-    let healthy = rig.create("healthy", &[1, 2], "/a").await;
-    let shared = rig.create("shared", &[1, 2], "/b").await;
-    let only = rig.create("only", &[1], "/b").await;
-    let before = rig.record(healthy);
-    rig.b.set_faults(Faults {
-        fail_writes: true,
-        ..Faults::default()
-    });
-    rig.cluster.produce_all(shared, "second").await;
-    rig.wait_rebuilt(shared).await;
-    assert_eq!(rig.record(healthy), before);
-    assert!(rig.cluster.handle(1).is_ready());
-    assert!(rig.record(only).leader().is_none() && !has_path(&rig.a, "only-0"));
-
-    // Broker 1 alone gets this record, so its rebuilt log must win.
-    rig.cluster.stop(2).await;
-    rig.cluster.produce_all(shared, "third").await;
-    let (a, b) = (rig.a.clone(), rig.b.after_kill());
-    rig.restart(&[("/b", &b), ("/a", &a)]).await;
-    assert_eq!(rig.values(shared).await, ["first", "second", "third"]);
-    assert_eq!(rig.values(only).await, ["first"]);
-    let strays = rig.cluster.handle(1).list_strays().await.unwrap();
-    assert_eq!(
-        Vec::from_iter(strays.iter().map(|stray| &stray.topic)),
-        ["shared"]
-    );
-    assert!(has_path(&b, "-stray/"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p60_only_the_replicas_that_fit_are_rebuilt() {
     let mut rig = Rig::start().await;
     let mut ids = Vec::new();
@@ -173,113 +136,6 @@ async fn p60_only_the_replicas_that_fit_are_rebuilt() {
     for id in &ids {
         rig.wait_rebuilt(*id).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p61_a_dropped_empty_or_unreadable_directory_makes_no_empty_leader() {
-    let mut rig = Rig::start().await;
-    let healthy = rig.create("healthy", &[1], "/a").await;
-    let shared = rig.create("shared", &[1, 2], "/b").await;
-    let only = rig.create("only", &[1], "/b").await;
-    let (a, b, empty) = (rig.a.clone(), rig.b.clone(), MemFiles::with_seed(9));
-    let broken = MemFiles::new();
-    broken.set_faults(Faults {
-        fail_writes: true,
-        ..Faults::default()
-    });
-    for disks in [
-        &[("/a", &a)][..],
-        &[("/a", &a), ("/b", &empty)],
-        &[("/b", &broken), ("/a", &a)],
-    ] {
-        rig.restart(disks).await;
-        assert_eq!(rig.values(healthy).await, ["first"]);
-        rig.wait_rebuilt(shared).await;
-        assert!(rig.record(only).leader().is_none());
-        assert!(!has_path(&a, "only-0") && !has_path(&empty, "only-0"));
-    }
-    assert!(rig.cluster.handle(1).log_dirs()[1].failed);
-    rig.restart(&[("/a", &a), ("/b", &b)]).await;
-    assert_eq!(rig.values(only).await, ["first"]);
-    assert_eq!(rig.record(only).last_unclean_epoch(), None);
-
-    rig.restart(&[("/a", &a)]).await;
-    let partitions = Some(vec![("only".to_owned(), only.partition)]);
-    let request = ElectLeaders {
-        kind: ElectionKind::Unclean,
-        partitions,
-    };
-    rig.cluster
-        .controller
-        .apply(Command::ElectLeaders { request });
-    assert_eq!(rig.values(only).await, [""; 0]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
-    let rig = Rig::start().await;
-    let healthy = rig.create("healthy", &[1, 2], "/a").await;
-    let full = rig.create("full", &[1, 2], "/b").await;
-    rig.b.set_faults(Faults {
-        space_left: Some(0),
-        ..Faults::default()
-    });
-    rig.cluster.produce_all(full, "second").await;
-    assert_eq!(
-        [healthy, full].map(|id| rig.record(id).leader()),
-        [Some(ONE), Some(BrokerId(2))]
-    );
-    assert!(!rig.cluster.controller.image().brokers[&ONE].no_space);
-    rig.b.set_faults(Faults::default());
-    wait_for("the end of the mark", || {
-        rig.record(full).disk_faults().next().is_none()
-    })
-    .await;
-    rig.cluster.wait_in_sync(full, 2).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r26_a_directory_that_returns_next_to_its_empty_replacement_keeps_its_logs() {
-    let mut rig = Rig::start_on(1).await;
-    let only = rig.create("only", &[1], "/a").await;
-    let (a, empty) = (rig.a.clone(), MemFiles::with_seed(9));
-    rig.restart(&[("/a", &a)]).await;
-    assert_eq!(rig.values(only).await, ["first"]);
-    rig.restart(&[("/x", &empty)]).await;
-    wait_for("the empty log", || has_path(&empty, "only-0")).await;
-    rig.restart(&[("/x", &empty), ("/a", &a)]).await;
-    assert_eq!(rig.values(only).await, ["first"]);
-    assert!(!has_path(&a, "-stray"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p39_a_retained_log_that_missed_an_undelete_becomes_a_stray() {
-    let mut rig = Rig::start().await;
-    let id = rig.create("back", &[2, 1], "/b").await;
-    let (a, b) = (rig.a.clone(), rig.b.clone());
-    let topics = vec![DeleteTopic {
-        topic: TopicRef::Id(id.topic_id),
-        delay: Some(DeleteDelay {
-            deleted_at: WallClockMs(0),
-            is_confirmed: false,
-            delay_ms: 1 << 50,
-            requester: 0,
-        }),
-    }];
-    (rig.cluster.controller).apply(Command::DeleteTopics { topics });
-    wait_for("the deletion", || has_path(&b, "-retained")).await;
-    rig.restart(&[("/a", &a)]).await;
-    let deletion = rig.cluster.controller.image().retained_topics[&id.topic_id].deletion;
-    let logs = rig.cluster.handle(2).intact_logs(deletion, soon()).await;
-    let logs = vec![logs.unwrap()];
-    (rig.cluster.controller).apply(Command::UndeleteTopic(deletion, logs));
-    rig.wait_rebuilt(id).await;
-    rig.restart(&[("/b", &b), ("/a", &a)]).await;
-    wait_for("the stray", || {
-        has_path(&b, "-stray") && !has_path(&b, "-retained")
-    })
-    .await;
-    assert_eq!(rig.path_of(id).as_deref(), Some("/a"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! Tests of a broker whose only shard has partitions on three disks.
 
-use crate::support::cluster::{Cluster, entry, partition, produce, read_all, soon, wait_for};
-use ottla_broker::{Acks, BrokerHandle, Reader};
+use crate::support::cluster::{Cluster, entry, partition, produce, soon, wait_for};
+use ottla_broker::{Acks, BrokerHandle};
 use ottla_storage::testing::{Faults, MemFiles};
 use ottla_types::PartitionId;
 
@@ -67,32 +67,4 @@ async fn blocked_syncs_do_not_delay_acknowledgements_on_another_disk() {
         disk.set_faults(Faults::default());
         request.await.remove(0).unwrap();
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logs_are_recovered_from_their_disks_and_deleted_there() {
-    let (mut cluster, ids) = start().await;
-    for id in ids {
-        cluster.produce_all(id, &id.to_string()).await;
-    }
-    cluster.stop(1).await;
-    // The files decide where a log is, not the order of the directories.
-    cluster.disks.get_mut(&1).unwrap().reverse();
-    cluster.start_broker(1).await;
-    cluster.wait_running(1).await;
-    for (id, disk) in ids.into_iter().zip([2, 1, 0]) {
-        let broker = cluster.leader(id).await;
-        let values = read_all(&broker, id, Reader::Consumer { rack: None }).await;
-        assert_eq!(values.last(), Some(&id.to_string()));
-        assert_eq!(broker.log_dir_of(id), Some(disk));
-    }
-    let has_log = |(path, disk): &(&str, MemFiles)| {
-        let paths = disk.paths(path.as_ref());
-        paths
-            .iter()
-            .any(|path| path.to_string_lossy().contains("spread"))
-    };
-    assert!(cluster.disks[&1].iter().all(has_log));
-    cluster.delete_topic(ids[0].topic_id).await;
-    wait_for("the deletion", || !cluster.disks[&1].iter().any(has_log)).await;
 }

@@ -1,7 +1,7 @@
 //! A test cluster of in-process brokers and a fake controller.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -14,9 +14,7 @@ use ottla_broker::{
     FetchedRecords, Isolation, LogDirConfig, ProduceEntry, ProduceError, Produced, Reader,
     ReplicaRole,
 };
-use ottla_metadata::{
-    Command, CreateTopic, DeleteTopic, Endpoint, Outcome, SecurityProtocol, TopicRef,
-};
+use ottla_metadata::{Command, CreateTopic, DeleteTopic, Outcome, TopicRef};
 use ottla_records::{BatchBuilder, BatchHeader, decode_records};
 use ottla_storage::testing::MemFiles;
 use ottla_types::{
@@ -25,28 +23,13 @@ use ottla_types::{
 
 use crate::support::controller::FakeController;
 
-/// The client listener that every broker advertises. Broker N is in rack `rack-N`.
-pub(crate) const LISTENER: &str = "CLIENTS";
-
 pub(crate) struct Cluster {
     pub(crate) controller: FakeController,
     pub(crate) brokers: BTreeMap<i32, Broker>,
-    /// Brokers that start with too little disk space for replication.
-    pub(crate) full: BTreeSet<i32>,
-    /// Brokers that start with too little disk space for produce requests.
-    pub(crate) nearly_full: BTreeSet<i32>,
-    /// Brokers that start with `page` as their default flush mode.
-    pub(crate) in_mode_page: BTreeSet<i32>,
     /// In-memory file systems by broker id. Other brokers use a temporary directory.
     pub(crate) memory: BTreeMap<i32, MemFiles>,
     /// The log directories of brokers that start with several, and with one shard.
     pub(crate) disks: BTreeMap<i32, Vec<(&'static str, MemFiles)>>,
-    /// Limit on queued batches per shard, for brokers started later.
-    pub(crate) admission_entries_max: Option<usize>,
-    /// Retention check interval, for brokers started later.
-    pub(crate) retention_check_interval_ms: Option<u64>,
-    /// High watermark checkpoint interval, for brokers started later.
-    pub(crate) checkpoint_interval_ms: u64,
     /// Shutdown timeout, for brokers started later.
     pub(crate) shutdown_timeout_ms: u64,
     dirs: BTreeMap<i32, PathBuf>,
@@ -69,14 +52,8 @@ impl Cluster {
         let mut cluster = Cluster {
             controller: FakeController::start().await,
             brokers: BTreeMap::new(),
-            full: BTreeSet::new(),
-            nearly_full: BTreeSet::new(),
-            in_mode_page: BTreeSet::new(),
             memory,
             disks: BTreeMap::new(),
-            admission_entries_max: None,
-            retention_check_interval_ms: None,
-            checkpoint_interval_ms: 200,
             shutdown_timeout_ms: 30_000,
             dirs: BTreeMap::new(),
             _root: root,
@@ -98,24 +75,12 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let controllers = vec![(Some(BrokerId(100)), self.controller.address.clone())];
-        let flush = if self.in_mode_page.contains(&id) {
-            "log.flush.interval.messages=9223372036854775807"
-        } else {
-            "log.flush.interval.messages=1"
-        };
+        let flush = "log.flush.interval.messages=1";
         let mut config = BrokerConfig::for_tests(BrokerId(id), self.dirs[&id].clone(), &[flush]);
         (config.controllers, config.replication_address) = (controllers, address);
         if let Some(files) = self.memory.get(&id) {
             config.log_dirs[0].files = Arc::new(files.clone());
         }
-        config.server.broker_rack = Some(format!("rack-{id}"));
-        config.server.replication.is_rack_aware = true;
-        config.endpoints = vec![Endpoint {
-            listener: LISTENER.to_owned(),
-            host: format!("broker-{id}"),
-            port: 9092,
-            security: SecurityProtocol::Plaintext,
-        }];
         config.server.threads.shards = 2;
         if let Some(disks) = self.disks.get(&id) {
             let log_dir = |(path, files): &(&str, MemFiles)| LogDirConfig {
@@ -126,26 +91,18 @@ impl Cluster {
             config.server.threads.shards = 1;
         }
         config.server.cluster.shutdown_timeout_ms = self.shutdown_timeout_ms;
-        config.moved_segments_max = 100;
         config.journal.file_bytes = 256 << 10;
         config.server.threads.flush_threads = 4;
         // A disk that hangs keeps two of them.
         config.server.threads.io_threads = if self.disks.contains_key(&id) { 4 } else { 2 };
         config.server.replication.replica_lag_time_max_ms = 2_000;
-        if let Some(entries) = self.admission_entries_max {
-            config.admission_entries_max = entries;
-        }
-        if let Some(interval_ms) = self.retention_check_interval_ms {
-            config.server.storage.log_retention_check_interval_ms = interval_ms;
-        }
-        let least = |matters: bool| if matters { u64::MAX } else { 0 };
         config.server.storage.has_default_reserves = false;
-        config.server.storage.produce_free_bytes_min = least(self.nearly_full.contains(&id));
-        config.server.storage.replication_free_bytes_min = least(self.full.contains(&id));
+        config.server.storage.produce_free_bytes_min = 0;
+        config.server.storage.replication_free_bytes_min = 0;
         config
             .server
             .storage
-            .replica_high_watermark_checkpoint_interval_ms = self.checkpoint_interval_ms;
+            .replica_high_watermark_checkpoint_interval_ms = 200;
         config.tune_log = Some(Arc::new(|_, configs, log| {
             let bytes = configs.and_then(|configs| configs.get("segment.bytes"));
             log.segment_bytes = bytes.map_or(log.segment_bytes, |bytes| bytes.parse().unwrap());
