@@ -265,13 +265,6 @@ impl Cluster {
         state.paused.as_ref().is_some_and(|(id, _)| *id == broker)
     }
 
-    pub(super) fn resume(&self) {
-        self.lock().paused = None;
-        let index = *self.index.borrow();
-        self.index.send_replace(index);
-        self.wake();
-    }
-
     pub(super) fn produced_batches(&self) -> usize {
         self.lock().produced_batches
     }

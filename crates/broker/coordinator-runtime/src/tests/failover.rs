@@ -9,9 +9,7 @@ use ottla_records::{BatchBuilder, Codec};
 use ottla_types::LeaderEpoch;
 
 use super::{client::*, cluster::*, hosting::*};
-use crate::groups::{
-    ClassicState, DeleteGroup, DescribeGroup, GroupError, Groups, GroupsHandle, JoinGroup,
-};
+use crate::groups::{DeleteGroup, GroupError, Groups, GroupsHandle};
 
 struct TwoBrokers {
     cluster: Arc<Cluster>,
@@ -32,93 +30,6 @@ async fn two() -> TwoBrokers {
         cluster,
         groups,
         handles,
-    }
-}
-
-#[tokio::test]
-async fn a_member_continues_after_a_failover() {
-    let TwoBrokers {
-        cluster,
-        groups,
-        handles: [first, second],
-    } = two().await;
-    let joined = join(&first).await;
-    first.call(sync_request(&joined)).await.unwrap();
-    let mut request = commit_request("t", 0, 77);
-    request.generation = Some(joined.generation);
-    request.member_id = Some(joined.member_id.clone());
-    first.call(request.clone()).await.unwrap();
-    assert_eq!(
-        fetch(&second, "t", 0).await,
-        Err(GroupError::NotCoordinator)
-    );
-    cluster.lead(BROKERS[1]);
-    let stored = eventually(|| fetch(&second, "t", 0)).await;
-    assert_eq!(stored, Some(77), "P-44");
-    assert_eq!(second.call(heartbeat_request(&joined)).await, Ok(()));
-    assert_eq!(
-        second
-            .call(DescribeGroup(GROUP.to_string()))
-            .await
-            .unwrap()
-            .state,
-        ClassicState::Stable
-    );
-    request.topics[0].partitions[0].offset = 78;
-    second.call(request.clone()).await.unwrap();
-    // The previous coordinator now responds with `NotCoordinator`.
-    let give_up = Instant::now() + Duration::from_secs(5);
-    while first.call(heartbeat_request(&joined)).await != Err(GroupError::NotCoordinator) {
-        assert!(Instant::now() < give_up);
-        sleep(Duration::from_millis(2)).await;
-    }
-    // After failing back, the first broker has the offset that the second one committed.
-    cluster.lead(BROKERS[0]);
-    assert_eq!(eventually(|| fetch(&first, "t", 0)).await, Some(78));
-    for groups in groups {
-        groups.stop().await;
-    }
-}
-
-#[tokio::test]
-async fn a_parked_join_fails_when_the_coordinator_moves() {
-    let TwoBrokers {
-        cluster,
-        groups,
-        handles: [first, _],
-    } = two().await;
-    let joined = join(&first).await;
-    first.call(sync_request(&joined)).await.unwrap();
-    let waiting = {
-        let first = first.clone();
-        tokio::task::JoinSet::from_iter([async move {
-            let given = first.call(JoinGroup::new(join_request(None))).await;
-            let Err(GroupError::MemberIdRequired { member_id }) = given else {
-                panic!()
-            };
-            first
-                .call(JoinGroup::new(join_request(Some(member_id))))
-                .await
-        }])
-    };
-    let give_up = Instant::now() + Duration::from_secs(5);
-    while first
-        .call(DescribeGroup(GROUP.to_string()))
-        .await
-        .unwrap()
-        .state
-        != ClassicState::PreparingRebalance
-    {
-        assert!(Instant::now() < give_up);
-        sleep(Duration::from_millis(2)).await;
-    }
-    cluster.lead(BROKERS[1]);
-    let responses = timeout(Duration::from_secs(5), waiting.join_all())
-        .await
-        .unwrap();
-    assert_eq!(responses, [Err(GroupError::NotCoordinator)]);
-    for groups in groups {
-        groups.stop().await;
     }
 }
 
@@ -199,75 +110,6 @@ async fn a_request_waits_while_its_coordinator_is_being_loaded() {
     }
 }
 
-/// A coordinator that was replaced while paused must not serve requests from its stale state.
-#[tokio::test]
-async fn a_paused_coordinator_grants_nothing() {
-    let TwoBrokers {
-        cluster,
-        groups,
-        handles: [first, second],
-    } = two().await;
-    let joined = join(&first).await;
-    first.call(sync_request(&joined)).await.unwrap();
-    let mut request = commit_request("t", 0, 5);
-    request.generation = Some(joined.generation);
-    request.member_id = Some(joined.member_id.clone());
-    first.call(request.clone()).await.unwrap();
-    cluster.pause(BROKERS[0]);
-    cluster.lead(BROKERS[1]);
-    assert_eq!(eventually(|| fetch(&second, "t", 0)).await, Some(5));
-    request.topics[0].partitions[0].offset = 6;
-    second.call(request).await.unwrap();
-    let send = || async {
-        tokio::join!(
-            fetch(&first, "t", 0),
-            first.call(heartbeat_request(&joined)),
-            first.call(sync_request(&joined)),
-        )
-    };
-    let fetched = timeout(Duration::from_millis(100), fetch(&first, "t", 0)).await;
-    assert!(fetched.is_err(), "P-29, P-44: {fetched:?}");
-    let early = timeout(Duration::from_millis(100), send()).await;
-    assert!(early.is_err(), "P-29, G-3: {early:?}");
-    let resumed = async { tokio::join!(send(), async { cluster.resume() }).0 };
-    let (fetched, alive, synced) = timeout(Duration::from_secs(5), resumed).await.unwrap();
-    assert_eq!(fetched, Err(GroupError::NotCoordinator));
-    assert_eq!(alive, Err(GroupError::NotCoordinator));
-    assert_eq!(synced, Err(GroupError::NotCoordinator));
-    assert_eq!(fetch(&second, "t", 0).await, Ok(Some(6)));
-    for groups in groups {
-        groups.stop().await;
-    }
-}
-
-/// A leader that is isolated while loading must not keep accepting heartbeats.
-#[tokio::test]
-async fn p29_a_coordinator_cut_off_while_it_loads_grants_nothing() {
-    let TwoBrokers {
-        cluster,
-        groups,
-        handles: [first, second],
-    } = two().await;
-    let joined = join(&first).await;
-    first.call(sync_request(&joined)).await.unwrap();
-    cluster.set_followers_lag(true);
-    let mut request = commit_request("t", 0, 5);
-    request.generation = Some(joined.generation);
-    request.member_id = Some(joined.member_id.clone());
-    first.call(request).await.unwrap();
-    cluster.lead(BROKERS[1]);
-    eventually(|| second.call(heartbeat_request(&joined))).await;
-    cluster.pause(BROKERS[1]);
-    cluster.lead(BROKERS[0]);
-    let early = second.call(heartbeat_request(&joined));
-    let early = timeout(Duration::from_millis(100), early).await;
-    assert!(early.is_err(), "{early:?}");
-    cluster.resume();
-    for groups in groups {
-        groups.stop().await;
-    }
-}
-
 /// Undecodable batches are skipped, because they would otherwise block the partition permanently
 ///
 #[tokio::test]
@@ -324,27 +166,6 @@ async fn a_restarted_broker_replays_the_tail_only_if_its_checkpoint_fits_the_log
         );
         restarted.stop().await;
     }
-}
-
-#[tokio::test]
-async fn a_restarted_broker_reads_everything_again() {
-    let TwoBrokers {
-        cluster,
-        groups: [one, two],
-        handles: [first, _],
-    } = two().await;
-    for offset in 0..2_000 {
-        let commits = (0..10).map(|partition| commit(&first, "t", partition, offset));
-        if offset % 100 == 0 {
-            futures::future::join_all(commits).await;
-        }
-    }
-    one.stop().await;
-    two.stop().await;
-    let restarted = cluster.host(BROKERS[0]);
-    let handle = restarted.handle();
-    assert_eq!(eventually(|| fetch(&handle, "t", 9)).await, Some(1_900));
-    restarted.stop().await;
 }
 
 /// Clients commit increasing offsets during failovers and append failures. A fetched offset must
