@@ -369,3 +369,38 @@ fn size_bytes(record: &Record<'_>) -> usize {
         .map(|header| 5 + 3 * header.key.len() + size(header.value));
     size(record.key) + size(record.value) + headers.sum::<usize>()
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::end_transaction_marker;
+    use ottla_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    #[test]
+    fn a_compacted_record_gets_a_dead_letter_and_a_transaction_marker_gets_none() {
+        let marker = end_transaction_marker(0, ProducerId(7), ProducerEpoch::ZERO, true, 0);
+        let mut builder = BatchBuilder::new(0);
+        builder.push(0, None, Some(b"value"), &[]);
+        // The record at offset 1 was compacted away.
+        let mut last = builder.build();
+        last[..8].copy_from_slice(&2_i64.to_be_bytes());
+        let offsets = Offset::ZERO..Offset::saturating(3);
+        let source = Source {
+            records: FetchedRecords::Memory([&marker[..], &last[..]].concat().into()),
+            offsets: offsets.clone(),
+            copies_record: true,
+            topic: "t".to_owned(),
+            partition: "0".to_owned(),
+            group_id: "g".to_owned(),
+            letters: vec![DeadLetters {
+                offsets,
+                delivery_count: 1,
+                cause: DeadLetterCause::Rejected,
+            }],
+            timestamp: 0,
+        };
+        let copies = source.read().unwrap();
+        assert_eq!((copies.count, copies.end.get()), (2, 3));
+    }
+}
