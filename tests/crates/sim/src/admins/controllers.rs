@@ -24,7 +24,7 @@ impl Default for Controllers {
             levels: [(Level::FEATURE.to_owned(), Level::V2.0)].into(),
             validate_only: false,
         };
-        controllers.state.apply(0, &finalization, &live());
+        controllers.commit(&finalization);
         for broker_id in live() {
             controllers.add(broker_id);
         }
