@@ -170,6 +170,12 @@ impl World {
         if after.segments > before.segments && !self.faults_ended {
             self.nodes[node].disks.iter_mut().for_each(Disk::on_roll);
         }
+        if after
+            .rolled_at
+            .is_some_and(|offset| (before.flushed..after.flushed).contains(&offset))
+        {
+            self.trigger(FaultKind::PowerCutAfterRoll, node);
+        }
         let is_emptied = after.log_start == after.log_end && after.log_end != before.log_end;
         if before.incarnation == after.incarnation && is_emptied {
             self.trigger(FaultKind::StopAfterReset, node);

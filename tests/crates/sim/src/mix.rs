@@ -232,6 +232,7 @@ impl Factor {
             Feature::LoneFault,
         ];
         let faults = [
+            FaultKind::PowerCutAfterRoll,
             FaultKind::RecreateTopic,
             FaultKind::Undelete,
             FaultKind::ImportStrays,

@@ -93,8 +93,8 @@ const EXPECTED: &[Expected] = &[
     caught(Mutant::JournalNotSynced, &["S-1", "S-2"]),
     caught(Mutant::JournalReusedEarly, &["S-1", "S-2"]),
     caught(Mutant::CommitsCountOutOfOrder, &["S-1", "S-2"]).with(&["power-cut"]),
-    caught(Mutant::RolledSegmentNotReplayed, &["S-1", "S-2"]).with(&["power-cut-all"]),
-    caught(Mutant::DirectoryChangesAssumedInOrder, &["S-1", "S-2"]).with(&["power-cut-all"]),
+    caught(Mutant::RolledSegmentNotReplayed, &["S-1", "S-2"]).with(&["power-cut-after-roll"]),
+    caught(Mutant::DirectoryChangesAssumedInOrder, &["S-1", "S-2"]).with(&["power-cut-after-roll"]),
     caught(Mutant::AbsentLeaderKeepsIsr, &["P-66"]).with(&["crashes-only", "min-isr-one"]),
     caught(Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"])
         .with(&["power-cut-after-truncation"]),

@@ -65,6 +65,7 @@ impl World {
             FaultKind::PowerCut if rng.chance(600) => self.end(node, End::PowerCut, lasts / 2),
             FaultKind::PowerCut
             | FaultKind::PowerCutAfterTruncation
+            | FaultKind::PowerCutAfterRoll
             | FaultKind::StopAfterReset => {
                 self.armed.insert(kind, fault);
                 return None;

@@ -114,6 +114,8 @@ catalogue! {
     PowerCutInCall = "power-cut-in-call",
     /// Cuts the power of the next broker that truncates a log.
     PowerCutAfterTruncation = "power-cut-after-truncation",
+    /// Cuts the power of the next broker that has synced the first record of a new segment.
+    PowerCutAfterRoll = "power-cut-after-roll",
     /// Pauses a broker, as SIGSTOP does.
     Pause = "pause",
     /// Cuts a broker off from all nodes.
@@ -269,6 +271,7 @@ impl FaultKind {
         FaultKind::PowerCutAll,
         FaultKind::PowerCutInCall,
         FaultKind::PowerCutAfterTruncation,
+        FaultKind::PowerCutAfterRoll,
     ];
 
     /// The kinds that can be the fault of [`Feature::LoneFault`].
@@ -329,6 +332,7 @@ impl FaultKind {
                 | FaultKind::PowerCutAll
                 | FaultKind::PowerCutInCall
                 | FaultKind::PowerCutAfterTruncation
+                | FaultKind::PowerCutAfterRoll
         )
     }
 

@@ -34,6 +34,7 @@ impl World {
         // Without delay, because the next flush or frame ends the state that the fault aims at.
         self.after(Place::Controllers, 0, move |world| match kind {
             FaultKind::PowerCutAfterTruncation => world.end(node, End::PowerCut, fault.lasts / 2),
+            FaultKind::PowerCutAfterRoll => world.end(node, End::PowerCut, fault.lasts / 8),
             _ => world.stop_or_kill(node, fault.choice, 20 * MS),
         });
     }

@@ -95,6 +95,11 @@ impl Params {
                         ..fault
                     },
                 ]),
+                // Few of these cuts come before the sync of the directory, and undo the roll.
+                FaultKind::PowerCutAfterRoll => plan.extend((1..4).map(|later| Fault {
+                    at: fault.at + later * SECOND,
+                    ..fault
+                })),
                 FaultKind::Relapse => plan.push(Fault {
                     at: fault.at + fault.lasts + rng.between(100, 9_000) * MS,
                     ..fault

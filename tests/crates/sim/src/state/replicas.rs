@@ -20,6 +20,8 @@ pub(crate) struct ReplicaState {
     pub(crate) log_end: i64,
     pub(crate) flushed: i64,
     pub(crate) segments: usize,
+    /// The log end offset before the last roll.
+    pub(crate) rolled_at: Option<i64>,
     /// ISR size as known to this replica, if it is the leader.
     pub(crate) isr: usize,
     /// Partition epoch at which `isr` was observed.
@@ -105,10 +107,14 @@ pub(crate) fn refreshed(
         seen.was_reset = false;
     }
     seen.changes += 1;
-    seen.segments = replica
+    let segments = replica
         .reader
         .as_ref()
         .map_or(0, ottla_storage::LogReader::segment_count);
+    if segments > seen.segments && !seen.was_reset {
+        seen.rolled_at = Some(seen.log_end);
+    }
+    seen.segments = segments;
     seen.incarnation = incarnation;
     seen.identity = Some(replica.identity.clone());
     seen.generation = generation;
