@@ -192,7 +192,13 @@ impl Formation {
         if !self.peers.same_cluster(&reply.cluster_id) {
             return Err(invalid("it belongs to another cluster"));
         }
-        if let Err(error) = supported_levels(&reply).check(self.cluster.level.get()) {
+        // Until the cluster has formed, its log is at level 1, at which no controller runs.
+        let level = self
+            .cluster
+            .level
+            .get()
+            .max(self.cluster.level.supported.min);
+        if let Err(error) = supported_levels(&reply).check(level) {
             return Err(invalid(&error.to_string()));
         }
         let key = ReplicaKey::parse(reply.node_id, &reply.directory_id);
