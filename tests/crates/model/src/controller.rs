@@ -80,13 +80,11 @@ impl Controller {
             live: BTreeSet::new(),
             contents: Vec::new(),
         };
-        if rules.bounds.demotions > 0 {
-            controller.apply(Command::Bootstrap {
-                cluster_id: "model".to_owned(),
-                features: BTreeMap::from([(Level::FEATURE.to_owned(), Level::V2.0)]),
-                formation_id: Uuid::from_u128(1),
-            });
-        }
+        controller.apply(Command::Bootstrap {
+            cluster_id: "model".to_owned(),
+            features: BTreeMap::from([(Level::FEATURE.to_owned(), Level::V2.0)]),
+            formation_id: Uuid::from_u128(1),
+        });
         for broker in BROKERS {
             controller.handle(rules, &Event::Register(broker, Loss::Nothing));
             controller.handle(rules, &Event::Unfence(broker));
