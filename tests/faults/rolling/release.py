@@ -10,11 +10,13 @@ import pytest
 from harness.local import cache_directory
 
 VERSION = "0.3.0"
+#: The last commit of that release. Earlier ones with its version write other files.
+_COMMIT = "948c865846561ad5f709b131976046f27360321b"
 _ROOT = Path(__file__).resolve().parents[3]
 
 
 def release_binary(current: Path) -> Path:
-    """Returns OTTLA_OLD_BINARY, or else a build of the first commit with that version, which is cached."""
+    """Returns OTTLA_OLD_BINARY, or else a build of that release, which is cached."""
     if override := os.environ.get("OTTLA_OLD_BINARY"):
         return Path(override).absolute()
     commit = _release_commit()
@@ -27,10 +29,9 @@ def release_binary(current: Path) -> Path:
 
 
 def _release_commit() -> str:
-    found = _git("log", "--reverse", "--format=%H", f'-G^version = "{VERSION}"$', "--", "Cargo.toml")
-    if not found or _git("rev-parse", "--is-shallow-repository") != "false":
+    if _git("cat-file", "-e", _COMMIT) is None:
         pytest.skip(f"!! NO UPGRADE WAS TESTED: needs the git history with version {VERSION}, or OTTLA_OLD_BINARY")
-    return found.split()[0]
+    return _COMMIT
 
 
 def _build(commit: str, binary: Path) -> None:
