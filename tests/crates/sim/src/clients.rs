@@ -10,6 +10,7 @@ mod readers;
 
 use futures::FutureExt as _;
 
+use ottla_broker::ProduceError;
 use ottla_metadata::Image;
 use ottla_types::{Offset, PartitionId};
 
@@ -188,6 +189,18 @@ impl World {
     pub(crate) fn accepts_clients(&self, node: usize) -> bool {
         self.nodes[node].broker.is_some() && self.net.can_send(Place::Clients, Place::Broker(node))
     }
+}
+
+/// Returns whether a batch can be in the log in spite of this error (P-6).
+pub(crate) fn may_have_appended(error: &ProduceError) -> bool {
+    matches!(
+        error,
+        ProduceError::NotEnoughReplicasAfterAppend
+            | ProduceError::TimedOut
+            | ProduceError::Storage
+            | ProduceError::DeletedAfterAppend
+            | ProduceError::OutcomeUnknown
+    )
 }
 
 fn leader_in(image: &Image, id: PartitionId) -> Option<(Option<ottla_types::BrokerId>, i32)> {

@@ -9,7 +9,7 @@ use ottla_broker::{
     Acks, FetchPartition, FetchRequest, Isolation, NotServed, OffsetQuery, ProduceError, Reader,
     ReplicaRole,
 };
-use ottla_types::Offset;
+use ottla_types::{BrokerId, Offset};
 
 const CONSUMER: Reader = Reader::Consumer { rack: None };
 
@@ -199,4 +199,57 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
         .unwrap();
     assert_eq!(latest.offset, Offset::saturating(1));
     assert_eq!(leader.replica_status(id).unwrap().role, ReplicaRole::Leader);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_with_a_failed_directory_leaves_all_isrs_until_repaired() {
+    let mut cluster = Cluster::start(3).await;
+    let topic = cluster.create_topic("moved", 3, 3, &[]).await;
+    let ids: Vec<_> = (0..3).map(|number| partition(topic, number)).collect();
+    for id in &ids {
+        cluster.produce_all(*id, "before").await;
+    }
+    // Replace the checkpoint file with a directory, so that the next checkpoint fails.
+    let checkpoint = cluster.dir(1).join("replication-offset-checkpoint");
+    let _ = std::fs::remove_file(&checkpoint);
+    std::fs::create_dir_all(checkpoint.join("in-the-way")).unwrap();
+    let started = Instant::now();
+    let one = BrokerId(1);
+    let records = |cluster: &Cluster| {
+        let image = cluster.controller.image();
+        ids.iter()
+            .map(|id| image.partition(*id).unwrap().clone())
+            .collect::<Vec<_>>()
+    };
+    // Advance the high watermarks to trigger a checkpoint.
+    for id in &ids {
+        cluster.produce_all(*id, "during").await;
+    }
+    wait_for("broker 1 to leave all ISRs", || {
+        let mut records = records(&cluster).into_iter();
+        records.all(|record| record.leader() != Some(one) && !record.isr().contains(&one))
+    })
+    .await;
+    println!("moved within {:?}", started.elapsed());
+    for id in &ids {
+        cluster.produce_all(*id, "after").await;
+    }
+    let image = cluster.controller.image();
+    assert!(
+        !image.broker(one).unwrap().fenced,
+        "the broker still serves metadata"
+    );
+    assert!(image.is_replica_offline(one));
+    assert!(
+        records(&cluster)
+            .iter()
+            .all(|record| record.replicas().contains(&one))
+    );
+    // After a repair and restart, the broker catches up and rejoins the ISRs.
+    cluster.kill(1).await;
+    std::fs::remove_dir_all(&checkpoint).unwrap();
+    cluster.start_broker(1).await;
+    for id in &ids {
+        cluster.wait_in_sync(*id, 3).await;
+    }
 }

@@ -6,7 +6,7 @@ use ottla_records::{BatchBuilder, BatchHeader};
 use ottla_types::{PartitionId, ProducerEpoch, ProducerId};
 
 use crate::{
-    clients::BROKER_TIMEOUT,
+    clients::{BROKER_TIMEOUT, may_have_appended},
     event::{ClientMessage, Event},
     mix::Feature,
     params::{MS, Micros, SECOND},
@@ -309,11 +309,7 @@ impl World {
         error: &ProduceError,
     ) {
         match error {
-            ProduceError::NotEnoughReplicasAfterAppend
-            | ProduceError::TimedOut
-            | ProduceError::Storage
-            | ProduceError::DeletedAfterAppend
-            | ProduceError::OutcomeUnknown => {
+            _ if may_have_appended(error) => {
                 self.trace.reach("a produce had an unknown outcome");
                 self.refresh(id);
                 return;
@@ -346,23 +342,12 @@ impl World {
                 self.trace
                     .reach("a batch was rejected because of an earlier rejection");
             }
-            ProduceError::InvalidProducerEpoch
-            | ProduceError::InvalidTxnState
-            | ProduceError::CoordinatorFenced
-            | ProduceError::ReadOnly
-            | ProduceError::UnexpectedOffset
-            | ProduceError::Corrupt
-            | ProduceError::BatchTooLargeForSegment => {
-                self.found(vec![Violation::new(
-                    "P-6",
-                    format!("{id}: {value:?}: {error}"),
-                )]);
-            }
             ProduceError::NotServed(_)
             | ProduceError::NotEnoughReplicas { .. }
             | ProduceError::NoSpace
             | ProduceError::Throttled
             | ProduceError::ShuttingDown => {}
+            _ => self.violated("P-6", format!("{id}: {value:?}: {error}")),
         }
         let mut found = Vec::new();
         self.clients.promises.refused(id, value, &mut found);

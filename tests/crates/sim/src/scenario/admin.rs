@@ -45,6 +45,15 @@ impl Cluster {
         self.world.delete(&name, None);
         self.world.groups.promises.topic_deleted(id.topic_id);
         if name == TOPIC {
+            let is_only_topic = self
+                .world
+                .partitions
+                .iter()
+                .all(|other| other.topic_id == id.topic_id);
+            assert!(
+                is_only_topic,
+                "create other topics after the deletion of `t`, or the final read misses them"
+            );
             self.world.topics.next = Some(self.now());
             self.world.create_topic_if_due();
         } else {
@@ -74,10 +83,20 @@ impl Cluster {
     #[track_caller]
     pub fn set_config(&mut self, resource: ConfigResource, key: &str, value: &str) {
         let ops = vec![(key.to_owned(), AlterConfigOp::Set(value.to_owned()))];
-        self.execute(Command::AlterConfigs {
-            alterations: vec![ConfigAlteration { resource, ops }],
+        let before = self.image().configs_of(&resource).cloned();
+        let alterations = vec![ConfigAlteration {
+            resource: resource.clone(),
+            ops,
+        }];
+        let outcome = self.execute(Command::AlterConfigs {
+            alterations,
             validate_only: false,
         });
+        assert_ne!(
+            self.image().configs_of(&resource),
+            before.as_ref(),
+            "{outcome:?}"
+        );
         self.run_for(50 * MS);
     }
 

@@ -1,5 +1,6 @@
 //! The requests of a script. The checks learn of every write and deletion, and of its response.
 
+use bytes::Bytes;
 use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
 use ottla_broker::{
     Acks, AppendCondition, DeleteRecordsError, FetchError, FetchPartition, FetchRequest,
@@ -12,6 +13,7 @@ use ottla_types::{Offset, PartitionId, ProducerEpoch, ProducerId};
 
 use super::cluster::{Cluster, ScriptProducer, WAIT_LIMIT, node};
 use crate::{
+    clients::may_have_appended,
     net::Place,
     params::{MS, Micros, SECOND, true_time},
     promises::plain_value,
@@ -63,6 +65,14 @@ pub fn built_batch(id: PartitionId, builder: BatchBuilder) -> ProduceEntry {
         batch,
         header,
         condition: AppendCondition::None,
+    }
+}
+
+fn bytes_of(fetched: &FetchedPartition) -> Bytes {
+    match &fetched.records {
+        FetchedRecords::Empty => Bytes::new(),
+        FetchedRecords::Memory(bytes) => bytes.clone(),
+        FetchedRecords::File(slice) => slice.read().expect("the segment is readable"),
     }
 }
 
@@ -135,6 +145,16 @@ impl Cluster {
             broker,
             pending.map(|mut results| results.remove(0)),
             move |world, result| {
+                if header.base_sequence >= 0
+                    && result
+                        .as_ref()
+                        .is_err_and(|error| !may_have_appended(error))
+                {
+                    world
+                        .clients
+                        .promises
+                        .refused(id, value, &mut world.violations);
+                }
                 let (Acks::All, Ok(produced)) = (acks, result) else {
                     return;
                 };
@@ -168,10 +188,13 @@ impl Cluster {
         before: Option<i64>,
     ) -> Result<i64, DeleteRecordsError> {
         let end = self.world.committed.end(id);
-        self.world
-            .clients
-            .promises
-            .deleting(id, before.unwrap_or(end).min(end));
+        // Any other request must be refused, and delete nothing.
+        if self.broker(broker).leads(id) && before <= Some(end) {
+            self.world
+                .clients
+                .promises
+                .deleting(id, before.unwrap_or(end));
+        }
         let deadline = self.deadline(broker, REQUEST_TIMEOUT);
         let response = self.wait(self.broker(broker).delete_records(
             id,
@@ -218,9 +241,17 @@ impl Cluster {
         broker: i32,
         request: FetchRequest,
     ) -> Result<FetchedPartition, FetchError> {
-        self.wait(self.broker(broker).fetch(request))
+        let fetched = self
+            .wait(self.broker(broker).fetch(request))
             .remove(0)
-            .result
+            .result?;
+        for batch in batches(&bytes_of(&fetched)) {
+            assert!(
+                batch.is_ok_and(|(_, batch)| check_crc(batch)),
+                "a corrupt batch was served"
+            );
+        }
+        Ok(fetched)
     }
 
     /// Sends a fetch of one partition that never times out, and returns once it waits for records.
@@ -259,17 +290,15 @@ impl Cluster {
             .first_offset(id, self.replica(leader, id).log_start_offset.get());
         let mut values = Vec::new();
         loop {
-            let bytes = match self
-                .fetch(leader, id, offset)
-                .expect("the leader serves its log")
-                .records
-            {
-                FetchedRecords::Empty => return values,
-                FetchedRecords::Memory(bytes) => bytes,
-                FetchedRecords::File(slice) => slice.read().expect("the segment is readable"),
-            };
+            let bytes = bytes_of(
+                &self
+                    .fetch(leader, id, offset)
+                    .expect("the leader serves its log"),
+            );
+            if bytes.is_empty() {
+                return values;
+            }
             for (header, batch) in batches(&bytes).flatten() {
-                assert!(check_crc(batch), "a corrupt batch was served");
                 for record in decode_records(batch, 1 << 20).expect("the batch is valid") {
                     values.push(
                         String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),

@@ -76,7 +76,6 @@ impl Cluster {
 
     /// Blocks the connections that one node opens to another, as a firewall does.
     pub fn block_calls(&mut self, caller: i32, callee: i32) {
-        self.note(FaultKind::BlockCalls);
         self.world.net.impair(
             (Place::Broker(node(caller)), Place::Broker(node(callee))),
             Defect::NoCalls,
@@ -134,7 +133,6 @@ impl Cluster {
     }
 
     fn cut(&mut self, one: Place, other: Place) {
-        self.note(FaultKind::CutPair);
         self.world.net.impair((one, other), Defect::Cut);
         self.world.net.impair((other, one), Defect::Cut);
     }

@@ -117,7 +117,7 @@ fn a_corrupt_sole_replica_serves_valid_batches_and_reports_the_loss() {
             assert!(!cluster.fetch(1, id, offset).unwrap().records.is_empty());
         }
         assert_eq!(cluster.produce(id, "more"), 18);
-        assert_eq!(broker.metrics().damaged_replicas_healed.get(), 0);
+        assert_eq!(broker.metrics().damaged_replicas_found.get(), 1); assert_eq!(broker.metrics().damaged_replicas_healed.get(), 0);
         cluster.delete_topic(id);
     });
 }

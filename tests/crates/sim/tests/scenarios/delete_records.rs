@@ -109,12 +109,13 @@ fn a_deletion_needs_no_disk_space_but_waits_for_a_live_replica_that_lags() {
         cluster.run_for(2 * SECOND);
         cluster.produce_many(id, 5);
         assert_eq!(cluster.delete_records(1, id, Some(4)), Ok(4));
-        cluster.cut_link(1, 3);
         assert_eq!(
             cluster.delete_records(1, id, Some(8)),
             Err(DeleteRecordsError::TimedOut)
         );
         assert_eq!(log_start(cluster, 1), 8);
+        cluster.repair_disk(3, 0);
+        assert_eq!(cluster.delete_records(1, id, Some(8)), Ok(8));
     });
 }
 

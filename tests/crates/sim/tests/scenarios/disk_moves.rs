@@ -33,13 +33,11 @@ fn a_leader_and_a_follower_move_under_load_without_an_error_or_an_isr_change() {
             let id = create_on(cluster, 0, "moved", &replicas);
             let before = cluster.record(id);
             let send = |cluster: &mut Cluster, sequence| {
-                cluster
-                    .try_produce(
-                        replicas[0],
-                        idempotent_batch(id, "value", 7, sequence),
-                        Acks::All,
-                    )
-                    .unwrap()
+                cluster.send(
+                    replicas[0],
+                    idempotent_batch(id, "value", 7, sequence),
+                    Acks::All,
+                )
             };
             let mut sent = 0;
             for disk in [1, 0, 1] {
@@ -49,15 +47,20 @@ fn a_leader_and_a_follower_move_under_load_without_an_error_or_an_isr_change() {
                     .unwrap();
                 while !is_on(cluster, disk, id) {
                     assert!(sent < 1_000, "the move does not end");
-                    send(cluster, sent);
-                    sent += 1;
+                    for response in [0, 1, 2].map(|ahead| send(cluster, sent + ahead)) {
+                        sent += 1;
+                        assert_eq!(
+                            cluster.wait(response).unwrap().base_offset.get(),
+                            i64::from(sent)
+                        );
+                    }
                 }
             }
             assert_eq!(cluster.record(id), before);
+            let retry = send(cluster, sent - 1);
             assert_eq!(
-                send(cluster, sent - 1),
-                i64::from(sent),
-                "a retry is recognized"
+                cluster.wait(retry).unwrap().base_offset.get(),
+                i64::from(sent)
             );
             cluster.wait_until("the removal of the source", |cluster| {
                 !cluster.has_file(1, "/disk0/moved")

@@ -214,7 +214,10 @@ fn a_coordinator_that_is_cut_off_while_it_loads_confirms_no_heartbeat() {
         move_while_the_log_is_unsettled(cluster, &member);
         cluster.isolate(2);
         move_to(cluster, 1);
-        assert!(heartbeat(cluster, 2, &member).is_err());
+        assert_eq!(
+            heartbeat(cluster, 2, &member),
+            Err(GroupError::NotCoordinator)
+        );
     });
 }
 

@@ -103,6 +103,9 @@ fn a_failed_disk_is_replaced_by_the_other_and_loses_when_it_returns() {
         cluster.produce(shared, "third");
         cluster.stop(1);
         cluster.repair_disk(1, 1);
+        // The outdated copy comes first in `log.dirs`.
+        let rebuilt = cluster.unmount(1, 0);
+        cluster.mount(1, rebuilt);
         cluster.start(1);
         assert_eq!(cluster.consume(shared), ["first", "second", "third"]);
         assert_eq!(cluster.consume(only), ["first"]);

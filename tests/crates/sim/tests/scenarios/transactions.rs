@@ -135,27 +135,35 @@ fn a_marker_wakes_the_consumers_of_the_leader_and_of_a_follower_once_it_is_repli
 }
 
 #[test]
-fn a_restarted_leader_knows_the_aborted_and_open_transactions_and_refuses_an_old_marker() {
-    Scenario::default()
-        .with(Feature::OneReplica)
-        .catches(Mutant::AbortedIndexNotRebuilt)
-        .run(|cluster| {
-            let id = cluster.partition();
-            let writes = [
-                (data(id, 0, 0, AppendCondition::Added), Ok(0)),
-                (abort(id, 1, 0, 1), Ok(1)),
-                (data(id, 1, 0, AppendCondition::Added), Ok(2)),
-            ];
-            expect(cluster, writes);
-            cluster.kill(1);
-            cluster.start(1);
-            cluster.produce(id, "plain");
-            let stale = cluster.try_produce(1, abort(id, 1, 0, 1), Acks::All);
-            assert!(matches!(stale, Err(ProduceError::NotServed(_))));
-            let fetched = cluster.fetch_with(1, read_committed(cluster, 1)).unwrap();
-            assert_eq!(fetched.last_stable_offset.get(), 2);
-            assert_eq!(fetched.aborted.len(), 1);
-        });
+fn a_restarted_or_promoted_replica_knows_the_transactions_and_refuses_an_old_marker() {
+    for broker in [1, 2] {
+        Scenario::default()
+            .catches(Mutant::AbortedIndexNotRebuilt)
+            .run(|cluster| {
+                let id = cluster.partition();
+                let writes = [
+                    (data(id, 0, 0, AppendCondition::Added), Ok(0)),
+                    (abort(id, 1, 0, 1), Ok(1)),
+                    (data(id, 1, 0, AppendCondition::Added), Ok(2)),
+                ];
+                expect(cluster, writes);
+                cluster.kill(broker);
+                cluster.start(broker);
+                cluster.wait_in_sync(id);
+                // Broker 3 has followed all along.
+                for leader in [3, broker] {
+                    cluster.elect(id, leader);
+                    cluster.produce(id, "plain");
+                    let stale = cluster.try_produce(leader, abort(id, 1, 0, 1), Acks::All);
+                    assert!(matches!(stale, Err(ProduceError::NotServed(_))));
+                    let fetched = cluster
+                        .fetch_with(leader, read_committed(cluster, leader))
+                        .unwrap();
+                    assert_eq!(fetched.last_stable_offset.get(), 2);
+                    assert_eq!(fetched.aborted.len(), 1);
+                }
+            });
+    }
 }
 
 #[test]
