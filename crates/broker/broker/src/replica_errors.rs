@@ -9,14 +9,6 @@ use ottla_types::{MonotonicMs, Offset, PartitionId};
 /// For how long the error of a running replica counts, unless its log changes.
 const LIFETIME_MS: u64 = 10_000;
 
-/// Adds the innermost cause, because an outer error may only name a file, or say "transport error".
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    match std::iter::successors(error.source(), |cause| cause.source()).last() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    }
-}
-
 /// Why a replica has made no progress.
 #[derive(Clone)]
 pub(crate) struct ReplicaError {

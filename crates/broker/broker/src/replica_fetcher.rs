@@ -35,12 +35,11 @@ use ottla_rpc::{
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
 use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup};
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::{BrokerId, PartitionId, with_causes};
 
 use crate::{
     lane::{CreditGuard, Outbound, SendQueue},
     mailbox::{FrameInput, Input, Router},
-    replica_errors::with_causes,
 };
 
 use decode::frame_header;

@@ -34,12 +34,16 @@ pub enum Role {
 pub struct Preparation {
     assignment: Assignment,
     fit: Fit,
-    /// When the replica began to wait.
+    /// When the replica began to wait for a disk that does not respond.
     since: MonotonicMs,
+    /// No tick requests the change again before this time.
+    retry_at: MonotonicMs,
 }
 
 /// Delay before a change of the log is requested again.
 const FIT_RETRY_MS: u64 = 200;
+/// The same after a failed attempt, each of which is logged.
+const FAILED_FIT_RETRY_MS: u64 = 2_000;
 
 /// The replication state machine of one replica. It does no I/O: inputs produce effects, which the
 /// broker performs.
@@ -152,8 +156,8 @@ impl Replica {
         self.sync_high_watermark();
     }
 
-    /// Goes on after [`Effect::FitLog`]: takes the role, requests the next change, or gives up if the
-    /// last one has failed.
+    /// Goes on after [`Effect::FitLog`]: takes the role, or requests the next change. A change that has
+    /// failed is retried without limit, because a full disk can get space again.
     pub fn on_fitted(
         &mut self,
         now: MonotonicMs,
@@ -167,7 +171,13 @@ impl Replica {
             assignment, fit, ..
         } = Preparation::clone(preparation);
         if self.next_fit(&assignment, epochs) == Some(fit) {
-            effects.push(Effect::LogUnfit);
+            let retry_at = now.plus_ms(FAILED_FIT_RETRY_MS);
+            self.role = Role::Preparing(Box::new(Preparation {
+                assignment,
+                fit,
+                since: retry_at,
+                retry_at,
+            }));
         } else {
             self.on_assignment(now, &assignment, epochs, effects);
         }
@@ -217,6 +227,7 @@ impl Replica {
             assignment,
             fit,
             since,
+            retry_at: now,
         }));
         effects.push(Effect::FitLog(fit));
     }
@@ -480,6 +491,7 @@ impl Replica {
     pub fn on_tick(&mut self, now: MonotonicMs, effects: &mut Vec<Effect>) {
         match &mut self.role {
             Role::Unassigned | Role::Failed => {}
+            Role::Preparing(preparation) if now < preparation.retry_at => {}
             Role::Preparing(preparation) => {
                 // No follower can catch up meanwhile, so only a failure lets another replica lead.
                 let is_overdue = preparation.assignment.leader == Some(self.local)
@@ -503,7 +515,9 @@ impl Replica {
     pub fn next_deadline(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         match &self.role {
             Role::Unassigned | Role::Failed => None,
-            Role::Preparing(_) => Some(now.plus_ms(FIT_RETRY_MS)),
+            Role::Preparing(preparation) => {
+                Some(now.plus_ms(FIT_RETRY_MS).max(preparation.retry_at))
+            }
             Role::Leader(leader) => leader.next_deadline(now),
             Role::Follower(follower) => follower.next_deadline(),
         }

@@ -28,6 +28,7 @@ use crate::{
     stream::Stream,
     tls,
 };
+use ottla_types::with_causes;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -158,11 +159,6 @@ pub(crate) enum FetchError {
     TimedOut,
     #[error("{}", with_causes(.0))]
     Failed(HttpError),
-}
-
-fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| (*error).source());
-    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
 }
 
 /// The location of a key set or a token.

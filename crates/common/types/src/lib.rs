@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 mod admin;
+mod causes;
 mod epoch;
 mod event;
 mod flush;
@@ -26,6 +27,7 @@ pub use admin::{
     BrokerCondition, BrokerFlag, DemotionCause, ImpairmentKind, LinkState, MirrorAction,
     MirrorStage, MoveState, PromotionMode,
 };
+pub use causes::with_causes;
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use event::{EventClass, EventKind, Severity};
 pub use flush::FlushMode;

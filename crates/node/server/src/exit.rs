@@ -43,18 +43,3 @@ impl From<&ExitReason> for ExitCode {
         ExitCode::from(reason.code())
     }
 }
-
-/// Formats an error and its chain of causes as one line.
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        // Some errors repeat their cause in their own text.
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
-}

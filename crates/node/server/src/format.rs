@@ -14,10 +14,10 @@ use std::{
 
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_storage::{DirOwner, OsFiles};
-use ottla_types::TopicId;
+use ottla_types::{TopicId, with_causes};
 
 use crate::{
-    exit::{ExitReason, with_causes},
+    exit::ExitReason,
     log_dirs::is_unmounted,
     members::store_directory,
     preflight::{Preflight, is_usable},

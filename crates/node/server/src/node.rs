@@ -35,10 +35,11 @@ use ottla_monitor::Monitor;
 use ottla_security::{Principal, Stream};
 use ottla_storage::{Files, LogDir, OsFiles};
 use ottla_tasks::{Task, TaskGroup};
+use ottla_types::with_causes;
 
 use crate::{
     access::Role,
-    exit::{ExitReason, with_causes},
+    exit::ExitReason,
     http_auth::HttpAuth,
     listen::{Bound, BoundListeners},
     members,

@@ -15,14 +15,14 @@ use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_controller::{ControllerHandle, STORE_DIRECTORY, check_store_level, has_store};
 use ottla_metadata::CommandError;
 use ottla_storage::{DirOwner, LogDirError, MetaError, OsFiles, check_formats};
-use ottla_types::{BrokerId, Levels};
+use ottla_types::{BrokerId, Levels, with_causes};
 use rustix::{
     fs::{Access, FlockOperation, Mode},
     io::Errno,
 };
 use tracing::{info, warn};
 
-use crate::exit::{ExitReason, with_causes};
+use crate::exit::ExitReason;
 
 /// Why a directory of Kafka's is refused, and what to do.
 pub(crate) const KAFKA_DATA: &str = "holds data of Apache Kafka, whose metadata Ottla cannot read \

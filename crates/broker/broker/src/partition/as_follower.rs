@@ -346,6 +346,9 @@ impl Partition {
             let known = self.replica.marks().log_end_offset;
             let is_truncated = |log: &Log| log.log_end_offset() < known;
             if !self.log.get().is_some_and(is_truncated) {
+                if self.is_preparing() && !error.is_transient() {
+                    return self.fail(env, &error);
+                }
                 self.replica.back_off(now.at, BACK_OFF_MS);
                 return;
             }

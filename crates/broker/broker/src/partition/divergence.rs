@@ -39,6 +39,8 @@ pub(super) struct Divergence {
     stale_leader_epoch: Option<LeaderEpoch>,
     /// The copy that a truncation waits for.
     tail_copy: Option<Arc<TailCopy>>,
+    /// The cut whose records were reported as removed without a copy, so that retries are not reported.
+    uncopied_cut: Option<Offset>,
 }
 
 /// Whether a follower may remove the records that its leader lacks.
@@ -131,6 +133,9 @@ impl Divergence {
     /// removed. If they are corrupt or the disk has no room, they may without a copy: the operator has
     /// accepted their loss, and waiting would not help.
     pub(super) fn prepare_cut(&mut self, cx: Context<'_>, offset: Offset) -> bool {
+        if self.uncopied_cut == Some(offset) {
+            return true;
+        }
         let wanted = cx
             .log
             .get()
@@ -152,6 +157,7 @@ impl Divergence {
             "broker {broker_id} removed {topic}-{partition} from offset {offset} on for a promotion, and could not keep a copy: {error}"
         );
         strays::record_event(cx.env, cx.log, StrayKind::PossibleLoss, message);
+        self.uncopied_cut = Some(offset);
         self.tail_copy = None;
         true
     }

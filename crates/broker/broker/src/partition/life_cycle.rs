@@ -10,7 +10,7 @@ use ottla_metadata::{Image, PartitionRecord};
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{Effect, Fit, Settings};
 use ottla_storage::{AppendError, DiskError, Log, LogError};
-use ottla_types::{BrokerId, LeaderEpoch, Offset};
+use ottla_types::{BrokerId, LeaderEpoch, Offset, with_causes};
 
 use super::{
     Now, Partition, context::Context, damage, divergence, inherit::UnfitLog, metadata, publish,
@@ -19,7 +19,6 @@ use super::{
 use crate::{
     api::{DeleteRecordsError, NotServed, ProduceError},
     env::Env,
-    replica_errors::with_causes,
     role_log::log_role,
     settings::TopicSettings,
 };
@@ -265,6 +264,11 @@ impl Partition {
             return;
         }
         match fit {
+            _ if self.log.is_detached() => match self.log.get().and_then(Log::unfinished_restart) {
+                Some(offset) => self.restart_at(env, now, offset),
+                // Only a follower can finish a quarantine.
+                None => self.fail(env, &UnfitLog),
+            },
             Fit::Truncate { to } => {
                 let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
                 if !self.divergence.prepare_cut(cx, to) {
@@ -343,7 +347,7 @@ impl Partition {
             self.fail(env, error);
         } else {
             let (topic, partition) = self.log.name();
-            warn!(%topic, %partition, %error, "log operation failed");
+            warn!(%topic, %partition, error = with_causes(error), "log operation failed");
             if self.replica.leader().is_none() {
                 self.record_error(
                     env,
@@ -360,7 +364,7 @@ impl Partition {
             return;
         }
         let (topic, partition) = self.log.name();
-        error!(%topic, %partition, %error, "log failed");
+        error!(%topic, %partition, error = with_causes(error), "log failed");
         self.take_offline(env, &ProduceError::Storage);
         if self.disk().log_dir.failed() {
             self.disk().failed.notify_one();

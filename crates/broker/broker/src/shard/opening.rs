@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::Image;
 use ottla_replication::slot::Retry;
 use ottla_storage::{LogConfig, LogDir, LogError};
-use ottla_types::{BrokerId, Offset, PartitionId};
+use ottla_types::{BrokerId, Offset, PartitionId, with_causes};
 use tracing::warn;
 
 use super::{Location, Shard};
@@ -13,7 +13,6 @@ use crate::{
     disk::Disk,
     mailbox::{OpenedLog, RecoveredLog},
     partition::Now,
-    replica_errors::with_causes,
     settings::TopicSettings,
 };
 

@@ -155,7 +155,7 @@ impl Broker {
                 ensure(is_long_enough, "P-62", "a leader would use offsets again")
             }
             Role::Failed => {
-                let has_cause = had_failed || disk == Disk::Fails || led_before == Some(epoch);
+                let has_cause = had_failed || led_before == Some(epoch);
                 ensure(has_cause, "P-60", "a healthy log is taken offline")
             }
             Role::Follower(_) | Role::Preparing(_) | Role::Unassigned => Ok(()),
@@ -216,7 +216,11 @@ impl Model for Broker {
             }
             Step::Tick(disk) => {
                 let mut effects = Vec::new();
-                self.replica.on_tick(NOW, &mut effects);
+                let due = match self.replica.role() {
+                    Role::Preparing(_) => self.replica.next_deadline(NOW),
+                    _ => None,
+                };
+                self.replica.on_tick(due.unwrap_or(NOW), &mut effects);
                 self.perform(effects, disk)
             }
         }
