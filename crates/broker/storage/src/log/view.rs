@@ -70,11 +70,24 @@ impl LogView<'_> {
     }
 
     /// Returns whether a lookup of `offset` may find the wrong batch. No checksum covers a base offset,
-    /// and in a compacted log one that is too high shows only as damage at the batch after it.
+    /// and in a compacted log one that is too high shows only as an overlap with the batch after it.
     pub(super) fn may_be_shifted(&self, offset: Offset) -> bool {
-        let damage = LogReader::new(Arc::clone(self.shared)).corruption();
-        offset < self.cleaner_marks().touched
-            && damage.is_some_and(|damage| (damage.segment..damage.offset).contains(&offset))
+        let overlaps_next = || {
+            let segment = self
+                .segments
+                .iter()
+                .find(|segment| segment.end().offset > offset)?;
+            let found = segment.find(offset).ok()??;
+            let mut scan = HeaderScan::new(
+                &*segment.file,
+                found.position,
+                segment.end().position,
+                SCAN_CHUNK,
+            );
+            scan.next().ok()?;
+            Some(scan.next().ok()??.header.first_offset() < found.header.next_offset())
+        };
+        offset < self.cleaner_marks().touched && overlaps_next() == Some(true)
     }
 
     /// Returns the largest timestamp of segment `at`. Falls back to the file's modification time if

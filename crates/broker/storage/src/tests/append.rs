@@ -189,7 +189,12 @@ fn a_follower_may_start_inside_a_batch() {
 fn s7_append_below_the_log_start_rolls_back_on_a_full_disk() {
     let mut leader = TestLog::new(config());
     leader.append("a", 10);
-    let first = leader.append("b", 10).bytes;
+    // The rollback must need no space to record this producer.
+    let first = leader
+        .log
+        .append_as_leader(idempotent(3, 0, 0, 10), epoch(0), NOW)
+        .unwrap()
+        .bytes;
     let more: Vec<Bytes> = (0..8)
         .map(|n| leader.append(&format!("{n}"), 9).bytes)
         .collect();

@@ -185,7 +185,7 @@ fn short_writes_are_finished() {
 
 #[test]
 fn s6_failed_sync_permanently_fails_the_directory() {
-    let mut rig = TestLog::new(config());
+    let mut rig = TestLog::new(config()).delete();
     rig.append("a", 2);
     let job = rig.log.begin_flush().unwrap();
     rig.files.set_faults(Faults {
@@ -207,6 +207,9 @@ fn s6_failed_sync_permanently_fails_the_directory() {
     assert!(matches!(error, AppendError::Io(_)));
     assert!(rig.log.truncate_to(offset(0)).is_err());
     assert!(rig.dir.write_checkpoints(&[rig.marks(offset(0))]).is_err());
+    let paths = rig.files.paths(rig.dir.path());
+    assert!(rig.dir.purge_deleted().is_err());
+    assert_eq!(rig.files.paths(rig.dir.path()), paths);
     assert!(rig.dir.mark_clean_shutdown(None).is_err());
     assert!(matches!(
         rig.dir.open_log("other", id(), LogConfig::default(), NOW),
