@@ -1,8 +1,7 @@
 //! The network and disk encoding of commands, outcomes, records and images: a version byte, then
 //! MessagePack with field names (ADR 2).
 //!
-//! This crate's types have `encode` and `decode` methods, which are compiled once. The generic
-//! functions are for the messages of other crates.
+//! This crate's types have `encode` and `decode` methods. The generic functions are for the messages of other crates.
 
 mod packed;
 
@@ -33,15 +32,19 @@ pub enum CodecError {
 /// the election timeout, or the entry would trigger a leader change.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
+// With `#[inline]`, the controller and the link compile these. A release optimizes those for size, which
+// takes much less time. What brokers decode during a failover stays in this crate (ADR 38).
 macro_rules! codec {
     ($($name:ty),*) => {$(
         impl $name {
+            #[inline]
             pub fn encode(&self) -> Vec<u8> {
                 encode(self)
             }
 
             /// # Errors
             /// The bytes are malformed, or hold a variant or field that this binary does not know.
+            #[inline]
             pub fn decode(bytes: &[u8]) -> Result<$name, CodecError> {
                 decode(bytes)
             }
