@@ -220,12 +220,7 @@ fn own_progress(cx: &Context, mirror: &str) -> Vec<Progress> {
                 .touched
                 .max(log.remote.unwrap_or_default().log.touched),
             matched_ago: fault.is_none().then_some(age),
-            fault: match fault {
-                Some(Fault::Failing(_)) if age <= PATIENCE => None,
-                // That holds the cut too, but nobody is told to delete the copy.
-                Some(Fault::Broken(_)) if age <= STALE_BROKER_TIME => Some(Fault::OutOfRange),
-                fault => fault,
-            },
+            fault: fault.and_then(|fault| reported_fault(fault, age)),
         }
     });
     progress.collect()
@@ -241,4 +236,27 @@ async fn read(cx: &Context, id: PartitionId, offsets: Range<Offset>) -> Result<B
         .broker
         .read_batches(id, log.leader_epoch, offsets)
         .await?)
+}
+
+/// Returns what an operator is told of a fault that has lasted for `age`.
+fn reported_fault(fault: Fault, age: Duration) -> Option<Fault> {
+    match fault {
+        Fault::Failing(_) if age <= PATIENCE => None,
+        // That holds the cut too, but nobody is told to delete the copy.
+        Fault::Broken(_) if age <= STALE_BROKER_TIME => Some(Fault::OutOfRange),
+        fault => Some(fault),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_counts_as_diverged_only_once_no_former_leader_of_the_source_can_have_said_so() {
+        let diverged = Fault::Broken("diverged".to_owned());
+        let after = |seconds| reported_fault(diverged.clone(), Duration::from_secs(seconds));
+        assert_eq!(after(4), Some(Fault::OutOfRange));
+        assert_eq!(after(6).as_ref(), Some(&diverged));
+    }
 }

@@ -186,8 +186,8 @@ impl Table {
 mod tests {
     use std::sync::LazyLock;
 
-    use ottla_records::{BatchBuilder, stamp};
-    use ottla_types::LeaderEpoch;
+    use ottla_records::{BatchBuilder, end_transaction_marker, stamp};
+    use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId};
 
     use super::*;
 
@@ -207,6 +207,45 @@ mod tests {
             table.apply(&BatchHeader::parse(&batch)?, &batch)?;
         }
         Ok(table)
+    }
+
+    #[test]
+    fn a_missed_abort_marker_makes_a_difference_although_the_key_was_written_again() {
+        let producer = ProducerId(7);
+        let record = |epoch, value: Option<&[u8]>| {
+            let mut builder = BatchBuilder::new(0)
+                .producer(producer, ProducerEpoch::saturating(epoch), 0)
+                .transactional();
+            builder.push(0, Some(b"key"), value, &[]);
+            builder.build()
+        };
+        let marker = |epoch, commit| {
+            end_transaction_marker(0, producer, ProducerEpoch::saturating(epoch), commit, 0)
+        };
+        let log = [
+            record(0, None),
+            marker(1, false),
+            record(1, Some(b"again")),
+            marker(2, true),
+        ];
+        let with_offsets = |offsets: &[u8]| {
+            let mut table = table(KeyRange::ALL, 10, &[]).unwrap();
+            for &offset in offsets {
+                let mut batch = log[usize::from(offset)].clone();
+                stamp(
+                    &mut batch,
+                    Offset::saturating(offset.into()),
+                    LeaderEpoch::ZERO,
+                );
+                table
+                    .apply(&BatchHeader::parse(&batch).unwrap(), &batch)
+                    .unwrap();
+            }
+            table
+        };
+        let source = with_offsets(&[2, 3]);
+        assert_eq!(with_offsets(&[0, 1, 2, 3]).difference(&source), None);
+        assert_eq!(with_offsets(&[0, 2, 3]).difference(&source), Some(0));
     }
 
     #[test]
