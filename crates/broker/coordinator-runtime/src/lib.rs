@@ -17,7 +17,6 @@
 //! * Every call gets exactly one response.
 
 mod batch;
-mod broker;
 mod call;
 mod checkpoint;
 mod config;
@@ -36,7 +35,6 @@ pub mod transactions;
 mod work;
 
 pub use batch::WriteTransaction;
-pub use broker::BrokerAccess;
 pub use call::{Call, PendingResponse, Request, Served};
 pub use checkpoint::{DiskJob, DiskResult};
 pub use config::{RuntimeConfig, TopicSpec};

@@ -15,13 +15,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use ottla_broker::{Acks, BrokerHandle, FetchRequest, FetchResult, ProduceEntry, ProduceError};
 use ottla_coordinator::Now;
 use ottla_storage::OsFiles;
 use ottla_tasks::{Task, TaskGroup};
-use ottla_types::{ClusterTime, MonotonicMs};
+use ottla_types::{ClusterTime, LeaderEpoch, MonotonicMs};
 
 use crate::{
-    broker::BrokerAccess,
     call::Request,
     checkpoint::DiskJob,
     handle::{Handle, PauseRequest},
@@ -29,7 +29,7 @@ use crate::{
     runtime::Runtime,
     tail::{TailRead, is_large},
     topic::InternalTopic,
-    work::{Event, Work},
+    work::{Event, Ticket, Work},
 };
 
 /// Capacity of the request inbox. The requests' memory is charged to their client connections.
@@ -46,11 +46,7 @@ pub struct Service<S: StateMachine> {
 impl<S: StateMachine> Service<S> {
     /// Starts a coordinator that has no outbound requests, on the current tokio runtime.
     #[must_use]
-    pub fn start(
-        broker: Arc<dyn BrokerAccess>,
-        config: S::Config,
-        shutdown: CancellationToken,
-    ) -> Service<S>
+    pub fn start(broker: BrokerHandle, config: S::Config, shutdown: CancellationToken) -> Service<S>
     where
         S: StateMachine<Outbound = Infallible>,
     {
@@ -61,25 +57,17 @@ impl<S: StateMachine> Service<S> {
     /// running after a leadership change, so each needs its own timeout.
     #[must_use]
     pub fn start_with_sender(
-        broker: Arc<dyn BrokerAccess>,
+        broker: BrokerHandle,
         config: S::Config,
         shutdown: CancellationToken,
         send: impl FnMut(S::Outbound) -> BoxFuture<'static, S::Completion> + Send + 'static,
     ) -> Service<S> {
         let clock = Clock(Instant::now());
-        let (replicas, settings) = (Arc::clone(&broker), Arc::clone(&broker));
-        let replica_status = move |id| replicas.replica_status(id);
-        let runtime = Runtime::new(
-            broker.broker_id(),
-            replica_status,
-            config,
-            clock.now(broker.time()),
-        )
-        .hold_expiry(move || settings.holds_retention());
+        let runtime = Runtime::on_broker(&broker, config, clock.now(broker.time()));
         let (pauses, pause_requests) = mpsc::channel(1);
-        let (handle, requests) = Handle::new(Arc::clone(&broker), &runtime);
+        let (handle, requests) = Handle::new(broker.clone(), &runtime);
         let handle = Handle { pauses, ..handle };
-        let tasks = TaskGroup::new(&broker.supervisor(), shutdown.child_token());
+        let tasks = TaskGroup::new(broker.supervisor(), shutdown.child_token());
         let driver = Driver {
             image_changes: broker.image_changes(),
             broker,
@@ -110,10 +98,59 @@ impl<S: StateMachine> Service<S> {
     }
 }
 
+impl<S: StateMachine> Runtime<S> {
+    /// Creates the runtime for the replicas of `broker`.
+    pub fn on_broker(broker: &BrokerHandle, config: S::Config, now: Now) -> Runtime<S> {
+        let replicas = broker.clone();
+        let settings = broker.clone();
+        Runtime::new(
+            broker.broker_id(),
+            move |id| replicas.replica_status(id),
+            config,
+            now,
+        )
+        .hold_expiry(move || settings.holds_retention())
+    }
+}
+
+impl Ticket {
+    /// Performs [`Work::Append`]. The batch is enqueued before this returns, so appends keep their order.
+    pub fn append<S: StateMachine>(
+        self,
+        broker: &BrokerHandle,
+        entry: ProduceEntry,
+        acks: Acks,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Event<S>> {
+        broker
+            .produce(vec![entry], acks, deadline)
+            .map(move |mut results| {
+                Event::Appended(self, results.pop().unwrap_or(Err(ProduceError::TimedOut)))
+            })
+            .boxed()
+    }
+
+    /// Performs [`Work::Confirm`].
+    pub fn confirm<S: StateMachine>(
+        self,
+        broker: &BrokerHandle,
+        epoch: LeaderEpoch,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Event<S>> {
+        let broker = broker.clone();
+        Box::pin(async move {
+            let leads = broker
+                .confirm_leadership(self.partition, epoch, deadline)
+                .await;
+            Event::Confirmed(self, leads)
+        })
+    }
+}
+
 impl<S: StateMachine> Handle<S> {
     /// Creates a handle for a driver of `runtime`, which must pass it the requests. It cannot pause.
     pub fn new(
-        broker: Arc<dyn BrokerAccess>,
+        broker: BrokerHandle,
         runtime: &Runtime<S>,
     ) -> (Handle<S>, mpsc::Receiver<Request<S>>) {
         let (inbox, requests) = mpsc::channel(INBOX_REQUESTS_MAX);
@@ -132,7 +169,7 @@ type Sender<Outbound, Completion> =
     Box<dyn FnMut(Outbound) -> BoxFuture<'static, Completion> + Send>;
 
 struct Driver<S: StateMachine> {
-    broker: Arc<dyn BrokerAccess>,
+    broker: BrokerHandle,
     clock: Clock,
     requests: mpsc::Receiver<Request<S>>,
     pause_requests: mpsc::Receiver<PauseRequest>,
@@ -160,7 +197,7 @@ impl<S: StateMachine> Driver<S> {
         let checkpoints = runtime.shut_down();
         while self.disk_writes.next().await.is_some() {}
         for job in checkpoints {
-            run_disk_job::<S>(Arc::clone(&self.broker), job).await;
+            run_disk_job::<S>(self.broker.clone(), job).await;
         }
     }
 
@@ -204,15 +241,13 @@ impl<S: StateMachine> Driver<S> {
         let broker = &self.broker;
         match work {
             Work::Append(ticket, entry, acks, deadline) => {
-                let append = broker.produce(entry, acks, self.clock.instant(deadline));
-                let event = append.map(move |result| Event::Appended(ticket, result));
-                self.in_flight.push(event.boxed());
+                let deadline = self.clock.instant(deadline);
+                self.in_flight
+                    .push(ticket.append(broker, entry, acks, deadline));
             }
             Work::Confirm(ticket, epoch, deadline) => {
                 let deadline = self.clock.instant(deadline);
-                let confirm = broker.confirm_leadership(ticket.partition, epoch, deadline);
-                let event = confirm.map(move |leads| Event::Confirmed(ticket, leads));
-                self.in_flight.push(event.boxed());
+                self.in_flight.push(ticket.confirm(broker, epoch, deadline));
             }
             Work::Send(ticket, outbound) => {
                 let event = (self.send)(outbound).map(move |done| Event::Completed(ticket, done));
@@ -220,17 +255,17 @@ impl<S: StateMachine> Driver<S> {
             }
             Work::Disk(job) if job.is_read() => self
                 .disk_reads
-                .push_back(run_disk_job(Arc::clone(broker), job).boxed()),
+                .push_back(run_disk_job(broker.clone(), job).boxed()),
             Work::Disk(job) => self
                 .disk_writes
-                .push(run_disk_job(Arc::clone(broker), job).boxed()),
-            Work::Tail(read) => self.tail = read.map(|read| tail(Arc::clone(broker), read).boxed()),
+                .push(run_disk_job(broker.clone(), job).boxed()),
+            Work::Tail(read) => self.tail = read.map(|read| tail(broker.clone(), read).boxed()),
             Work::Metrics(metrics) => *self.metrics.lock() = metrics,
         }
     }
 }
 
-async fn run_disk_job<S: StateMachine>(broker: Arc<dyn BrokerAccess>, job: DiskJob) -> Event<S> {
+async fn run_disk_job<S: StateMachine>(broker: BrokerHandle, job: DiskJob) -> Event<S> {
     let skipped = job.skipped();
     let result = spawn_blocking(move || {
         let dir = broker.partition_dir(job.partition);
@@ -239,13 +274,18 @@ async fn run_disk_job<S: StateMachine>(broker: Arc<dyn BrokerAccess>, job: DiskJ
     Event::Disk(result.await.unwrap_or(skipped))
 }
 
-async fn tail<S: StateMachine>(broker: Arc<dyn BrokerAccess>, read: TailRead) -> Event<S> {
-    let responses = broker.fetch(read.fetch_request()).await;
+async fn tail<S: StateMachine>(broker: BrokerHandle, read: TailRead) -> Event<S> {
+    let responses = fetch(broker, read.fetch_request()).await;
     if !responses.iter().any(is_large) {
         return Event::Tailed(read.decode::<S>(responses));
     }
     let decoded = spawn_blocking(move || read.decode::<S>(responses)).await;
     Event::Tailed(decoded.unwrap_or_default())
+}
+
+/// Not generic, so that the broker's fetch is compiled once for all kinds of coordinator.
+fn fetch(broker: BrokerHandle, request: FetchRequest) -> BoxFuture<'static, Vec<FetchResult>> {
+    Box::pin(async move { broker.fetch(request).await })
 }
 
 /// Converts between tokio's clock and milliseconds since the service started.

@@ -227,3 +227,26 @@ fn decode_entries<S: StateMachine>(
     }
     Ok(entries)
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_coordinator::Coordinator;
+    use ottla_records::BatchBuilder;
+    use ottla_types::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn a_replay_does_not_pass_a_corrupt_batch() {
+        let id = PartitionId {
+            topic_id: TopicId::new(uuid::Uuid::from_u128(9)).unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let mut builder = BatchBuilder::new(1);
+        builder.push(1, None, None, &[]);
+        let mut batch = builder.build();
+        *batch.last_mut().unwrap() ^= 1;
+        let outcome = decode_batches::<Coordinator>(id, &batch, Offset::ZERO, Offset::MAX);
+        assert!(matches!(outcome, ReadOutcome::Damaged(BatchError::Crc)));
+    }
+}

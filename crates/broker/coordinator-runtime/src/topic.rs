@@ -1,23 +1,19 @@
 //! Creates an internal topic on first use and maps coordinator keys to its partitions.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
 use tokio::{sync::Mutex, time::Instant};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use ottla_broker::ControllerError;
+use ottla_broker::{BrokerHandle, ControllerError};
 use ottla_coordinator::partition_for_group;
 use ottla_metadata::{
     Command, CommandError, ConfigResource, CreateTopic, Image, Outcome, PartitionRecord,
 };
 use ottla_types::{BrokerId, PartitionId, TopicId};
 
-use crate::{broker::BrokerAccess, config::TopicSpec};
+use crate::config::TopicSpec;
 
 /// How long topic creation waits for the expected brokers to register.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,7 +76,7 @@ impl TopicSpec {
 
 /// An internal topic that is created when a client first looks for a coordinator.
 pub(crate) struct InternalTopic {
-    broker: Arc<dyn BrokerAccess>,
+    broker: BrokerHandle,
     pub(crate) spec: TopicSpec,
     /// Held by the request that is creating the topic. Concurrent requests fail and are retried.
     /// It holds the warning of the last attempt, which clients repeat for as long as an outage lasts.
@@ -89,7 +85,7 @@ pub(crate) struct InternalTopic {
 }
 
 impl InternalTopic {
-    pub(crate) fn new(broker: Arc<dyn BrokerAccess>, spec: TopicSpec) -> InternalTopic {
+    pub(crate) fn new(broker: BrokerHandle, spec: TopicSpec) -> InternalTopic {
         InternalTopic {
             broker,
             spec,
@@ -101,7 +97,7 @@ impl InternalTopic {
     pub(crate) async fn find_coordinator(&self, key: &str, deadline: Instant) -> Option<BrokerId> {
         if self.broker.image().topic(&self.spec.name).is_none() && !self.awaits_brokers() {
             let mut warned = self.creating.try_lock().ok()?;
-            let deadline = deadline.min(Instant::now() + CREATION_TIMEOUT);
+            let deadline = deadline.min(self.broker.clock().instant() + CREATION_TIMEOUT);
             let created = self.create(create_command(&self.spec)?, deadline).await;
             let failure = created.err();
             if let Some(error) = &failure
@@ -117,7 +113,8 @@ impl InternalTopic {
     /// Returns whether creation should wait for more brokers. Clients often connect before all
     /// brokers of a new cluster have registered, and the first writes should be replicated too.
     fn awaits_brokers(&self) -> bool {
-        let waited = self.first_requested.get_or_init(Instant::now).elapsed();
+        let now = self.broker.clock().instant();
+        let waited = now - *self.first_requested.get_or_init(|| now);
         self.spec.replication_factor.is_none()
             && self.broker.image().brokers.len() < self.spec.brokers_expected
             && waited < BROKERS_TIMEOUT

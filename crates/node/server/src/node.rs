@@ -311,7 +311,7 @@ impl Node {
         let broker = started.map_err(|error| ExitReason::Start(with_causes(&error)))?;
         self.start_metadata_watchers(&broker, control);
         let groups = Groups::start(
-            Arc::new(broker.handle()),
+            broker.handle(),
             GroupsConfig {
                 events: self.state.events.clone(),
                 ..wiring::groups_config(&self.config)

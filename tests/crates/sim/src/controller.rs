@@ -133,9 +133,10 @@ impl World {
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
         self.nodes[node].link.metadata_scheduled = false;
         let can_send = !self.is_controller_stopped()
-            && !self
-                .net
-                .has(Place::Controllers, Place::Broker(node), Defect::NoMetadata)
+            && !self.net.withholds(
+                (Place::Controllers, Place::Broker(node)),
+                Defect::NoMetadata,
+            )
             && (self.net).carries_response(Place::Broker(node), Place::Controllers);
         if can_send && self.exit_if_ahead(node) {
             return;
@@ -246,9 +247,8 @@ impl World {
             ..
         } = proposal;
         let same = self.controllers.term == term;
-        let is_held = self.net.has(
-            Place::Broker(from),
-            Place::Controllers,
+        let is_held = self.net.withholds(
+            (Place::Broker(from), Place::Controllers),
             Defect::HeldCommands,
         );
         // The next active controller may have the entry in its log.

@@ -8,11 +8,13 @@ use std::{collections::VecDeque, sync::Arc};
 use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
 use tokio::sync::mpsc;
 
-use ottla_broker::driven::{DrivenClock, Job};
+use ottla_broker::{
+    BrokerHandle,
+    driven::{DrivenClock, Job},
+};
 use ottla_coordinator::Now;
 use ottla_coordinator_runtime::{
-    BrokerAccess, Call, DiskJob, Event, Handle, PendingResponse, Request, Runtime, StateMachine,
-    Ticket, Work,
+    Call, DiskJob, Event, Handle, PendingResponse, Request, Runtime, StateMachine, Ticket, Work,
 };
 use ottla_types::{BrokerId, MonotonicMs};
 
@@ -27,7 +29,7 @@ pub(crate) struct DrivenCoordinator<S: StateMachine> {
     pub(crate) events: VecDeque<Event<S>>,
     /// Checkpoint reads and writes for the simulated disk to schedule.
     pub(crate) jobs: VecDeque<Job>,
-    broker: Arc<dyn BrokerAccess>,
+    broker: BrokerHandle,
     clock: Arc<DrivenClock>,
     disks: Vec<Disk>,
     requests: Vec<Request<S>>,
@@ -42,21 +44,13 @@ pub(crate) struct DrivenCoordinator<S: StateMachine> {
 
 impl<S: StateMachine> DrivenCoordinator<S> {
     pub(crate) fn new(
-        broker: Arc<dyn BrokerAccess>,
+        broker: BrokerHandle,
         clock: Arc<DrivenClock>,
         disks: Vec<Disk>,
         config: S::Config,
     ) -> DrivenCoordinator<S> {
-        let (replicas, settings) = (Arc::clone(&broker), Arc::clone(&broker));
-        let replica_status = move |id| replicas.replica_status(id);
         DrivenCoordinator {
-            runtime: Runtime::new(
-                broker.broker_id(),
-                replica_status,
-                config,
-                now(&clock, &*broker),
-            )
-            .hold_expiry(move || settings.holds_retention()),
+            runtime: Runtime::on_broker(&broker, config, now(&clock, &broker)),
             outbound: Vec::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
@@ -73,7 +67,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
 
     /// Returns a handle, which replaces any earlier one.
     pub(crate) fn handle(&mut self) -> Handle<S> {
-        let (handle, inbox) = Handle::new(Arc::clone(&self.broker), &self.runtime);
+        let (handle, inbox) = Handle::new(self.broker.clone(), &self.runtime);
         self.inbox = Some(inbox);
         handle
     }
@@ -111,7 +105,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     pub(crate) fn step(&mut self) {
         self.poll();
         let event = self.events.pop_front().unwrap_or(Event::Time);
-        for work in self.runtime.step(now(&self.clock, &*self.broker), event) {
+        for work in self.runtime.step(now(&self.clock, &self.broker), event) {
             self.start(work);
         }
     }
@@ -119,7 +113,7 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     /// Fails all outstanding calls and writes the final checkpoints synchronously.
     pub(crate) fn stop(self) {
         for job in self.runtime.shut_down() {
-            run_disk_job::<S>(&*self.broker, &self.disks, job);
+            run_disk_job::<S>(&self.broker, &self.disks, job);
         }
     }
 
@@ -127,21 +121,18 @@ impl<S: StateMachine> DrivenCoordinator<S> {
         let (broker, clock) = (&self.broker, &self.clock);
         match work {
             Work::Append(ticket, entry, acks, deadline) => {
-                let append = broker.produce(entry, acks, clock.instant_at(deadline));
-                let event = append.map(move |result| Event::Appended(ticket, result));
-                self.in_flight.push(event.boxed());
+                self.in_flight
+                    .push(ticket.append(broker, entry, acks, clock.instant_at(deadline)));
             }
             Work::Confirm(ticket, epoch, deadline) => {
-                let confirm =
-                    broker.confirm_leadership(ticket.partition, epoch, clock.instant_at(deadline));
-                let event = confirm.map(move |leads| Event::Confirmed(ticket, leads));
-                self.in_flight.push(event.boxed());
+                self.in_flight
+                    .push(ticket.confirm(broker, epoch, clock.instant_at(deadline)));
             }
             Work::Send(ticket, outbound) => self.outbound.push((ticket, outbound)),
             Work::Disk(job) => {
-                let (broker, disks) = (Arc::clone(broker), self.disks.clone());
+                let (broker, disks) = (broker.clone(), self.disks.clone());
                 let (done, result) = oneshot::channel();
-                let run = move || drop(done.send(run_disk_job(&*broker, &disks, job)));
+                let run = move || drop(done.send(run_disk_job(&broker, &disks, job)));
                 self.jobs.push_back(Box::new(run));
                 let event = result.map(|event| event.unwrap_or(Event::Time));
                 self.in_flight.push(event.boxed());
@@ -149,8 +140,10 @@ impl<S: StateMachine> DrivenCoordinator<S> {
             Work::Tail(Some(read)) => {
                 let mut request = read.fetch_request();
                 request.deadline = clock.instant_at(clock.now().plus_ms(read.wait_ms));
-                let decode = move |responses| Event::Tailed(read.decode::<S>(responses));
-                self.tail = Some(broker.fetch(request).map(decode).boxed());
+                let broker = broker.clone();
+                self.tail = Some(Box::pin(async move {
+                    Event::Tailed(read.decode::<S>(broker.fetch(request).await))
+                }));
             }
             Work::Tail(None) => self.tail = None,
             Work::Metrics(_) => {}
@@ -178,18 +171,14 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     }
 }
 
-fn run_disk_job<S: StateMachine>(
-    broker: &dyn BrokerAccess,
-    disks: &[Disk],
-    job: DiskJob,
-) -> Event<S> {
+fn run_disk_job<S: StateMachine>(broker: &BrokerHandle, disks: &[Disk], job: DiskJob) -> Event<S> {
     let dir = broker.partition_dir(job.partition);
     let holds_dir = |disk: &&Disk| dir.as_ref().is_some_and(|dir| dir.starts_with(&disk.path));
     let disk = disks.iter().find(holds_dir).unwrap_or(&disks[0]);
     Event::Disk(job.run::<S>(&disk.files, dir))
 }
 
-fn now(clock: &DrivenClock, broker: &dyn BrokerAccess) -> Now {
+fn now(clock: &DrivenClock, broker: &BrokerHandle) -> Now {
     let time = broker.time();
     Now {
         monotonic: clock.now(),

@@ -25,6 +25,14 @@ impl World {
         self.run_until(Micros::MAX);
     }
 
+    /// Runs the separate simulation of admin clients, unless the trace ends with a violation.
+    pub(crate) fn play_admins(&mut self) {
+        if self.violations.is_empty() {
+            let found = crate::admins::play(self.params.seed, &mut self.trace);
+            self.found(found);
+        }
+    }
+
     /// Processes the events up to this time, and then sets all clocks to it.
     pub(crate) fn advance_to(&mut self, time: Micros) {
         self.run_until(time);

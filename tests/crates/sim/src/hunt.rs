@@ -1,10 +1,9 @@
 //! Searches for failing seeds on all cores.
 
 use std::{
-    path::Path,
     sync::{
         Mutex,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -143,40 +142,4 @@ fn progress(limit: Duration) -> ProgressBar {
     let bar = ProgressBar::new(limit.as_secs());
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} s  {msg}");
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-}
-
-/// Runs the seeds listed in a file. Returns `true` if none fails.
-pub(crate) fn known(file: &Path) -> bool {
-    std::panic::set_hook(Box::new(|_| {}));
-    let text = match std::fs::read_to_string(file) {
-        Ok(text) => text,
-        Err(error) => {
-            eprintln!("read {}: {error}", file.display());
-            return false;
-        }
-    };
-    let mut seeds = Vec::new();
-    for line in text.lines() {
-        let seed = line.split('#').next().unwrap_or_default().trim();
-        if seed.is_empty() {
-            continue;
-        }
-        let Ok(seed) = seed.parse::<u64>() else {
-            eprintln!("invalid seed: {line}");
-            return false;
-        };
-        seeds.push(seed);
-    }
-    let (next, passed) = (AtomicUsize::new(0), AtomicBool::new(true));
-    on_all_cores(|| {
-        while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Some(violation) = run(seed, false).failed() {
-                println!("seed {seed} VIOLATES {violation}");
-                passed.store(false, Ordering::Relaxed);
-            }
-        }
-    });
-    let (count, passed) = (seeds.len(), passed.into_inner());
-    println!("{count} known seeds");
-    passed
 }

@@ -149,11 +149,7 @@ pub fn run_plan(params: Params, plan: Vec<Fault>, with_lines: bool) -> Outcome {
         }
         world.advance_to(faults_until);
         world.converge();
-        // Keep the first violation at the end of the trace.
-        if world.violations.is_empty() {
-            let found = admins::play(world.params.seed, &mut world.trace);
-            world.found(found);
-        }
+        world.play_admins();
     }));
     if let Err(panic) = ran {
         world.violated("panic", panic_message(&*panic));

@@ -52,11 +52,6 @@ enum Command {
         #[arg(long)]
         demand_coverage: bool,
     },
-    /// Run every seed listed in a file
-    Seeds {
-        /// File with one seed per line; `#` starts a comment
-        file: std::path::PathBuf,
-    },
 }
 
 fn main() -> ExitCode {
@@ -82,7 +77,6 @@ fn main() -> ExitCode {
             keep_going,
             demand_coverage,
         }),
-        Command::Seeds { file } => hunt::known(&file),
     };
     if passed {
         ExitCode::SUCCESS

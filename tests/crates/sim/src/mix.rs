@@ -161,13 +161,6 @@ impl Mix {
             || self.faults().count() > 1
             || self.faults().any(|kind| !FaultKind::LONE.contains(&kind));
         let has_groups = self.has(Feature::Groups);
-        let needs_level_2 = [
-            Feature::Bucket,
-            Feature::SeveralDisks,
-            Feature::MinIsrInFile,
-        ]
-        .into_iter()
-        .any(|feature| self.has(feature));
         let needs_replica_checks = self.0.iter().any(|factor| factor.needs_replica_checks());
         let needs_three_replicas = damages_disk
             || self.has_recovery()
@@ -179,8 +172,6 @@ impl Mix {
             self.has(Feature::OneReplica) && (self.has(Feature::TwoReplicas) || rewinds_log),
             // The model of a recovery knows only what clients see, and has its own ways to lose records.
             self.has_recovery() && (needs_replica_checks || rewinds_log || self.loses_unflushed()),
-            // These features are simulated only at the newest level.
-            self.has(FaultKind::Upgrade) && needs_level_2,
             // No second durable copy is guaranteed, so no system survives these.
             damages_disk && (self.has(Feature::MinIsrOne) || self.has(Feature::PageMode)),
             self.loses_unflushed() && (rewinds_log || recovers_quorum),

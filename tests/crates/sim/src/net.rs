@@ -96,8 +96,15 @@ impl Net {
         lags.max().unwrap_or(0)
     }
 
-    pub(crate) fn has(&self, from: Place, to: Place, defect: Defect) -> bool {
+    fn has(&self, from: Place, to: Place, defect: Defect) -> bool {
         !self.defects.is_empty() && self.defects_of(from, to).any(|known| known == defect)
+    }
+
+    /// Returns whether a script has set a defect of the protocol, which also applies within one node.
+    pub(crate) fn withholds(&self, path: Path, defect: Defect) -> bool {
+        self.defects
+            .get(&path)
+            .is_some_and(|defects| defects.contains(&defect))
     }
 
     /// A combined controller has the defects of its node too, and none towards that node's broker.

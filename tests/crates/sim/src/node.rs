@@ -227,16 +227,11 @@ impl Node {
         self.link.commands = Commands::attach(broker.link());
         self.groups = params.groups.as_ref().map(|groups| {
             let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
-            DrivenCoordinator::new(Arc::new(broker.handle()), clock, disks, groups.config())
+            DrivenCoordinator::new(broker.handle(), clock, disks, groups.config())
         });
         self.transactions = params.transactions.map(|transactions| {
             let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
-            DrivenCoordinator::new(
-                Arc::new(broker.handle()),
-                clock,
-                disks,
-                transactions.config(),
-            )
+            DrivenCoordinator::new(broker.handle(), clock, disks, transactions.config())
         });
         let groups = self.groups.as_ref().filter(|_| params.has_share_group());
         self.shares =

@@ -12,9 +12,11 @@ mod operator;
 mod promotions;
 mod restores;
 
-use std::pin::pin;
+use std::{pin::pin, rc::Rc};
 
 use futures::FutureExt as _;
+
+use ottla_config::Accepts;
 
 use self::{
     clusters::Clusters,
@@ -25,19 +27,50 @@ use crate::{mix::Recovery, world::World};
 /// Plays the run that `report` has the parameters of. No broker starts in `report`: it collects the
 /// traces and violations of all clusters.
 pub(crate) fn run(report: &mut World) {
+    drive(report, play);
+}
+
+/// Returns a mirror that has lost its source, and has copied records beyond its cut. Returns `None`
+/// after a violation.
+pub(crate) fn orphaned_standby(report: &mut World) -> Option<World> {
+    drive(report, async |mut operator| {
+        operator.start_applications().await?;
+        Ok(operator.orphan_standby().await?.into_world())
+    })
+}
+
+/// Returns a cluster that begins to restore a backup, or `None` after a violation.
+pub(crate) fn restoring_cluster(report: &mut World) -> Option<World> {
+    drive(report, async |mut operator| {
+        operator.start_applications().await?;
+        let original = Rc::clone(&operator.active);
+        operator.wait_for_backup(&original).await?;
+        let (cluster, _) = operator.restore(&original, Accepts::Complete).await?;
+        Ok(cluster.into_world())
+    })
+}
+
+/// Runs all clusters until the operator's `steps` end. They begin with one cluster that has its topics.
+fn drive<T>(report: &mut World, steps: impl AsyncFnOnce(Operator<'_>) -> Checked<T>) -> Option<T> {
     let clusters = Clusters::new(report.trace.has_lines());
-    let mut script = pin!(play(Operator::new(report.params.clone(), &clusters)));
+    let mut operator = Operator::new(report.params.clone(), &clusters);
+    let mut steps = pin!(async move {
+        operator.create_topics().await?;
+        steps(operator).await
+    });
     while report.violations.is_empty() {
-        let result = script.as_mut().now_or_never();
+        let result = steps.as_mut().now_or_never();
         clusters.advance(report);
-        if let Some(result) = result {
-            return report.found(result.err().into_iter().collect());
+        match result {
+            Some(Ok(value)) => return Some(value),
+            Some(Err(violation)) => report.found(vec![violation]),
+            None => {}
         }
     }
+    None
 }
 
 async fn play(mut operator: Operator<'_>) -> Checked<()> {
-    operator.create_topics().await?;
     let mut moves = Vec::from_iter(
         Recovery::MOVES
             .iter()

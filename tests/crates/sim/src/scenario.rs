@@ -12,7 +12,7 @@ use ottla_broker::BrokerConfig;
 use ottla_mutants::Mutant;
 
 use crate::{
-    mix::{Factor, Mix},
+    mix::{Factor, Feature, Mix, Recovery},
     panic_message,
     params::{Origin, Params},
     recovery,
@@ -113,7 +113,7 @@ impl Scenario {
         });
     }
 
-    /// Has an operator move applications between clusters, by the [`crate::Recovery`] steps that are on.
+    /// Has an operator move applications between clusters, by the [`Recovery`] steps that are on.
     ///
     /// # Panics
     /// As [`Scenario::run`] does.
@@ -121,6 +121,31 @@ impl Scenario {
         self.check(&|cluster| {
             recovery::run(&mut cluster.world);
             cluster.assert_no_violation();
+        });
+    }
+
+    /// Runs `script` on a mirror that has lost its source, and has copied records beyond its cut. The
+    /// checks do not know copied logs, so the script must assert what it expects of them.
+    ///
+    /// # Panics
+    /// As [`Scenario::run`] does.
+    pub fn run_on_standby(self, script: impl Fn(&mut Cluster)) {
+        self.with(Recovery::ForcedPromotion)
+            .run_on(recovery::orphaned_standby, &script);
+    }
+
+    /// Like [`Scenario::run_on_standby`], on a cluster whose brokers are about to restore a backup.
+    pub fn run_on_restored(self, script: impl Fn(&mut Cluster)) {
+        self.with(Recovery::RestoreCluster)
+            .run_on(recovery::restoring_cluster, &script);
+    }
+
+    fn run_on(self, prepare: fn(&mut World) -> Option<World>, script: &dyn Fn(&mut Cluster)) {
+        self.with(Feature::Transactions).check(&|cluster| {
+            let prepared = prepare(&mut cluster.world);
+            cluster.assert_no_violation();
+            cluster.world = prepared.expect("only a violation ends the preparation");
+            script(cluster);
         });
     }
 

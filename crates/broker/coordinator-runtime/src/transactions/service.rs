@@ -34,12 +34,8 @@ impl Transactions {
         let peers = Arc::new(PeerStreams::new(broker));
         let sender = Arc::clone(&peers);
         let send = move |outbound| perform(Arc::clone(&sender), outbound).boxed();
-        let service = Service::start_with_sender(
-            Arc::new(peers.broker.clone()),
-            config,
-            peers.stop.clone(),
-            send,
-        );
+        let service =
+            Service::start_with_sender(peers.broker.clone(), config, peers.stop.clone(), send);
         Transactions { service, peers }
     }
 

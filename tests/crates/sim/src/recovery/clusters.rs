@@ -8,7 +8,7 @@ use std::{
 use ottla_metadata::Image;
 
 use crate::{
-    params::{MS, Micros, Params},
+    params::{MS, Micros, Origin, Params},
     topics::TOPIC,
     world::World,
 };
@@ -29,15 +29,27 @@ impl Cluster {
         self.world.borrow_mut()
     }
 
+    /// Takes the cluster out of the common time, so that a script can go on with it alone.
+    pub(super) fn into_world(self: Rc<Self>) -> World {
+        let mut world = Rc::into_inner(self)
+            .expect("the operator has left the cluster")
+            .world
+            .into_inner();
+        world.partitions = Vec::from_iter(world.partition_id(TOPIC, 0));
+        // The end of a period of faults would repair what the script breaks.
+        world.faults_ended = false;
+        world
+    }
+
     /// Reads the metadata of the controllers.
     pub(super) fn image<T>(&self, read: impl FnOnce(&Image) -> T) -> T {
         read(self.world().controllers.image())
     }
 
-    /// Begins a period of faults, unless one is under way.
+    /// Begins a period of faults, unless one is under way. A scenario has no random faults.
     pub(super) fn inject_faults(&self) {
         let world = &mut *self.world();
-        if world.faults_ended {
+        if world.faults_ended && world.params.origin == Origin::Seed {
             let seed = world.rng.draw();
             world.plan = Params {
                 seed,

@@ -100,8 +100,7 @@ impl<'a> Operator<'a> {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> Checked<T> {
-        let has_faults =
-            self.params.mix.faults().next().is_some() || self.params.origin == Origin::Seed;
+        let has_faults = self.params.origin == Origin::Seed;
         let deadline = self.clusters.now()
             + if has_faults {
                 PATIENCE

@@ -82,6 +82,16 @@ impl Operator<'_> {
         Ok(())
     }
 
+    /// Mirrors the active cluster, until a stuck topic has held back the cut for a while.
+    pub(super) async fn orphan_standby(&mut self) -> Checked<Rc<Cluster>> {
+        let standby = self.create_standby().await?;
+        self.hold_up_a_topic(&standby).await?;
+        applications::stop(&mut standby.world());
+        self.active.world().source_link = SourceLink::Cut;
+        self.sleep(SECOND).await;
+        Ok(standby)
+    }
+
     async fn create_standby(&mut self) -> Checked<Rc<Cluster>> {
         let standby = self.clusters.start(self.draw_params(), World::form);
         standby.source.replace(Rc::downgrade(&self.active));

@@ -24,7 +24,7 @@ use crate::{
     bucket::direct,
     mix::Recovery,
     nemesis::End,
-    params::{Micros, Params, SECOND},
+    params::{Micros, Origin, Params, SECOND},
     state::transactions::OUTPUT_TOPIC,
     tasks::{Delivery, Sim},
     topics::TOPIC,
@@ -124,7 +124,7 @@ impl Operator<'_> {
         };
         cluster.source.replace(original.source.borrow().clone());
         cluster.inject_faults();
-        if self.rng.chance(300) {
+        if cluster.world().params.origin == Origin::Seed && self.rng.chance(300) {
             self.reach("the original ran on after a takeover");
             self.idle(4 * SECOND).await;
         }

@@ -7,7 +7,7 @@ use ottla_broker::{
     FetchedPartition, FetchedRecords, Isolation, ProduceEntry, ProduceError, Produced, Reader,
 };
 use ottla_coordinator::Coordinator;
-use ottla_coordinator_runtime::{Call, groups::GroupError};
+use ottla_coordinator_runtime::{Call, Handle, groups::GroupError};
 use ottla_records::{BatchBuilder, BatchHeader, batches, check_crc, decode_records};
 use ottla_types::{Offset, PartitionId, ProducerEpoch, ProducerId};
 
@@ -307,6 +307,12 @@ impl Cluster {
                 offset = header.next_offset().get();
             }
         }
+    }
+
+    /// Returns the handle through which a broker's gateway would reach its group coordinator.
+    pub fn groups(&mut self, broker: i32) -> Handle<Coordinator> {
+        let groups = self.world.nodes[node(broker)].groups.as_mut();
+        groups.expect("the broker is running with groups").handle()
     }
 
     /// Sends a request to the group coordinator of a broker, and waits for the response.

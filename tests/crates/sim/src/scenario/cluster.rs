@@ -92,6 +92,11 @@ impl Cluster {
             .expect("the broker has the replica")
     }
 
+    /// Returns how many batches of a partition have been committed.
+    pub fn committed_batches(&self, id: PartitionId) -> usize {
+        self.world.committed.batches(id).len()
+    }
+
     /// Returns the deadline that is `timeout` from now on the clock of a broker.
     pub fn deadline(&self, broker: i32, timeout: Micros) -> Instant {
         self.world.nodes[node(broker)].deadline(timeout)
@@ -212,6 +217,9 @@ impl Cluster {
             }
         }
         self.world.converge();
+        if self.world.params.origin == Origin::Seed {
+            self.world.play_admins();
+        }
         self.assert_no_violation();
     }
 

@@ -66,3 +66,38 @@ fn a_leader_finds_and_keeps_the_uploads_that_a_recovered_quorum_has_missed() {
             assert_eq!(cluster.consume(id).len(), 18);
         });
 }
+
+#[test]
+fn a_read_ends_although_its_chunk_alone_fills_the_cache() {
+    Scenario::default()
+        .with(Feature::Bucket)
+        .tune(|params| params.bucket.as_mut().unwrap().cache_bytes = 2_048)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce_many(id, 18);
+            wait_for_local_retention(cluster, id);
+            assert_eq!(cluster.consume(id).len(), 18);
+        });
+}
+
+#[test]
+fn an_incomplete_point_takes_nothing_from_one_that_expired_while_another_broker_made_the_backups() {
+    Scenario::default()
+        .with(Feature::Backups)
+        .with(Feature::MinIsrOne)
+        .tune(|params| params.bucket.as_mut().unwrap().backup_retention_ms = 1_000)
+        .tune(|params| params.bucket.as_mut().unwrap().backup_ms = 15_000)
+        .run(|cluster| {
+            let alone = cluster.create_topic("alone", &[3]);
+            cluster.produce_many(alone, 6);
+            cluster.run_for(16 * SECOND);
+            // Broker 2 takes over between two rounds of broker 1, which does not notice.
+            cluster.produce_many(alone, 10);
+            cluster.isolate(1);
+            cluster.run_for(10 * SECOND);
+            cluster.repair_network();
+            cluster.kill(3);
+            cluster.run_for(10 * SECOND);
+            assert!(cluster.count("a restore point was incomplete") > 0);
+        });
+}

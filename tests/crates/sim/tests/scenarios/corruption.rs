@@ -2,10 +2,10 @@
 
 use ottla_broker::{Acks, FetchError};
 use ottla_records::BatchBuilder;
-use ottla_sim::{Cluster, Feature, SECOND, Scenario, built_batch};
+use ottla_sim::{Cluster, Feature, SECOND, Scenario, batch, built_batch};
 use ottla_types::PartitionId;
 
-use crate::truncation::diverge;
+use crate::{full_disks::bytes_to_begin_a_truncation, truncation::diverge};
 
 /// Positions in a batch. The CRC covers only the last of them.
 const BASE_OFFSET: usize = 7;
@@ -141,4 +141,67 @@ fn a_corrupt_header_is_repaired_whether_the_start_or_a_truncation_meets_it() {
             wait_for_repair(cluster, 1);
         });
     }
+}
+
+#[test]
+fn a_shifted_batch_in_a_compacted_log_does_not_overrule_the_list_of_leader_epochs() {
+    Scenario::default()
+        .with(Feature::Compaction)
+        .tune(|params| params.compaction.as_mut().unwrap().segment_bytes = 16 << 10)
+        .run(|cluster| {
+            let id = cluster.partition();
+            cluster.produce(id, "first");
+            cluster.produce(id, "shifted");
+            cluster.elect(id, 2);
+            cluster.wait_in_sync(id);
+            // Compaction leaves a gap at the start of the epoch.
+            cluster.try_produce(2, batch(id, "!"), Acks::All).unwrap();
+            // The flipped bit moves offset 1 to 33, which this batch of the next epoch has.
+            let mut builder = BatchBuilder::new(1);
+            for key in 0..40 {
+                builder.push(1, Some(&[key]), Some(b""), &[]);
+            }
+            cluster
+                .try_produce(2, built_batch(id, builder), Acks::All)
+                .unwrap();
+            cluster.produce_many(id, 4);
+            cluster.run_for(SECOND);
+            cluster.produce_many(id, 4);
+            cluster.run_for(3 * SECOND);
+            assert!(cluster.count("a compaction pass completed") >= 3);
+            cluster.stop(3);
+            cluster.start(3);
+            cluster.kill(3);
+            cluster.corrupt(3, id, 1, BASE_OFFSET);
+            cluster.start(3);
+            cluster.broker(3).scrub();
+            wait_for_repair(cluster, 3);
+        });
+}
+
+#[test]
+fn a_replica_whose_quarantine_has_failed_halfway_does_not_lead() {
+    Scenario::default()
+        .with(Feature::MinIsrOne)
+        .tune(|params| params.checkpoint_ms = 600_000)
+        .run(|cluster| {
+            let id = cluster.partition();
+            write_segments(cluster, id);
+            let floor_bytes = bytes_to_begin_a_truncation(cluster, id);
+            cluster.corrupt(1, id, 4, RECORD);
+            cluster.fill_disk(1, 0, floor_bytes);
+            cluster.broker(1).scrub();
+            cluster.wait_until("the failure", |cluster| {
+                cluster.count("log operation failed") > 0
+            });
+            assert!(!cluster.has_file(1, "t-0/00000000000000000016.index"));
+            cluster.kill(3);
+            cluster.kill(2);
+            cluster.elect_uncleanly(id);
+            cluster.run_for(SECOND);
+            assert!(!cluster.broker(1).leads(id));
+            // The replica is offline until a restart has recovered its log.
+            assert_eq!(cluster.broker(1).failing_replicas(1).len(), 1);
+            cluster.kill(1);
+        });
 }

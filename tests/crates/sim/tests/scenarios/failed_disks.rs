@@ -68,5 +68,12 @@ fn neither_a_coordinator_checkpoint_nor_a_deletion_touches_a_failed_disk() {
         cluster.fail_disk(1, 0);
         cluster.run_for(3 * SECOND);
         assert!(cluster.broker(1).log_dirs()[0].failed);
+        // A coordinator writes its checkpoints into this directory.
+        assert_eq!(
+            cluster
+                .broker(1)
+                .partition_dir(cluster.partition_of("__consumer_offsets")),
+            None
+        );
     });
 }

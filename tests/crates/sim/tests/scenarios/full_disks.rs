@@ -1,8 +1,9 @@
 //! Brokers that run out of space.
 
 use ottla_broker::{Acks, ProduceError};
-use ottla_sim::{Feature, MS, SECOND, Scenario, batch};
+use ottla_sim::{Cluster, Feature, MS, SECOND, Scenario, batch};
 use ottla_storage::testing::Faults;
+use ottla_types::PartitionId;
 
 use crate::truncation::diverge;
 
@@ -75,6 +76,15 @@ fn a_truncation_that_a_full_copy_on_write_disk_refuses_leaves_no_old_records_beh
     });
 }
 
+/// Has broker 1 truncate its log, to see how much space that needs. Broker 2 leads afterwards.
+pub(crate) fn bytes_to_begin_a_truncation(cluster: &mut Cluster, id: PartitionId) -> u64 {
+    diverge(cluster, id);
+    cluster.repair_network();
+    cluster.wait_in_sync(id);
+    let floor = cluster.files(1, "recovery-floor").remove(0);
+    cluster.disk(1, 0).files.content(&floor).unwrap().len() as u64
+}
+
 /// Broker 1 falls behind the log start of broker 2 and removes its segments, but cannot create a new one.
 /// The next leader still has the removed records, so it does not ask for the restart again.
 #[test]
@@ -84,12 +94,7 @@ fn a_follower_does_not_report_the_records_that_an_interrupted_restart_of_its_log
         .tune(|params| params.checkpoint_ms = 600_000)
         .run(|cluster| {
             let id = cluster.partition();
-            // A first truncation shows how much space one needs to begin.
-            diverge(cluster, id);
-            cluster.repair_network();
-            cluster.wait_in_sync(id);
-            let floor = cluster.files(1, "recovery-floor").remove(0);
-            let floor_bytes = cluster.disk(1, 0).files.content(&floor).unwrap().len();
+            let floor_bytes = bytes_to_begin_a_truncation(cluster, id);
             for _ in 0..3 {
                 cluster
                     .try_produce(2, batch(id, "common"), Acks::All)
@@ -103,7 +108,7 @@ fn a_follower_does_not_report_the_records_that_an_interrupted_restart_of_its_log
             cluster.cut_link(1, 2);
             cluster.start(1);
             cluster.run_for(1_200 * MS);
-            cluster.fill_disk(1, 0, floor_bytes as u64);
+            cluster.fill_disk(1, 0, floor_bytes);
             cluster.repair_network();
             cluster.wait_until("the removal", |cluster| {
                 !cluster.has_file(1, "t-0/00000000000000000000.log")

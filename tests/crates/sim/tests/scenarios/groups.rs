@@ -1,17 +1,20 @@
 //! The failover of a group coordinator. Broker 1 begins as the coordinator of all groups.
 
+use ottla_coordinator::Now;
+use ottla_coordinator_runtime::Runtime;
 use ottla_coordinator_runtime::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchOffsetsRequest, FetchedTopic, GroupError,
-    HeartbeatRequest, JoinGroup, JoinRequest, Joined, OFFSETS_TOPIC, Protocol, SyncRequest,
+    GroupsConfig, GroupsHandle, HeartbeatRequest, JoinGroup, JoinRequest, Joined, OFFSETS_TOPIC,
+    Protocol, SyncRequest,
 };
 use ottla_mutants::Mutant;
 use ottla_sim::{Cluster, Feature, MS, SECOND, Scenario};
-use ottla_types::PartitionIndex;
+use ottla_types::{MonotonicMs, PartitionIndex, WallClockMs};
 
-const GROUP: &str = "scripted";
+pub(crate) const GROUP: &str = "scripted";
 
 /// Returns a cluster whose only group members are those of the script.
-fn with_coordinators() -> Scenario {
+pub(crate) fn with_coordinators() -> Scenario {
     Scenario::default().with(Feature::Groups).tune(|params| {
         params.partitions = 2;
         params.groups.as_mut().unwrap().members = 0;
@@ -19,12 +22,16 @@ fn with_coordinators() -> Scenario {
 }
 
 /// Moves the coordinator, and gives it time to load.
-fn move_to(cluster: &mut Cluster, broker: i32) {
+pub(crate) fn move_to(cluster: &mut Cluster, broker: i32) {
     cluster.elect(cluster.partition_of(OFFSETS_TOPIC), broker);
     cluster.run_for(200 * MS);
 }
 
-fn commit_request(partition: i32, offset: i64, member: Option<&Joined>) -> CommitRequest {
+pub(crate) fn commit_request(
+    partition: i32,
+    offset: i64,
+    member: Option<&Joined>,
+) -> CommitRequest {
     let partitions = vec![CommitPartition {
         partition: PartitionIndex(partition),
         offset,
@@ -45,7 +52,7 @@ fn commit_request(partition: i32, offset: i64, member: Option<&Joined>) -> Commi
     }
 }
 
-fn commit(
+pub(crate) fn commit(
     cluster: &mut Cluster,
     broker: i32,
     offset: i64,
@@ -56,7 +63,7 @@ fn commit(
         .clone()
 }
 
-fn offset_request() -> FetchOffsetsRequest {
+pub(crate) fn offset_request() -> FetchOffsetsRequest {
     FetchOffsetsRequest {
         group_id: GROUP.to_owned(),
         member: None,
@@ -69,13 +76,13 @@ fn offset_in(response: Vec<FetchedTopic>) -> Option<i64> {
     Some(response[0].partitions[0].committed.as_ref()?.offset)
 }
 
-fn committed(cluster: &mut Cluster, broker: i32) -> Result<Option<i64>, GroupError> {
+pub(crate) fn committed(cluster: &mut Cluster, broker: i32) -> Result<Option<i64>, GroupError> {
     cluster.call_groups(broker, offset_request()).map(offset_in)
 }
 
-fn join_request() -> JoinGroup {
+pub(crate) fn join_request(group_id: &str) -> JoinGroup {
     JoinGroup::new(JoinRequest {
-        group_id: GROUP.to_owned(),
+        group_id: group_id.to_owned(),
         member_id: None,
         group_instance_id: None,
         client_id: "client".to_owned(),
@@ -105,7 +112,7 @@ fn sync_request(member: &Joined) -> SyncRequest {
 }
 
 fn join(cluster: &mut Cluster) -> Joined {
-    let member = cluster.call_groups(1, join_request()).unwrap();
+    let member = cluster.call_groups(1, join_request(GROUP)).unwrap();
     cluster.call_groups(1, sync_request(&member)).unwrap();
     member
 }
@@ -183,7 +190,7 @@ fn a_member_that_misses_a_rebalance_loses_its_partitions() {
 fn a_waiting_join_fails_when_the_coordinator_moves() {
     with_coordinators().run(|cluster| {
         join(cluster);
-        let mut waiting = cluster.send_to_groups(1, join_request());
+        let mut waiting = cluster.send_to_groups(1, join_request(GROUP));
         assert_eq!(cluster.wait_at_most(100 * MS, &mut waiting), None);
         move_to(cluster, 2);
         assert_eq!(cluster.wait(waiting), Err(GroupError::NotCoordinator));
@@ -279,5 +286,68 @@ fn the_offsets_of_busy_members_survive_repeated_failovers_and_a_restart_of_all()
         for broker in 1..=3 {
             cluster.kill(broker);
         }
+    });
+}
+
+#[test]
+fn a_loading_coordinator_accepts_heartbeats_and_keeps_a_commit_waiting() {
+    with_coordinators().run(|cluster| {
+        let member = join(cluster);
+        move_while_the_log_is_unsettled(cluster, &member);
+        assert_eq!(heartbeat(cluster, 2, &member), Ok(()));
+        let groups = cluster.groups(2);
+        assert_eq!(
+            cluster.wait(groups.list(|_| true)),
+            Err(GroupError::CoordinatorLoadInProgress)
+        );
+        let waiting = cluster.send_to_groups(2, commit_request(0, 6, Some(&member)));
+        cluster.kill(1);
+        cluster.wait(waiting).unwrap();
+        assert_eq!(committed(cluster, 2), Ok(Some(6)));
+    });
+}
+
+#[test]
+fn an_empty_group_id_is_invalid_also_on_a_broker_that_is_not_its_coordinator() {
+    with_coordinators().run(|cluster| {
+        assert_eq!(
+            cluster.call_groups(2, join_request("")),
+            Err(GroupError::InvalidGroupId)
+        );
+    });
+}
+
+#[test]
+fn the_first_lookup_creates_the_offsets_topic_unless_brokers_or_controllers_are_missing() {
+    Scenario::default().run(|cluster| {
+        let find = |cluster: &mut Cluster, brokers_expected| {
+            let config = GroupsConfig {
+                brokers_expected,
+                offsets_topic_partitions: 1,
+                ..GroupsConfig::default()
+            };
+            let now = Now {
+                monotonic: MonotonicMs(0),
+                wall: WallClockMs(0),
+                uncertainty_ms: 0,
+            };
+            let runtime = Runtime::on_broker(&cluster.broker(1), config, now);
+            let (groups, _) = GroupsHandle::new(cluster.broker(1), &runtime);
+            let lookup = groups.find_coordinator(GROUP, cluster.deadline(1, 60 * SECOND));
+            cluster
+                .wait_at_most(SECOND, lookup)
+                .expect("a lookup does not block its connection")
+        };
+        assert_eq!(find(cluster, 4), Err(GroupError::CoordinatorNotAvailable));
+        assert!(cluster.image().topic(OFFSETS_TOPIC).is_none());
+        cluster.stop_controllers();
+        assert_eq!(find(cluster, 3), Err(GroupError::CoordinatorNotAvailable));
+        cluster.start_controllers();
+        cluster.run_for(SECOND);
+        let found = find(cluster, 3).unwrap();
+        assert_eq!(
+            cluster.leader(cluster.partition_of(OFFSETS_TOPIC)),
+            Some(found.get())
+        );
     });
 }

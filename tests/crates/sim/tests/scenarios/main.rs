@@ -15,6 +15,7 @@ mod groups;
 mod idempotence;
 mod leadership;
 mod lost_state;
+mod offsets;
 mod power_cuts;
 mod reassignment;
 mod recoveries;

@@ -2,8 +2,20 @@
 //!
 //! The operator's steps are in `src/recovery/`. A consumer then checks all that the report has claimed.
 
+use ottla_coordinator::{
+    partition_for_group,
+    share::{SyncItem, SyncResult, SyncShareState},
+};
+use ottla_coordinator_runtime::groups::{AlterShareOffsets, OFFSETS_TOPIC};
+use ottla_metadata::{
+    Command, ConfigResource, MirrorChange, MirrorCommand, MirrorState, Outcome, PromotionMode,
+};
 use ottla_mutants::Mutant;
-use ottla_sim::{Feature, MS, Recovery, Scenario};
+use ottla_sim::{Cluster, Feature, MS, OUTPUT_TOPIC, Recovery, SECOND, Scenario};
+use ottla_storage::Files as _;
+use ottla_types::{BrokerId, Offset, PartitionId, PartitionIndex};
+
+use crate::groups::{GROUP, commit, committed};
 
 fn recovery(step: Recovery) -> Scenario {
     Scenario::default().with(Feature::Transactions).with(step)
@@ -75,4 +87,175 @@ fn a_damaged_object_is_uploaded_again_and_a_restore_holds_retention() {
         .catches(Mutant::ObjectsNotAudited)
         .catches(Mutant::RetentionNotHeld)
         .run_recoveries();
+}
+
+fn force_promotion(cluster: &mut Cluster) {
+    let (name, mirror) = cluster.image().mirrors.iter().next().unwrap();
+    let change = MirrorChange::SetState(MirrorState::Promoting(PromotionMode::Forced));
+    let command = MirrorCommand {
+        name: name.clone(),
+        id: mirror.id,
+        change,
+    };
+    assert_eq!(cluster.execute(Command::Mirror(command)), Outcome::Done);
+}
+
+fn is_promoted(cluster: &Cluster) -> bool {
+    cluster
+        .image()
+        .mirrors
+        .values()
+        .all(|mirror| mirror.state == MirrorState::Promoted)
+}
+
+fn cut_of(cluster: &Cluster, id: PartitionId) -> Offset {
+    cluster.image().mirror_bounds(id).unwrap().end
+}
+
+/// Gives the partition that stores the script's group these replicas, of which broker 3 leads.
+fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
+    let log = PartitionId {
+        partition: partition_for_group(GROUP, 2),
+        ..cluster.partition_of(OFFSETS_TOPIC)
+    };
+    cluster.wait_in_sync(log);
+    cluster.elect(log, 3);
+    cluster.reassign(log, replicas);
+    cluster.run_for(SECOND);
+    log
+}
+
+#[test]
+fn a_forced_promotion_that_meets_full_disks_truncates_once_they_have_space() {
+    for full in [&[3][..], &[1, 2, 3]] {
+        Scenario::default().run_on_standby(|cluster| {
+            let id = PartitionId {
+                partition: PartitionIndex(1),
+                ..cluster.partition_of(OUTPUT_TOPIC)
+            };
+            let cut = cut_of(cluster, id);
+            assert!(cluster.replica(3, id).log_end_offset > cut);
+            force_promotion(cluster);
+            cluster.wait_until("the promotion", is_promoted);
+            full.iter()
+                .for_each(|broker| cluster.fill_disk(*broker, 0, 0));
+            cluster.run_for(5 * SECOND);
+            assert!(cluster.count("log operation failed") > 0);
+            full.iter()
+                .for_each(|broker| cluster.repair_disk(*broker, 0));
+            cluster.wait_in_sync(id);
+            cluster.produce(id, "new");
+            assert_eq!(cluster.count("log failed"), 0);
+        });
+    }
+}
+
+#[test]
+fn a_forced_promotion_waits_to_move_back_a_group_whose_coordinator_is_down() {
+    Scenario::default().run_on_standby(|cluster| {
+        let cut = cut_of(cluster, cluster.partition()).get();
+        place_coordinator(cluster, &[3]);
+        commit(cluster, 3, cut + 5, None).unwrap();
+        cluster.kill(3);
+        force_promotion(cluster);
+        cluster.run_for(12 * SECOND);
+        assert!(!is_promoted(cluster));
+        cluster.start(3);
+        cluster.wait_until("the promotion", is_promoted);
+        assert_eq!(committed(cluster, 3), Ok(Some(cut)));
+    });
+}
+
+#[test]
+fn a_failed_reset_does_not_put_a_share_group_beyond_the_cut_of_a_forced_promotion() {
+    Scenario::default().run_on_standby(|cluster| {
+        let id = cluster.partition();
+        let cut = cut_of(cluster, id);
+        let reset = |offset| AlterShareOffsets {
+            group_id: GROUP.to_owned(),
+            offsets: [(id, Some(offset))].into(),
+        };
+        let log = place_coordinator(cluster, &[3, 2]);
+        cluster.call_groups(3, reset(Offset::ZERO)).unwrap();
+        cluster.kill(2);
+        cluster.wait_for_isr(log, &[3]);
+        assert!(cluster.call_groups(3, reset(cut.plus(5))).is_err());
+        cluster.start(2);
+        cluster.wait_in_sync(log);
+        force_promotion(cluster);
+        cluster.wait_until("the promotion", is_promoted);
+        cluster.produce_many(id, 10);
+
+        let items = vec![(
+            id,
+            SyncItem::Load(cluster.record(id).leader_epoch(), Offset::ZERO),
+        )];
+        let loaded = cluster
+            .call_groups(
+                3,
+                SyncShareState {
+                    group_id: GROUP.to_owned(),
+                    items,
+                },
+            )
+            .unwrap();
+        assert!(matches!(&loaded[0], SyncResult::Loaded(state) if state.start_offset <= cut));
+    });
+}
+
+#[test]
+fn no_offset_expires_while_a_restored_cluster_holds_retention() {
+    Scenario::default()
+        .tune(|params| params.groups.as_mut().unwrap().retention_ms = 500)
+        .run_on_restored(|cluster| {
+            place_coordinator(cluster, &[3, 2, 1]);
+            commit(cluster, 3, 7, None).unwrap();
+            cluster.run_for(15 * SECOND);
+            assert_eq!(committed(cluster, 3), Ok(Some(7)));
+            cluster.set_config(
+                ConfigResource::ClusterDefault,
+                ottla_config::RETENTION_HOLD,
+                "false",
+            );
+            cluster.run_for(SECOND);
+            assert_eq!(committed(cluster, 3), Ok(None));
+        });
+}
+
+#[test]
+fn a_recovered_quorum_that_has_missed_the_end_of_a_restore_keeps_the_later_records() {
+    Scenario::default().run_on_restored(|cluster| {
+        let id = cluster.partition_of("fragile");
+        cluster.detach_controller();
+        cluster.wait_in_sync(id);
+        let offset = cluster.produce(id, "later");
+        (1..=3).for_each(|broker| cluster.kill(broker));
+        cluster.recover_quorum();
+        assert!(cluster.record(id).restore_may_have_ended());
+        (1..=3).for_each(|broker| cluster.start_process(broker));
+        cluster.wait_in_sync(id);
+        assert!(cluster.replica(1, id).log_end_offset.get() > offset);
+    });
+}
+
+#[test]
+fn a_log_that_was_removed_while_a_restore_is_in_doubt_does_not_pass_for_a_complete_one() {
+    Scenario::default().run_on_restored(|cluster| {
+        let id = cluster.partition_of("fragile");
+        cluster.detach_controller();
+        cluster.wait_in_sync(id);
+        cluster.produce(id, "later");
+        cluster.run_for(SECOND);
+        (1..=3).for_each(|broker| cluster.kill(broker));
+        cluster
+            .disk(1, 0)
+            .files
+            .remove_dir_all("/disk0/fragile-0".as_ref())
+            .unwrap();
+        cluster.recover_quorum();
+        cluster.start(1);
+        cluster.run_for(2 * SECOND);
+        assert!(cluster.record(id).restore_may_have_ended());
+        assert_eq!(cluster.record(id).refilling(), [BrokerId(1)]);
+    });
 }
