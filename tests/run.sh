@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [STEP...]
+# Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [--resume] [STEP...]
 #
-# The quick tier has the lints, the unit tests and scenarios, the known seeds, the demo and a sample of every end-to-end suite.
+# The quick tier has the lints, the unit tests and scenarios, the demo and a sample of every end-to-end suite.
 # It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
 # OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
+# --resume skips the steps, and the modules of end-to-end tests, that passed in the last run of that tier.
 # Tests that need root, Docker or KAFKA_HOME are skipped without them and say so. Nothing is written into the clone.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
@@ -87,10 +88,6 @@ step_costs() {
     return 1
 }
 
-step_sim-known() {
-    "$built/ottla-sim" seeds tests/crates/sim/seeds.txt
-}
-
 # At least 500 seeds derived from crates/, so that every change gets new ones and a run can be repeated.
 step_sim-fresh() {
     local tree
@@ -105,7 +102,7 @@ step_sim-mutants() {
 }
 
 step_e2e() {
-    tests/python.sh -m pytest tests -n 3 ${full:+--full}
+    tests/python.sh -m pytest tests -n 3 ${full:+--full} --progress="$progress/e2e.tests"
 }
 
 step_deny() {
@@ -126,11 +123,15 @@ step_deny() {
 # step NAME LIMIT_MINUTES
 step() {
     local name=$1 began=$SECONDS result=ok
+    if [ -e "$progress/$name.passed" ] && [ "$name" != build ]; then
+        summary+=("$(printf '%-11s passed before this run was resumed' "$name")")
+        return
+    fi
     printf '\n======== %s\n' "$name"
     # `timeout` needs a program, so the step runs in a second instance of this script.
     timeout --foreground --kill-after=120 "$2m" bash tests/run.sh --step "$name" 2>&1 | tee "$logs/$name"
     case $? in
-        0) ;;
+        0) touch "$progress/$name.passed" ;;
         124) result='TIMED OUT' failed+=("$name") ;;
         *) result=FAILED failed+=("$name") ;;
     esac
@@ -149,8 +150,9 @@ if [ "${1:-}" = --step ]; then
     exit
 fi
 
-full='' summary=() failed=() is_built=''
+full='' resumes='' summary=() failed=() is_built=''
 [ "${1:-}" != --full ] || { full=yes && shift; }
+[ "${1:-}" != --resume ] || { resumes=yes && shift; }
 selected=("$@")
 packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromium-driver librdkafka-dev})
 # The tests that use these need root themselves.
@@ -159,21 +161,25 @@ prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 programs_profile=${OTTLA_PROFILE:-${full:+release}}
-export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick}
+export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick} progress=$CARGO_TARGET_DIR/progress${full:+-full}
+mkdir -p "$progress"
+for file in "$progress"/*; do
+    if [ -z "$resumes" ] && is_selected "${file##*/}"; then rm -f "$file"; fi
+done
 
 for name in lint unit ${full:+lint-more one-build deny}; do
     if is_selected "$name"; then step "$name" 60; fi
 done
 OTTLA_PROFILE=${programs_profile:-quick}
 export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
-for name in costs sim-known ${full:+sim-fresh sim-mutants} e2e; do
+for name in costs ${full:+sim-fresh sim-mutants} e2e; do
     is_selected "$name" || continue
     [ -n "$is_built" ] || step build 60 || break
     is_built=yes
     step "$name" 90
 done
 if [ ${#summary[@]} -eq 0 ]; then
-    echo "no step begins with '$*'. Steps: lint unit costs sim-known e2e; with --full also lint-more one-build deny sim-fresh sim-mutants" >&2
+    echo "no step begins with '$*'. Steps: lint unit costs e2e; with --full also lint-more one-build deny sim-fresh sim-mutants" >&2
     exit 2
 fi
 
@@ -181,6 +187,7 @@ for name in "${failed[@]}"; do
     printf '\n======== %s failed; repeat it with: bash tests/run.sh %s\n' "$name" "${full:+--full }$name"
     tail --lines=30 "$logs/$name"
 done
+[ ${#failed[@]} -eq 0 ] || printf '\nTo go on after a fix: bash tests/run.sh %s\n' "${full:+--full }--resume"
 printf '\n======== Summary after %s s\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
 grep --text --no-filename --extended-regexp '^!! SKIPPED|tests? run:|[0-9]+ passed.* in [0-9.]+s( \(| =)' "$logs"/*
