@@ -5,6 +5,8 @@
 //! machine and the broker's interpretation of a retried command are production code; the retry loop
 //! mirrors the controller link's.
 
+mod controllers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_invariants::Violation;
@@ -15,11 +17,8 @@ use ottla_metadata::{
 };
 use ottla_types::{BrokerId, PartitionIndex, TopicId};
 
+use self::controllers::{BROKERS, Controllers};
 use crate::{rng::Rng, trace::Trace};
-
-mod controllers;
-
-use controllers::{BROKERS, Controllers};
 
 const CLIENTS: usize = 3;
 const STEPS: u64 = 150;

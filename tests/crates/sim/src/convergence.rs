@@ -4,8 +4,9 @@ use ottla_storage::testing::Faults;
 use ottla_types::PartitionId;
 
 use crate::{
+    cluster::crashes::End,
     event::Event,
-    nemesis::End,
+    node::leading_node,
     params::{MS, Micros, SECOND},
     world::World,
 };
@@ -19,14 +20,14 @@ const CLEAN_LIMIT: Micros = 600 * SECOND;
 impl World {
     /// Ends all faults and restarts every broker that is down.
     pub(crate) fn end_faults(&mut self) {
-        self.faults_ended = true;
-        self.faults_ended_at = self.now;
+        self.faults.ended = true;
+        self.faults.ended_at = self.now;
         self.trace.line(self.now, || "FAULTS ENDED".to_owned());
         self.recover_quorum();
-        self.plan.clear();
-        self.armed.clear();
+        self.faults.plan.clear();
+        self.faults.armed.clear();
         self.net.repair_all();
-        self.active_faults.clear();
+        self.faults.active.clear();
         self.remount();
         for node in 0..self.nodes.len() {
             self.resume(node);
@@ -55,7 +56,7 @@ impl World {
     /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
     pub(crate) fn check_convergence(&mut self) {
         // Another period of faults has begun.
-        if !self.faults_ended {
+        if !self.faults.ended {
             return;
         }
         self.clients.stopping = true;
@@ -66,26 +67,27 @@ impl World {
         }
         self.elect_as_operator();
         let missing = self
+            .checker()
             .remaining_demotion()
             .or_else(|| self.missing())
             .or_else(|| self.unfinished_move())
-            .or_else(|| self.unfinished_transaction())
+            .or_else(|| self.checker().unfinished_transaction())
             .or_else(|| self.unfinished_share_record())
-            .or_else(|| self.unfinished_upload());
-        self.has_converged |= missing.is_none();
-        let missing = missing.or_else(|| self.unfinished_compaction());
+            .or_else(|| self.checker().unfinished_upload());
+        self.faults.has_converged |= missing.is_none();
+        let missing = missing.or_else(|| self.checker().unfinished_compaction());
         if missing.is_none() {
             if !self.begin_absence() {
                 self.finish();
             }
             return;
         }
-        let limit = if self.has_converged {
+        let limit = if self.faults.has_converged {
             CLEAN_LIMIT
         } else {
             HEAL_LIMIT
         };
-        if self.now > self.faults_ended_at + limit {
+        if self.now > self.faults.ended_at + limit {
             self.violated("R-19", missing.unwrap_or_default());
             return;
         }
@@ -113,10 +115,10 @@ impl World {
                 if !record.replicas().contains(&at.id) {
                     continue;
                 }
-                let Some(seen) = self.seen.get(&(node, id)) else {
+                let Some(seen) = self.checks.seen.get(&(node, id)) else {
                     return Some(format!("{id} is not at broker {}", at.id));
                 };
-                let end = self.committed.end(id);
+                let end = self.checks.committed.end(id);
                 if seen.high_watermark != seen.log_end || seen.log_end != end {
                     let (hw, log_end) = (seen.high_watermark, seen.log_end);
                     let id = at.id;
@@ -137,7 +139,8 @@ impl World {
             return Some(format!("client {client} waits for responses"));
         }
         let reader = self.clients.readers.iter().find(|reader| {
-            reader.position < self.committed.end(reader.id) || !self.partitions.contains(&reader.id)
+            reader.position < self.checks.committed.end(reader.id)
+                || !self.partitions.contains(&reader.id)
         });
         reader.map(|reader| {
             format!(
@@ -150,24 +153,24 @@ impl World {
     /// Returns the partition's leader according to the controller. Replica snapshots may still show
     /// a dead former leader.
     pub(crate) fn leader_of(&self, id: PartitionId) -> Option<usize> {
-        let leader = self.controllers.image().partition(id)?.leader()?;
-        self.nodes.iter().position(|node| node.id == leader)
+        leading_node(&self.nodes, self.controllers.image(), id)
     }
 
     /// Runs the final checks: compares all logs, reads them as a consumer and verifies the client
     /// history.
     fn finish(&mut self) {
         self.done = true;
-        self.check_all();
-        (0..self.nodes.len()).for_each(|node| self.check_alarms(node));
+        self.checker().check_all();
+        self.checker().check_whole_strays();
+        (0..self.nodes.len()).for_each(|node| self.checker().check_alarms(node));
         let mut found = Vec::new();
         let logs = self.final_read();
-        self.check_tiered_keys();
+        self.checker().check_tiered_keys();
         self.final_committed_read();
         std::mem::take(&mut self.clients.journal).verify(&mut found);
         for (id, start, read) in logs {
             let leader = self.leader_of(id);
-            if let Some(seen) = leader.and_then(|node| self.seen.get(&(node, id))) {
+            if let Some(seen) = leader.and_then(|node| self.checks.seen.get(&(node, id))) {
                 let batches = if self.params.has_bucket() {
                     &read
                 } else {

@@ -1,6 +1,9 @@
 //! The disks of one machine, each with one log directory.
 
-use std::path::{Path, PathBuf};
+use std::{
+    cell::Cell,
+    path::{Path, PathBuf},
+};
 
 use ottla_storage::{
     Files as _,
@@ -24,7 +27,7 @@ pub struct Disk {
     pub(crate) failed_at: Option<Micros>,
     /// Number of writes and syncs attempted on the failed disk before the broker detected the
     /// failure.
-    pub(crate) calls_before_detection: Option<u64>,
+    pub(crate) calls_before_detection: Cell<Option<u64>>,
 }
 
 impl Disk {
@@ -35,7 +38,7 @@ impl Disk {
             faults: Faults::default(),
             fills_at_roll: false,
             failed_at: None,
-            calls_before_detection: None,
+            calls_before_detection: Cell::new(None),
         }
     }
 
@@ -54,7 +57,7 @@ impl Disk {
     pub(crate) fn release(&mut self) {
         self.files = self.files.after_kill();
         self.files.set_faults(self.faults.clone());
-        self.calls_before_detection = None;
+        self.calls_before_detection.set(None);
     }
 
     /// Returns a crash-consistent copy, on a disk without faults.

@@ -6,6 +6,7 @@ use ottla_metadata::Command;
 use ottla_types::{Level, Levels};
 
 use crate::{
+    checks::LogChange,
     event::{ClientMessage, Event, GroupMessage, NodeEvent},
     mix::FaultKind,
     net::Place,
@@ -84,10 +85,12 @@ impl World {
 
     /// Schedules the faults of the plan, whose times count from now, and their end.
     pub(crate) fn schedule_faults(&mut self) {
-        self.faults_ended = false;
-        for number in 0..self.plan.len() {
-            self.queue
-                .put(self.now + self.plan[number].at, Event::Fault { number });
+        self.faults.ended = false;
+        for number in 0..self.faults.plan.len() {
+            self.queue.put(
+                self.now + self.faults.plan[number].at,
+                Event::Fault { number },
+            );
         }
         self.queue
             .put(self.now + self.params.faults_until, Event::EndFaults);
@@ -155,8 +158,10 @@ impl World {
         if let Some(node) = node {
             self.cut_power_if_off(node);
             if stepped {
-                self.without_corruption(node, |world| world.check_node(node));
-                self.crash_in_swap(node);
+                let changes = self.observe(node);
+                if changes.contains(&LogChange::Compacted) {
+                    self.crash_in_swap(node);
+                }
             }
         }
     }
@@ -172,7 +177,7 @@ impl World {
             sessions.paused(Duration::from_micros(TICK));
         }
         self.mark_repaired_nodes();
-        self.check_progress();
+        self.checker().check_progress();
         self.queue.put(self.now + TICK, Event::Controller);
     }
 

@@ -5,71 +5,43 @@
 //! randomness comes from the seed, so a run can be replayed exactly. `ottla-invariants` checks the
 //! cluster after every event.
 //!
-//! The modules form four layers, from the bottom up:
+//! The modules form five layers, from the bottom up:
 //!
-//! 1. Data and models that do not know the `World`, such as `event`, `state` and `node`.
-//! 2. `world`, which holds all state and the event queue.
-//! 3. The actors and checks, such as `process`, `clients` and `check`. They are methods of `World`
-//!    and may call each other.
-//! 4. `event_loop`, which passes each event to its actor.
+//! 1. `models`, `state` and `node`: data that knows nothing of a run.
+//! 2. `checks`: one file per subject. They read the cluster, and cannot change it.
+//! 3. `world`: all state, and the event queue.
+//! 4. `cluster`, `workloads` and `faults`: the actors. They are methods of `World` and may call each other.
+//! 5. `event_loop`, which passes each event to its actor.
 //!
 //! Above them, `recovery` runs several such clusters, with mirrors and restores between them.
 //!
 //! Start at [`Scenario`] for a scripted test, and at [`run`] for a random one. See `docs/internals/simulation.md` for usage.
 
 mod admins;
-mod balancer;
 mod broker_log;
-mod bucket;
-mod check;
-mod clients;
+mod checks;
+mod cluster;
 mod commands;
-mod compaction;
-mod controller;
 mod convergence;
 mod coordinator;
-mod corruption;
 mod disks;
-mod duplicates;
 mod event;
 mod event_loop;
-mod group_promises;
-mod groups;
-mod identity;
-mod journal;
+mod faults;
 mod late;
-mod ledger;
-mod link;
-mod loss;
-mod mirrors;
-mod mistakes;
 mod mix;
-mod nemesis;
+mod models;
 mod net;
 mod node;
-mod originals;
 mod params;
-mod pings;
-mod process;
-mod progress;
-mod promises;
-mod quorum;
 mod recovery;
-mod restore;
-mod rewind;
 mod rng;
 mod scenario;
 mod shrink;
 mod sickness;
-mod standby;
 mod state;
-mod streams;
-mod tasks;
-mod topics;
 mod trace;
-mod transactions;
-mod unattended;
-mod voters;
+mod workloads;
 mod world;
 
 use std::{
@@ -79,6 +51,8 @@ use std::{
 };
 
 use ottla_invariants::Violation;
+
+use self::world::World;
 
 pub use disks::Disk;
 pub use mix::{Factor, FaultKind, Feature, Mix, Recovery, search_seed};
@@ -90,7 +64,6 @@ pub use scenario::{Cluster, Scenario, batch, built_batch, idempotent_batch};
 pub use shrink::{script, shrink};
 
 pub use state::transactions::OUTPUT_TOPIC;
-use world::World;
 
 /// The result of one simulation run.
 #[derive(Clone, Debug)]

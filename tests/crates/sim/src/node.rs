@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use ottla_broker::{
     BrokerConfig, LogConfig, LogDirConfig,
-    driven::{DiskJob, DrivenBroker, DrivenClock},
+    driven::{DiskJob, DrivenBroker, DrivenClock, ReplicaSnapshot},
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
 use ottla_coordinator::{Coordinator, StateTopic, transaction::TxnCoordinator};
 use ottla_link::{RequestId, Subject};
-use ottla_metadata::{InternalTopicSpec, sessions::Beat};
+use ottla_metadata::{Image, InternalTopicSpec, sessions::Beat};
 use ottla_storage::PRODUCER_BYTES;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
@@ -220,8 +220,8 @@ impl Node {
         };
         for disk in &mut self.disks {
             // Opening ignores a failed sync of a parent directory, which may be on another disk.
-            disk.calls_before_detection =
-                Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0);
+            disk.calls_before_detection
+                .set(Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0));
         }
         self.step_at = vec![[None; 2]; broker.shard_count()];
         self.link.commands = Commands::attach(broker.link());
@@ -420,4 +420,29 @@ fn tune_logs(config: &mut BrokerConfig, params: &Params) {
             compaction.apply(log);
         }
     }));
+}
+
+impl Node {
+    /// Returns whether a replica knows that it lacks removed records. Its log cannot be checked.
+    pub(crate) fn is_missing_records(&self, replica: &ReplicaSnapshot) -> bool {
+        let damage = || replica.reader.as_ref()?.damage();
+        self.lost_files == Some(replica.id) && damage().is_some()
+    }
+
+    /// Returns whether removed records have not been replicated again.
+    pub(crate) fn has_missing_records(&self) -> bool {
+        let Some(broker) = self.broker.as_ref().filter(|_| self.lost_files.is_some()) else {
+            return false;
+        };
+        let replicas = broker.replicas();
+        replicas
+            .iter()
+            .any(|replica| self.is_missing_records(replica))
+    }
+}
+
+/// Returns the node of the leader that `image` names.
+pub(crate) fn leading_node(nodes: &[Node], image: &Image, id: PartitionId) -> Option<usize> {
+    let leader = image.partition(id)?.leader()?;
+    nodes.iter().position(|node| node.id == leader)
 }

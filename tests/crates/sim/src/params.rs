@@ -14,11 +14,11 @@ use crate::{
     rng::Rng,
 };
 
-pub(crate) use self::compaction::NEVER_MS;
 pub use self::{
     bucket::BucketParams, compaction::CompactionParams, groups::GroupParams, plan::Fault,
     transactions::TransactionParams,
 };
+pub(crate) use self::{compaction::NEVER_MS, groups::MemberTimeouts};
 
 /// Virtual time, in microseconds since the start of the run.
 pub type Micros = u64;

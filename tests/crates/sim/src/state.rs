@@ -4,12 +4,11 @@
 
 pub(crate) mod bucket;
 pub(crate) mod clients;
-pub(crate) mod compaction;
 pub(crate) mod controllers;
 pub(crate) mod faults;
 pub(crate) mod groups;
+mod keys;
 pub(crate) mod mirrors;
-pub(crate) mod progress;
 pub(crate) mod replicas;
 pub(crate) mod streams;
 pub(crate) mod transactions;

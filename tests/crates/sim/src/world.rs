@@ -4,28 +4,25 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Instant};
 
 use futures::future::LocalBoxFuture;
 
-use ottla_invariants::{Committed, Violation, Watch};
+use ottla_invariants::Violation;
 use ottla_types::PartitionId;
 
 use crate::{
-    disks::{Disk, empty_disks},
+    checks::{Checker, Checks},
+    disks::empty_disks,
     event::{Action, Event, NodeEvent, Queue},
     late::Late,
-    mix::{FaultKind, Feature},
     net::{Net, Place},
     node::Node,
-    params::{Fault, Micros, Params},
+    params::{Micros, Params},
     rng::Rng,
     state::{
         bucket::Objects,
         clients::{Clients, Topics},
-        compaction::Compaction,
         controllers::Controllers,
-        faults::{Backup, Losses},
+        faults::Injection,
         groups::Groups,
         mirrors::{SourceCall, SourceLink},
-        progress::Progress,
-        replicas::ReplicaStates,
         streams::Conn,
         transactions::Transactions,
     },
@@ -38,52 +35,39 @@ type Task = (Rc<Cell<Option<Action<World>>>>, LocalBoxFuture<'static, ()>);
 /// The complete state of a simulation run.
 pub(crate) struct World {
     pub(crate) params: Params,
-    pub(crate) plan: Vec<Fault>,
-    /// The faults that wait for a broker to reach a certain step.
-    pub(crate) armed: BTreeMap<FaultKind, Fault>,
-    /// Whether something has happened that may leave a whole log as a stray (S-20).
-    pub(crate) may_have_strays: bool,
     pub(crate) now: Micros,
+    pub(crate) base: Instant,
     pub(crate) queue: Queue<World>,
+    /// All running tasks, by the place where they run and their id.
+    pub(crate) tasks: BTreeMap<(Place, u64), Task>,
     pub(crate) rng: Rng,
+    next_id: u64,
+    pub(crate) steps: u64,
+    pub(crate) done: bool,
+    pub(crate) trace: Trace,
+    pub(crate) violations: Vec<Violation>,
+
+    // The cluster.
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) controllers: Controllers,
     pub(crate) conns: BTreeMap<u64, Conn>,
     pub(crate) late: Late,
-    pub(crate) clients: Clients,
-    pub(crate) topics: Topics,
-    pub(crate) groups: Groups,
-    pub(crate) transactions: Transactions,
-    /// All running tasks, by the place where they run and their id.
-    pub(crate) tasks: BTreeMap<(Place, u64), Task>,
-    pub(crate) compaction: Option<Compaction>,
     pub(crate) objects: Objects,
     /// The requests of mirrors that are on their way to another cluster.
     pub(crate) source_calls: Vec<SourceCall>,
     /// How this cluster treats the requests of a mirror.
     pub(crate) source_link: SourceLink,
+
+    // The workloads.
     pub(crate) partitions: Vec<PartitionId>,
-    pub(crate) seen: ReplicaStates,
-    pub(crate) watch: Watch,
-    pub(crate) committed: Committed,
-    pub(crate) losses: Losses,
-    pub(crate) progress: Progress,
-    pub(crate) backup: Option<Backup>,
-    /// The real disks of each node, while the brokers run on empty directories.
-    pub(crate) unmounted: Vec<Vec<Disk>>,
-    pub(crate) violations: Vec<Violation>,
-    pub(crate) trace: Trace,
-    pub(crate) active_faults: BTreeMap<usize, usize>,
-    /// Whether fault injection has ended.
-    pub(crate) faults_ended: bool,
-    pub(crate) base: Instant,
-    pub(crate) faults_ended_at: Micros,
-    /// Whether the cluster has converged once, apart from compaction.
-    pub(crate) has_converged: bool,
-    next_id: u64,
-    pub(crate) steps: u64,
-    pub(crate) done: bool,
+    pub(crate) topics: Topics,
+    pub(crate) clients: Clients,
+    pub(crate) groups: Groups,
+    pub(crate) transactions: Transactions,
+
+    pub(crate) faults: Injection,
+    pub(crate) checks: Checks,
 }
 
 impl World {
@@ -108,38 +92,45 @@ impl World {
             controllers: Controllers::default(),
             conns: BTreeMap::new(),
             late: Late::default(),
-            clients: Clients::new(params.mix.has(Feature::History)),
+            clients: Clients::new(&params),
             topics: Topics::default(),
             groups: Groups::default(),
             transactions: Transactions::default(),
             tasks: BTreeMap::new(),
-            compaction: Compaction::new(&params),
+
             objects: Objects::new(params.seed),
             source_calls: Vec::new(),
             source_link: SourceLink::Open,
             partitions: Vec::new(),
-            seen: ReplicaStates::new(),
-            watch: Watch::default(),
-            committed: Committed::default(),
-            losses: Losses::default(),
-            progress: Progress::default(),
-            backup: None,
-            unmounted: Vec::new(),
+            faults: Injection::default(),
+            checks: Checks::new(&params),
             violations: Vec::new(),
             trace: Trace::new(with_lines),
-            active_faults: BTreeMap::new(),
-            faults_ended: false,
             base,
-            faults_ended_at: 0,
-            has_converged: false,
             next_id: 0,
             steps: 0,
             done: false,
             rng,
             params,
-            plan: Vec::new(),
-            armed: BTreeMap::new(),
-            may_have_strays: false,
+        }
+    }
+
+    pub(crate) fn checker(&mut self) -> Checker<'_> {
+        Checker {
+            now: self.now,
+            params: &self.params,
+            nodes: &self.nodes,
+            controllers: &self.controllers,
+            objects: &self.objects,
+            faults: &self.faults,
+            partitions: &self.partitions,
+            clients: &mut self.clients,
+            groups: &mut self.groups,
+            transactions: &mut self.transactions,
+            checks: &mut self.checks,
+            trace: &mut self.trace,
+            violations: &mut self.violations,
+            log_changes: Vec::new(),
         }
     }
 
@@ -192,10 +183,6 @@ impl World {
     }
 
     pub(crate) fn found(&mut self, found: Vec<Violation>) {
-        for violation in found {
-            self.trace
-                .line(self.now, || format!("VIOLATION {violation}"));
-            self.violations.push(violation);
-        }
+        self.checker().found(found);
     }
 }

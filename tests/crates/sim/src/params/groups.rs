@@ -2,10 +2,9 @@
 
 use ottla_coordinator_runtime::groups::GroupsConfig;
 
+use super::{MS, Micros};
 use crate::{
-    group_promises::MemberTimeouts,
     mix::{Feature, Mix},
-    params::{MS, Micros},
     rng::Rng,
 };
 
@@ -27,6 +26,15 @@ pub struct GroupParams {
     pub checkpoint_ms: u64,
     /// Number of members of the KIP-848 group.
     pub consumers: usize,
+}
+
+/// The timeouts after which a coordinator may evict a member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemberTimeouts {
+    /// The session timeout, measured from the member's last request.
+    pub(crate) session_ms: u64,
+    /// The time a member has to rejoin after a rebalance starts.
+    pub(crate) rebalance_ms: u64,
 }
 
 impl GroupParams {

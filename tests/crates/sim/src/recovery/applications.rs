@@ -17,14 +17,15 @@ use super::{
     model::{Commit, Content, Fate, Group, GroupKind, Model, Outcome, Transaction, Write},
 };
 use crate::{
+    cluster::{
+        handlers::{Failure, Handler},
+        tasks::Sim,
+    },
     mix::FaultKind,
     net::Place,
     params::{HUNG, MS, Micros, SECOND, true_time},
     rng::Rng,
-    state::transactions::OUTPUT_TOPIC,
-    tasks::Sim,
-    topics::TOPIC,
-    transactions::handlers::{Failure, Handler},
+    state::{clients::TOPIC, transactions::OUTPUT_TOPIC},
     world::World,
 };
 

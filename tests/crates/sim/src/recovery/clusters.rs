@@ -9,7 +9,7 @@ use ottla_metadata::Image;
 
 use crate::{
     params::{MS, Micros, Origin, Params},
-    topics::TOPIC,
+    state::clients::TOPIC,
     world::World,
 };
 
@@ -37,7 +37,7 @@ impl Cluster {
             .into_inner();
         world.partitions = Vec::from_iter(world.partition_id(TOPIC, 0));
         // The end of a period of faults would repair what the script breaks.
-        world.faults_ended = false;
+        world.faults.ended = false;
         world
     }
 
@@ -49,14 +49,15 @@ impl Cluster {
     /// Begins a period of faults, unless one is under way. A scenario has no random faults.
     pub(super) fn inject_faults(&self) {
         let world = &mut *self.world();
-        if world.faults_ended && world.params.origin == Origin::Seed {
+        if world.faults.ended && world.params.origin == Origin::Seed {
             let seed = world.rng.draw();
-            world.plan = Params {
+            world.faults.plan = Params {
                 seed,
                 ..world.params.clone()
             }
             .plan();
             world
+                .faults
                 .plan
                 .retain(|fault| fault.at < world.params.faults_until);
             world.schedule_faults();
@@ -87,7 +88,7 @@ impl Clusters {
     pub(super) fn start(&self, params: Params, form: impl FnOnce(&mut World, u32)) -> Rc<Cluster> {
         let number = u32::try_from(self.all.borrow().len()).expect("a run has few clusters") + 1;
         let mut world = World::new(params, self.with_lines);
-        (world.now, world.faults_ended) = (self.now(), true);
+        (world.now, world.faults.ended) = (self.now(), true);
         // The id of a process follows from its incarnation.
         world
             .nodes

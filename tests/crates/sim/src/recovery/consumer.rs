@@ -13,10 +13,12 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use super::model::Log;
 use crate::{
-    mirrors::bytes_of,
+    cluster::{
+        handlers::{Failure, Handler},
+        mirrors::bytes_of,
+        tasks::Sim,
+    },
     params::{MS, Micros},
-    tasks::Sim,
-    transactions::handlers::{Failure, Handler},
 };
 
 /// The offsets of the batches that were read, by leader epoch.

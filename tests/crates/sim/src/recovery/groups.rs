@@ -11,9 +11,11 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 
 use super::model::{Group, GroupKind};
 use crate::{
+    cluster::{
+        handlers::{Failure, Handler},
+        tasks::Sim,
+    },
     params::Micros,
-    tasks::Sim,
-    transactions::handlers::{Failure, Handler},
     world::World,
 };
 

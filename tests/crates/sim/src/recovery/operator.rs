@@ -18,12 +18,14 @@ use super::{
     model::{Claim, Group, Log, View},
 };
 use crate::{
+    cluster::{
+        crashes::End,
+        tasks::{Sim, until},
+    },
     mix::{Factor, FaultKind, Recovery},
-    nemesis::End,
     net::Place,
     params::{HUNG, MS, Micros, Origin, Params, SECOND, true_time},
     rng::Rng,
-    tasks::{Sim, until},
     world::World,
 };
 
@@ -137,7 +139,7 @@ impl<'a> Operator<'a> {
         self.wait("all replicas", async || {
             let world = &mut *cluster.world();
             let image = world.controllers.image();
-            let is_up = world.faults_ended
+            let is_up = world.faults.ended
                 && image.live_brokers().count() >= 3
                 && world
                     .nodes

@@ -21,11 +21,10 @@ use super::{
     operator::{Checked, Operator},
 };
 use crate::{
+    cluster::crashes::End,
     mix::{FaultKind, Feature, Recovery},
-    nemesis::End,
     params::{MS, Micros, SECOND},
-    state::{mirrors::SourceLink, transactions::OUTPUT_TOPIC},
-    topics::TOPIC,
+    state::{clients::TOPIC, mirrors::SourceLink, transactions::OUTPUT_TOPIC},
     world::World,
 };
 

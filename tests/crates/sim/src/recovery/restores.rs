@@ -21,13 +21,13 @@ use super::{
     operator::{Checked, Operator},
 };
 use crate::{
-    bucket::direct,
+    cluster::{
+        crashes::End,
+        tasks::{Delivery, Sim},
+    },
     mix::Recovery,
-    nemesis::End,
     params::{Micros, Origin, Params, SECOND},
-    state::transactions::OUTPUT_TOPIC,
-    tasks::{Delivery, Sim},
-    topics::TOPIC,
+    state::{bucket::direct, clients::TOPIC, transactions::OUTPUT_TOPIC},
     world::World,
 };
 

@@ -1,17 +1,18 @@
 //! What a script does as an operator.
 
+use uuid::Uuid;
+
 use ottla_metadata::{
     AlterConfigOp, Command, ConfigAlteration, ConfigResource, ElectLeaders, ElectionKind, Outcome,
     Reassignment,
 };
 use ottla_types::{BrokerId, PartitionId, PartitionIndex, TopicId};
-use uuid::Uuid;
 
 use super::cluster::Cluster;
 use crate::{
     mix::FaultKind,
     params::{MS, NEVER_MS, SECOND},
-    topics::TOPIC,
+    state::clients::TOPIC,
 };
 
 impl Cluster {
@@ -137,10 +138,10 @@ impl Cluster {
         self.run_for(500 * MS);
         self.note(FaultKind::LoseLog);
         self.producers.remove(&id);
-        self.world.losses.may_need_operator.insert(id);
-        self.world.losses.rewound.insert(id, Vec::new());
+        self.world.checks.losses.may_need_operator.insert(id);
+        self.world.checks.losses.rewound.insert(id, Vec::new());
         self.request_election(id, ElectionKind::Unclean);
-        self.world.losses.rewound.remove(&id);
+        self.world.checks.losses.rewound.remove(&id);
     }
 
     /// Stops the replication to the one controller that [`Cluster::recover_quorum`] will have left.
@@ -169,7 +170,10 @@ impl Cluster {
     }
 
     fn topic_name(&self, id: PartitionId) -> String {
-        self.world.topic_name(id).expect("the topic exists")
+        self.world
+            .controllers
+            .topic_name(id)
+            .expect("the topic exists")
     }
 }
 

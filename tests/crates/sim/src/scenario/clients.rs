@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures::{FutureExt as _, channel::oneshot, future::BoxFuture};
+
 use ottla_broker::{
     Acks, AppendCondition, DeleteRecordsError, FetchError, FetchPartition, FetchRequest,
     FetchedPartition, FetchedRecords, Isolation, ProduceEntry, ProduceError, Produced, Reader,
@@ -13,11 +14,11 @@ use ottla_types::{Offset, PartitionId, ProducerEpoch, ProducerId};
 
 use super::cluster::{Cluster, ScriptProducer, WAIT_LIMIT, node};
 use crate::{
-    clients::may_have_appended,
+    cluster::tasks::until,
+    models::promises::plain_value,
     net::Place,
     params::{MS, Micros, SECOND, true_time},
-    promises::plain_value,
-    tasks::until,
+    workloads::clients::may_have_appended,
     world::World,
 };
 
@@ -187,7 +188,7 @@ impl Cluster {
         id: PartitionId,
         before: Option<i64>,
     ) -> Result<i64, DeleteRecordsError> {
-        let end = self.world.committed.end(id);
+        let end = self.world.checks.committed.end(id);
         // Any other request must be refused, and delete nothing.
         if self.broker(broker).leads(id) && before <= Some(end) {
             self.world
@@ -285,9 +286,8 @@ impl Cluster {
     #[track_caller]
     pub fn consume(&mut self, id: PartitionId) -> Vec<String> {
         let leader = self.wait_for_leader(id);
-        let mut offset = self
-            .world
-            .first_offset(id, self.replica(leader, id).log_start_offset.get());
+        let local_start = self.replica(leader, id).log_start_offset.get();
+        let mut offset = self.world.checker().first_offset(id, local_start);
         let mut values = Vec::new();
         loop {
             let bytes = bytes_of(

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, pin::pin};
 
 use futures::FutureExt as _;
+use tokio::time::Instant;
+
 use ottla_broker::{BrokerHandle, ReplicaRole, ReplicaStatus};
 use ottla_metadata::{Image, PartitionRecord};
 use ottla_types::{BrokerId, PartitionId};
-use tokio::time::Instant;
 
 use crate::{
     params::{MS, Micros, Origin, SECOND},
@@ -94,7 +95,7 @@ impl Cluster {
 
     /// Returns how many batches of a partition have been committed.
     pub fn committed_batches(&self, id: PartitionId) -> usize {
-        self.world.committed.batches(id).len()
+        self.world.checks.committed.batches(id).len()
     }
 
     /// Returns the deadline that is `timeout` from now on the clock of a broker.

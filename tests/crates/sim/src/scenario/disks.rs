@@ -38,7 +38,7 @@ impl Cluster {
             self.world.nodes[node(broker)].disks[position].failed_at = Some(self.now());
             self.note(FaultKind::SyncError);
             self.world.nodes[node(broker)].degraded = true;
-            self.world.may_have_strays |= self.world.params.disks > 1;
+            self.world.checks.losses.may_have_strays |= self.world.params.disks > 1;
         }
         self.world.nodes[node(broker)].disks[position].change_faults(|old| *old = faults);
     }
@@ -123,7 +123,7 @@ impl Cluster {
         );
         self.note(FaultKind::Wipe);
         self.world.mark_degraded(node(broker));
-        self.world.may_have_strays = true;
+        self.world.checks.losses.may_have_strays = true;
     }
 
     /// Like [`Cluster::tamper`] if a log loses records without a trace. It may then lead, but the
@@ -150,7 +150,7 @@ impl Cluster {
 
     fn find_batch(&self, broker: i32, id: PartitionId, offset: i64) -> Option<CorruptBatch> {
         let (disk, dir) =
-            self.world.nodes[node(broker)].find_log(&self.world.topic_name(id)?, id)?;
+            self.world.nodes[node(broker)].find_log(&self.world.controllers.topic_name(id)?, id)?;
         for path in disk.segments(&dir) {
             let mut position = 0;
             for (header, batch) in batches(&disk.files.content(&path)?).map_while(Result::ok) {

@@ -4,8 +4,8 @@ use ottla_broker::{BrokerConfig, BrokerState};
 
 use super::cluster::{Cluster, node};
 use crate::{
+    cluster::crashes::End,
     mix::FaultKind,
-    nemesis::End,
     net::{Defect, Place},
     params::{Fault, HUNG, Origin},
 };

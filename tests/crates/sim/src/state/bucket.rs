@@ -1,7 +1,6 @@
 //! The objects in the bucket, and each broker's connection to the store and to its backup peers.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{
         Arc, Weak,
@@ -17,12 +16,11 @@ use tokio::time::Instant;
 use ottla_broker::BrokerHandle;
 use ottla_bucket::{Bucket, BucketError, ObjectSizes, Store, testing::MemoryStore};
 use ottla_config::ServerConfig;
-use ottla_metadata::{PointId, RemoteLog};
 use ottla_remote::{Peers, Remote};
 use ottla_rpc::peer::{BackupCall, BackupReply};
-use ottla_types::{BrokerId, PartitionId};
+use ottla_types::BrokerId;
 
-use crate::{params::Micros, rng::Rng};
+use crate::rng::Rng;
 
 /// The store of a run, and what the checks know about it.
 pub(crate) struct Objects {
@@ -30,14 +28,6 @@ pub(crate) struct Objects {
     /// The checks' access to the store, without delays or faults.
     pub(crate) direct: Bucket,
     pub(crate) rng: Rng,
-    /// Each committed remote log, with the names of its objects.
-    pub(crate) logs: BTreeMap<PartitionId, (RemoteLog, BTreeSet<String>)>,
-    /// The highest end that each remote log has had.
-    pub(crate) confirmed: BTreeMap<PartitionId, i64>,
-    /// The listed restore points, with the names of their objects.
-    pub(crate) points: BTreeMap<PointId, BTreeSet<String>>,
-    /// When the last complete restore point was stored.
-    pub(crate) backed_up_at: Micros,
 }
 
 impl Objects {
@@ -47,16 +37,7 @@ impl Objects {
             direct: Bucket::new(Arc::new(store.clone()), 0),
             store,
             rng: Rng::new(seed ^ 0x73_746f_7265),
-            logs: BTreeMap::new(),
-            confirmed: BTreeMap::new(),
-            points: BTreeMap::new(),
-            backed_up_at: 0,
         }
-    }
-
-    /// Returns the offset below which a replica may have deleted its records.
-    pub(crate) fn confirmed(&self, id: PartitionId) -> i64 {
-        self.confirmed.get(&id).copied().unwrap_or(0)
     }
 }
 
@@ -217,4 +198,9 @@ impl Peers for Client {
         self.send(Work::Pause(deadline, Arc::downgrade(&guard)));
         async { Box::new(guard) as Box<dyn Send> }.boxed()
     }
+}
+
+/// Returns the result of a direct request to the store.
+pub(crate) fn direct<T>(request: impl Future<Output = T>) -> T {
+    request.now_or_never().expect("the store responds at once")
 }

@@ -7,10 +7,14 @@ use futures::future::BoxFuture;
 use ottla_broker::{DeleteRecordsError, ProduceError, Produced};
 use ottla_types::{Offset, PartitionId};
 
+use super::keys::Keys;
 use crate::{
-    journal::{Journal, Operation},
-    params::Micros,
-    promises::Promises,
+    mix::Feature,
+    models::{
+        journal::{Journal, Operation},
+        promises::Promises,
+    },
+    params::{Micros, Params},
 };
 
 /// State of all simulated producers and consumers.
@@ -20,6 +24,7 @@ pub(crate) struct Clients {
     pub(crate) readers: Vec<Reader>,
     pub(crate) promises: Promises,
     pub(crate) journal: Journal,
+    pub(crate) keys: Option<Keys>,
     /// Broken client connections. Further requests on them are dropped.
     pub(crate) broken: BTreeMap<u64, bool>,
     pub(crate) known: BTreeMap<PartitionId, CachedLeader>,
@@ -31,11 +36,12 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Creates an empty set of clients. With `with_history`, their operations are recorded for the
+    /// Creates an empty set of clients. With the feature `history`, their operations are recorded for the
     /// history verifier, which is slow.
-    pub(crate) fn new(with_history: bool) -> Clients {
+    pub(crate) fn new(params: &Params) -> Clients {
         Clients {
-            journal: if with_history {
+            keys: Keys::new(params),
+            journal: if params.mix.has(Feature::History) {
                 Journal::begin()
             } else {
                 Journal::default()
@@ -183,3 +189,5 @@ pub(crate) struct Topics {
     /// Whether the controllers have forgotten the topic, and an operator is about to import it.
     pub(crate) is_importing: bool,
 }
+
+pub(crate) const TOPIC: &str = "t";

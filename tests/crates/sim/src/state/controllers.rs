@@ -8,11 +8,11 @@ use ottla_metadata::{
     clock::{ClockPoll, NodeClock},
     sessions::Sessions,
 };
-use ottla_types::{BrokerId, MonotonicMs};
+use ottla_types::{BrokerId, MonotonicMs, PartitionId};
 
 use crate::{
+    models::standby::Standby,
     params::{Micros, true_time},
-    standby::Standby,
 };
 
 /// State of the simulated controller quorum.
@@ -77,6 +77,16 @@ impl Controllers {
 
     pub(crate) fn image(&self) -> &Image {
         self.state.image()
+    }
+
+    /// Returns the name of a partition's topic, unless that topic was purged.
+    pub(crate) fn topic_name(&self, id: PartitionId) -> Option<String> {
+        let image = self.image();
+        let retained = || Some(image.retained_topics.get(&id.topic_id)?.name.as_str());
+        image
+            .topic_name(id.topic_id)
+            .or_else(retained)
+            .map(str::to_owned)
     }
 
     pub(crate) fn live(&self, now: Instant) -> BTreeSet<BrokerId> {

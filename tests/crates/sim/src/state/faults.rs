@@ -8,7 +8,29 @@ use std::{
 use ottla_invariants::BatchFacts;
 use ottla_types::{BrokerEpoch, LeaderEpoch, PartitionId};
 
-use crate::{disks::Disk, params::Micros, state::replicas::ReplicaState};
+use super::replicas::ReplicaState;
+use crate::{
+    disks::Disk,
+    mix::FaultKind,
+    params::{Fault, Micros},
+};
+
+/// The faults of a run.
+#[derive(Default)]
+pub(crate) struct Injection {
+    pub(crate) plan: Vec<Fault>,
+    /// The node of each fault that has yet to heal, by its place in the plan.
+    pub(crate) active: BTreeMap<usize, usize>,
+    /// The faults that wait for a broker to reach a certain step.
+    pub(crate) armed: BTreeMap<FaultKind, Fault>,
+    pub(crate) backup: Option<Backup>,
+    /// The real disks of each node, while the brokers run on empty directories.
+    pub(crate) unmounted: Vec<Vec<Disk>>,
+    pub(crate) ended: bool,
+    pub(crate) ended_at: Micros,
+    /// Whether the cluster has converged once since then, apart from compaction.
+    pub(crate) has_converged: bool,
+}
 
 /// A batch with an injected bit flip.
 pub(crate) struct CorruptBatch {
@@ -60,6 +82,8 @@ pub(crate) struct Backup {
 /// Power failures and rewound logs, and the records they lost.
 #[derive(Default)]
 pub(crate) struct Losses {
+    /// Whether something has happened that may leave a whole log as a stray (S-20).
+    pub(crate) may_have_strays: bool,
     /// The partitions with a rewound log, until their ISR is full again. Each has the committed
     /// batches that a leader lacked and another replica held.
     pub(crate) rewound: BTreeMap<PartitionId, Vec<BatchFacts>>,

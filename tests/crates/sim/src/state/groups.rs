@@ -12,7 +12,7 @@ use ottla_types::PartitionId;
 use crate::{
     coordinator::DrivenCoordinator,
     event::Reply,
-    group_promises::{self, GroupPosition},
+    models::group_promises::{self, GroupPosition},
     params::Micros,
 };
 

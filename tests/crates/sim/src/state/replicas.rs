@@ -6,7 +6,7 @@ use ottla_broker::driven::ReplicaSnapshot;
 use ottla_invariants::{BatchFacts, ReplicaFacts, batch_facts};
 use ottla_types::{BrokerId, Offset, PartitionId};
 
-use crate::originals::{Originals, Stored};
+use crate::models::originals::{Originals, Stored};
 
 /// The last observed state of one replica.
 #[derive(Clone, Debug, Default)]

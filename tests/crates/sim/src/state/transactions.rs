@@ -19,7 +19,7 @@ use ottla_metadata::Image;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
-    ledger::{Ledger, partition::PartitionHistory},
+    models::ledger::{Ledger, partition::PartitionHistory},
     params::Micros,
 };
 

@@ -1,0 +1,33 @@
+//! Checks that kills, stops and power cuts need no operator and leave no alarm (P-11).
+
+use super::Checker;
+
+impl Checker<'_> {
+    /// Reports something that would call an operator, if the run has only crashes.
+    pub(crate) fn on_alarm(&mut self, what: &str) {
+        if self.params.mix.has_only_crashes() {
+            self.violated("P-11", format!("after crashes alone, {what}"));
+        }
+    }
+
+    /// Checks what a broker would report to a health check and in its metrics.
+    pub(crate) fn check_alarms(&mut self, node: usize) {
+        let Some(broker) = self.nodes[node]
+            .broker
+            .as_ref()
+            .map(|broker| broker.handle())
+        else {
+            return;
+        };
+        let id = broker.broker_id();
+        if broker.log_dirs().iter().any(|dir| dir.possible_losses > 0) {
+            self.on_alarm(&format!("broker {id} keeps a possible loss"));
+        }
+        if broker.metrics().damaged_replicas_found.get() > 0 {
+            self.on_alarm(&format!("broker {id} has found a damaged replica"));
+        }
+        if let Some((partition, reason)) = broker.failing_replicas(1).pop() {
+            self.on_alarm(&format!("{partition}: broker {id} {reason}"));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks that committed records are set aside instead of destroyed (P-33), and whole logs only with a cause (S-20).
+
+use std::path::Path;
+
+use ottla_invariants::{BatchFacts, batch_facts};
+use ottla_types::StrayKind;
+
+use super::Checker;
+
+impl Checker<'_> {
+    /// Checks that no whole log is a stray, unless a fault explains it.
+    pub(crate) fn check_whole_strays(&mut self) {
+        if self.checks.losses.may_have_strays {
+            return;
+        }
+        for node in self.nodes {
+            let paths = node.paths();
+            if let Some(path) = paths
+                .iter()
+                .find(|path| stray_kind(path) == Some(StrayKind::WholeLog))
+            {
+                let message = format!("broker {} kept {}", node.id, path.display());
+                self.violated("S-20", message);
+            }
+        }
+    }
+
+    /// Checks that no batch was destroyed. Call it when all replicas are in sync again.
+    pub(crate) fn check_rewound(&mut self) {
+        for (id, mut expected) in std::mem::take(&mut self.checks.losses.rewound) {
+            let Some(log) = self
+                .leader_of(id)
+                .and_then(|leader| self.checks.seen.get(&(leader, id)))
+            else {
+                continue;
+            };
+            let highest = self
+                .checks
+                .compaction
+                .as_ref()
+                .and_then(|compaction| compaction.originals.highest.get(&id));
+            let intact_from = log
+                .log_start
+                .max(self.clients.promises.deleted(id))
+                .max(highest.map_or(0, |highest| highest.touched));
+            expected.retain(|batch| batch.base >= intact_from);
+            if expected.iter().any(|batch| log.holds(batch)) {
+                self.trace.reach("records that a leader lacked came back");
+            }
+            expected.retain(|batch| !log.holds(batch));
+            if expected.is_empty() {
+                continue;
+            }
+            let kept = self.stray_batches();
+            match expected.iter().find(|batch| !kept.contains(batch)) {
+                Some(batch) => self.violated(
+                    "P-33",
+                    format!("{id}: a replica had the committed {batch:?}, and destroyed it"),
+                ),
+                None => self
+                    .trace
+                    .reach("records that a leader lacked were kept as a stray"),
+            }
+        }
+    }
+
+    fn stray_batches(&self) -> Vec<BatchFacts> {
+        let mut batches = Vec::new();
+        for disk in self.nodes.iter().flat_map(|node| &node.disks) {
+            for path in disk.paths() {
+                let name = path.to_string_lossy();
+                if name.contains("-stray/") && name.ends_with(".log") {
+                    // The batches before a torn one count.
+                    let _ =
+                        batch_facts(&disk.files.content(&path).unwrap_or_default(), &mut batches);
+                }
+            }
+        }
+        batches
+    }
+}
+
+/// Returns the kind of the stray that a file belongs to, if any.
+fn stray_kind(file: &Path) -> Option<StrayKind> {
+    let id = file
+        .parent()?
+        .extension()?
+        .to_str()?
+        .strip_suffix("-stray")?;
+    Some(StrayKind::of(id.parse().ok()?))
+}

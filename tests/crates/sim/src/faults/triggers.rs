@@ -1,0 +1,81 @@
+//! Injects the faults that wait for a broker to change a log in a certain way.
+
+use crate::{
+    checks::LogChange,
+    cluster::crashes::End,
+    disks::Disk,
+    event::NodeEvent,
+    mix::FaultKind,
+    net::Place,
+    params::{Fault, MS},
+    world::World,
+};
+
+impl World {
+    /// Checks the replicas of a node whose broker has run, and reacts to what it has done.
+    pub(crate) fn observe(&mut self, node: usize) -> Vec<LogChange> {
+        let mut changes = Vec::new();
+        self.without_corruption(node, |world| {
+            let mut checker = world.checker();
+            checker.check_node(node);
+            changes = checker.log_changes;
+        });
+        for change in &changes {
+            match *change {
+                LogChange::Truncated => self.trigger(FaultKind::PowerCutAfterTruncation, node),
+                LogChange::FlushedPastRoll => self.trigger(FaultKind::PowerCutAfterRoll, node),
+                LogChange::Emptied => self.trigger(FaultKind::StopAfterReset, node),
+                LogChange::BecameLeader(id) => self.retry_first_batches(id),
+                LogChange::Rolled if !self.faults.ended => {
+                    self.nodes[node].disks.iter_mut().for_each(Disk::on_roll)
+                }
+                LogChange::Rolled | LogChange::Compacted => {}
+            }
+        }
+        changes
+    }
+
+    /// Injects the fault that waits for the step which `node` has just taken, if there is one.
+    pub(crate) fn trigger(&mut self, kind: FaultKind, node: usize) {
+        let Some(fault) = self.faults.armed.remove(&kind) else {
+            return;
+        };
+        self.trace.reach(kind.name());
+        // Without delay, because the next flush or frame ends the state that the fault aims at.
+        self.after(Place::Controllers, 0, move |world| match kind {
+            FaultKind::PowerCutAfterTruncation => world.end(node, End::PowerCut, fault.lasts / 2),
+            FaultKind::PowerCutAfterRoll => world.end(node, End::PowerCut, fault.lasts / 8),
+            _ => world.stop_or_kill(node, fault.choice, 20 * MS),
+        });
+    }
+
+    /// Holds up a sync, so that later ones overtake it, and then cuts the power.
+    pub(crate) fn cut_power_during_sync(&mut self, node: usize, job: u64, fault: Fault) {
+        self.after(Place::Controllers, 100 * MS, move |world| {
+            if world.faults.ended {
+                return world.node_later(node, 0, NodeEvent::Disk { job });
+            }
+            world.trace.reach("the power failed during a long sync");
+            world.end(node, End::PowerCut, fault.lasts / 2);
+        });
+    }
+
+    /// Sometimes cuts the power right after a segment swap, when only some of its renames may be
+    /// durable.
+    pub(crate) fn crash_in_swap(&mut self, node: usize) {
+        let Some(keys) = &mut self.clients.keys else {
+            return;
+        };
+        if !self.faults.ended && keys.rng.chance(keys.params.swap_crashes) {
+            let down = keys.rng.between(50, 2_000) * MS;
+            self.end(node, End::PowerCut, down);
+            let paths = self.nodes[node].paths();
+            if paths
+                .iter()
+                .any(|path| path.extension().is_some_and(|end| end == "swap"))
+            {
+                self.trace.reach("power failed during a segment swap");
+            }
+        }
+    }
+}
