@@ -161,7 +161,10 @@ impl Scenario {
             if let Err(failure) = self.attempt(seed, script, false) {
                 // Tracing is slow, so only a second run of a failed seed does it.
                 let _ = self.attempt(seed, script, true);
-                panic!("with seed {seed}: {failure}");
+                let run = seed - self.first_seed + 1;
+                println!("run {run} of {} failed: {failure}", self.runs);
+                // The script's own panic has printed its line.
+                std::panic::resume_unwind(Box::new(failure));
             }
         }
         #[cfg(feature = "mutants")]

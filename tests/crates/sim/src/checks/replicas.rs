@@ -179,7 +179,7 @@ impl Checker<'_> {
                     after.log_end,
                 );
                 format!(
-                    "broker {} p{p} {role} in {epoch}: {start} hw {hw} end {end}",
+                    "broker {} p{p} {role} in epoch {epoch}: start {start} hw {hw} end {end}",
                     node + 1
                 )
             });

@@ -116,7 +116,7 @@ impl Cluster {
         assert_eq!(outcome, Outcome::Reassigned(vec![Ok(())]));
     }
 
-    /// Makes a member of the ISR the preferred leader, and elects it.
+    /// Makes a member of the ISR the preferred leader, and elects it. The brokers learn of it when time passes.
     #[track_caller]
     pub fn elect(&mut self, id: PartitionId, leader: i32) {
         let mut replicas =

@@ -138,6 +138,9 @@ impl Cluster {
             header.producer_epoch,
             header.base_sequence,
         );
+        self.trace(format_args!(
+            "sends broker {broker} the batch with producer id, epoch and sequence {value:?}"
+        ));
         self.world.clients.promises.sent(id, value);
         let pending =
             self.broker(broker)
@@ -146,6 +149,9 @@ impl Cluster {
             broker,
             pending.map(|mut results| results.remove(0)),
             move |world, result| {
+                world.trace.line(world.now, || {
+                    format!("SCRIPT gets {result:?} for {value:?}")
+                });
                 if header.base_sequence >= 0
                     && result
                         .as_ref()

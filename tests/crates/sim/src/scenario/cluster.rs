@@ -118,6 +118,7 @@ impl Cluster {
     /// Waits until a condition holds. It is tested after each event.
     #[track_caller]
     pub fn wait_until(&mut self, what: &str, holds: impl Fn(&Cluster) -> bool) {
+        self.trace(format_args!("waits for {what}"));
         let limit = self.now() + WAIT_LIMIT;
         while !holds(self) {
             assert!(self.now() < limit, "timed out waiting for {what}");
@@ -212,6 +213,7 @@ impl Cluster {
     }
 
     pub(super) fn finish(&mut self) {
+        self.trace(format_args!("ends"));
         if self.world.params.origin == Origin::Script {
             for node in &mut self.world.nodes {
                 node.starting = false;
@@ -227,8 +229,18 @@ impl Cluster {
     #[track_caller]
     pub(super) fn assert_no_violation(&self) {
         if let Some(violation) = self.world.violations.first() {
-            panic!("violated {violation}");
+            panic!(
+                "violated {violation}\ndocs/reference/reliability.md explains {}",
+                violation.id
+            );
         }
+    }
+
+    /// Adds a step of the script to the trace.
+    pub(super) fn trace(&mut self, step: std::fmt::Arguments<'_>) {
+        self.world
+            .trace
+            .line(self.world.now, || format!("SCRIPT {step}"));
     }
 
     pub(super) fn running(&self, broker: i32) -> Option<BrokerHandle> {

@@ -30,6 +30,9 @@ impl Cluster {
     /// Replaces the faults of a disk, which outlast restarts. Those that block a thread do not work here.
     pub fn set_disk_faults(&mut self, broker: i32, disk: usize, faults: Faults) {
         assert!(!faults.hold_syncs && !faults.hold_writes, "use delay_syncs");
+        self.trace(format_args!(
+            "gives disk {disk} of broker {broker} {faults:?}"
+        ));
         if faults.space_left.is_some() || faults.fail_truncations {
             self.note(FaultKind::DiskFull);
         }

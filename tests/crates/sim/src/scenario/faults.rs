@@ -63,11 +63,15 @@ impl Cluster {
 
     /// Drops all packets between two brokers.
     pub fn cut_link(&mut self, one: i32, other: i32) {
+        self.trace(format_args!(
+            "cuts the link between brokers {one} and {other}"
+        ));
         self.cut(Place::Broker(node(one)), Place::Broker(node(other)));
     }
 
     /// Cuts a broker off from the other brokers and from the controllers, but not from clients.
     pub fn isolate(&mut self, broker: i32) {
+        self.trace(format_args!("isolates broker {broker}"));
         let peers = (0..self.world.nodes.len()).map(Place::Broker);
         for peer in peers.chain([Place::Controllers]) {
             self.cut(Place::Broker(node(broker)), peer);
@@ -100,6 +104,7 @@ impl Cluster {
 
     /// Repairs all links, and releases metadata and commands.
     pub fn repair_network(&mut self) {
+        self.trace(format_args!("repairs the network"));
         self.world.net.repair_all();
     }
 

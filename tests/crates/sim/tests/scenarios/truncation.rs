@@ -2,7 +2,7 @@
 
 use ottla_broker::Acks;
 use ottla_mutants::Mutant;
-use ottla_sim::{Cluster, Feature, HUNG, MS, Scenario, batch};
+use ottla_sim::{Cluster, Feature, HUNG, MS, Scenario, batch, idempotent_batch};
 use ottla_types::PartitionId;
 
 use crate::power_cuts::use_journal;
@@ -166,4 +166,23 @@ fn two_restarts_do_not_bring_back_the_high_watermark_from_before_a_truncation() 
                 assert_eq!(cluster.replica(1, regrown).high_watermark.get(), 1);
             }
         });
+}
+
+#[test]
+fn the_retry_of_a_truncated_batch_is_not_a_duplicate() {
+    Scenario::default().run(|cluster| {
+        let id = cluster.partition();
+        let retried = || idempotent_batch(id, "retried", 77, 0);
+        cluster.produce(id, "common");
+        cluster.isolate(1);
+        cluster.try_produce(1, retried(), Acks::Leader).unwrap();
+        cluster.wait_for_isr(id, &[2, 3]);
+        cluster.produce(id, "committed");
+        cluster.repair_network();
+        cluster.wait_in_sync(id);
+        cluster.elect(id, 1);
+        cluster.wait_for_leader(id);
+        cluster.try_produce(1, retried(), Acks::All).unwrap();
+        assert_eq!(cluster.consume(id), ["common", "committed", "retried"]);
+    });
 }
