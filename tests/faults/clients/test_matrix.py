@@ -17,11 +17,14 @@ from harness.properties import DEFAULT_LEADER_RETURN
 pytestmark = [pytest.mark.full, pytest.mark.kafka_home, pytest.mark.isolated("net", "mount"), pytest.mark.timeout(900)]
 
 _SETTINGS = {"min.insync.replicas": "2", **DEFAULT_LEADER_RETURN}
+#: The full tier has one fault for each effect on clients. faults/nodes tests what the others do to the cluster.
+_SAMPLE = {fault.effect: fault for fault in reversed(FAULTS)}.values()
+_CASES = [pytest.param(fault, id=fault.name, marks=() if fault in _SAMPLE else pytest.mark.long) for fault in FAULTS]
 
 
 @pytest.mark.alone
 @pytest.mark.targets()
-@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
+@pytest.mark.parametrize("fault", _CASES)
 def test_every_client_gets_through(binary: Path, target: str, workspace: Path, fault: Fault) -> None:
     if target == "kafka":
         # By default Kafka does not sync what it acknowledges, and would not notice slow syncs.

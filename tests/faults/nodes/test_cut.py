@@ -15,7 +15,7 @@ from harness.network import Network
 from harness.ottla import OttlaProcesses
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "mount")]
 
 TOPIC, PARTITIONS, RATE = "cut", 12, 600.0
 #: Topic and rate of the producer that is on the isolated node's side of the partition.

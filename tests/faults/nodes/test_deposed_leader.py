@@ -13,7 +13,7 @@ from harness.network import Network
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone]
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC = "deposed"
 _CONTROLLER = 101

@@ -30,7 +30,7 @@ from harness.ottla import OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("mount")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("mount")]
 
 TOPIC, PARTITIONS, RATE, RECORD_BYTES = "full-disk", 12, 600.0, 1_000
 _VICTIM = 3

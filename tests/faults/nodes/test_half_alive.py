@@ -20,7 +20,7 @@ from harness.load import SteadyLoad
 from harness.stutter import stuttering
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "mount")]
 
 _RATE = 120.0
 _HANG = "write-delay=600000 sync-delay=600000"

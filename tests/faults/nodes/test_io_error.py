@@ -24,7 +24,7 @@ from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "io-error", 12, 600.0
 _VICTIM = 3

@@ -12,7 +12,7 @@ from harness.flow import flows, run_for, slowest
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "lost-partition", 6, 600.0
 _OFFLINE = "kafka_log_logmanager_offlinelogdirectorycount"

@@ -16,7 +16,7 @@ from harness.network import Network, run
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "mount")]
 
 _NODES = (1, 2, 3)
 _INNER_PORT = 19091

@@ -13,7 +13,7 @@ from harness.logread import LogReader
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "undecided", 12, 600.0
 #: Three times the broker session timeout of 2.5 s.

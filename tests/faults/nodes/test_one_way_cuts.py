@@ -2,11 +2,11 @@
 
 A is the active controller when a combination begins. The cut `A>B` stops the connections that A opens to the cluster
 ports of B, and no others. Combination N has the cuts whose bits are set in N, from the lowest: A>B, A>C, B>A, B>C, C>A,
-C>B. `OTTLA_CUTS=20,32-47` selects some.
+C>B. The simulator tries all of them, so the full tier has only a sample.
 """
 
-import os
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import combinations, permutations
 
@@ -21,7 +21,7 @@ from harness.flow import await_flow, flows, longest_silence, run_for
 from harness.load import SteadyLoad
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount"), pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "mount"), pytest.mark.timeout(2400)]
 
 _ROLES = "ABC"
 _CUTS = tuple(permutations(_ROLES, 2))
@@ -49,17 +49,17 @@ class _Combination:
         return f"{self.number} ({' '.join(map('>'.join, self.cuts)) or 'no cut'})"
 
 
-def _selected() -> list[_Combination]:
-    spans = (span.split("-") for span in os.environ.get("OTTLA_CUTS", f"0-{2 ** len(_CUTS) - 1}").split(","))
-    return [_Combination(number) for span in spans for number in range(int(span[0]), int(span[-1]) + 1)]
+#: No calls from A, none to A, A and B apart, none from B, none to B, and a ring of cuts.
+_SAMPLE = (3, 20, 5, 12, 33, 25)
 
 
-def test_every_combination_of_one_way_cuts(world: World) -> None:
+@pytest.mark.parametrize("numbers", [_SAMPLE, pytest.param(range(64), marks=pytest.mark.long)], ids=["sample", "all"])
+def test_combinations_of_one_way_cuts(world: World, numbers: Sequence[int]) -> None:
     scene, silences = Scene(world), {}
     with scene.cluster as cluster:
         topics.create(cluster.bootstrap, TOPIC, PARTITIONS)
         with SteadyLoad(cluster.bootstrap, TOPIC, PARTITIONS, _RATE) as load:
-            for combination in _selected():
+            for combination in map(_Combination, numbers):
                 if silences:
                     _restart_all(scene)
                 until("leaders on every node, and full ISRs", HEAL_LIMIT_S, lambda: _is_balanced(scene), poll_s=0.1)

@@ -19,7 +19,7 @@ from harness.ottla import OttlaProcesses
 from harness.topics import CLIENT
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "pause", 12, 600.0
 _PAUSE_S = 5.0

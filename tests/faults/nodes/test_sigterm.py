@@ -13,7 +13,7 @@ from harness.ottla import Launch, OttlaProcesses
 from harness.shim import Shim
 from harness.waiting import LimitExceeded
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "sigterm", 12, 1_200.0
 _LIMIT_S = 30.0

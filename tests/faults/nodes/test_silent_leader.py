@@ -17,7 +17,7 @@ from harness.load import SteadyLoad
 from harness.ottla import OttlaProcesses
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone]
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC, PARTITIONS, RATE = "silent", 3, 60.0
 _LIMIT_S = 60

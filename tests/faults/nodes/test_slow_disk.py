@@ -12,7 +12,7 @@ from harness.load import SteadyLoad
 from harness.shim import Shim
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "slow-disk", 12, 600.0
 _VICTIM = 3

@@ -18,7 +18,7 @@ from harness.ottla import OttlaProcesses
 from harness.security import Pki
 from harness.waiting import until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated("net", "mount")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "mount")]
 
 _NODES = (1, 2, 3)
 _PARTITIONS = 3
@@ -72,6 +72,7 @@ def test_slow_network_broken_sessions(world: World) -> None:
         _writes(world, cluster, "before")
 
 
+@pytest.mark.alone
 def test_busy_machine(world: World) -> None:
     """A cluster forms and serves beside 30 busy processes for each core."""
     cluster = _cluster(world, Network(_NODES))

@@ -15,7 +15,7 @@ from harness.ottla import OttlaProcesses
 from harness.quorum import directory_id, voters
 from harness.waiting import LimitExceeded, until
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "wiped", 12, 1_200.0
 _REPLACED_LIMIT_S = 20.0

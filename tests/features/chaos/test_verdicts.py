@@ -73,14 +73,14 @@ def test_a_correct_application_survives_every_fault_over_tls_and_sasl(run: Run) 
     ("commits-outside", "freeze app:before-commit", ["--instances=2"], {"repeated"}),
     ("aborts-without-rewind", "abort app", [], {"missing"}),
     pytest.param("retries-poison", "poison app", ["--drain-timeout=5s", "--allow=stuck"], {"behind"},
-                 marks=pytest.mark.alone),
+                 marks=pytest.mark.timed),
     ("none", "error app", ["--check=exit 1"], {"check-failed"}),
 ])
 def test_a_fault_exposes_its_bug(run: Run, bug: str, fault: str, options: list[str], kinds: set[str]) -> None:
     assert set(_failures(run(_FAILED, f"{fault} for 2s", [*_EXACTLY_ONCE, *options], *_RELAY, bug))) == kinds
 
 
-@pytest.mark.alone
+@pytest.mark.timed
 @pytest.mark.parametrize(("bug", "fault", "kind"), [
     ("stores-early", "kill app:after-commit", "check-failed"),
     ("quits", "kill all", "crashed"),
@@ -95,7 +95,7 @@ def test_a_rejected_write_exposes_an_unchecked_send(run: Run) -> None:
     assert list(_failures(outcome)) == ["missing"]
 
 
-@pytest.mark.alone
+@pytest.mark.timed
 def test_a_child_process_that_exits_in_an_outage_fails_the_run(run: Run) -> None:
     child = """if True:
         import os, time
@@ -110,14 +110,14 @@ def test_a_child_process_that_exits_in_an_outage_fails_the_run(run: Run) -> None
     assert list(_failures(outcome)) == ["stuck"]
 
 
-@pytest.mark.alone
+@pytest.mark.timed
 def test_a_producer_that_never_resumes_is_not_cured_by_a_restart(run: Run) -> None:
     command = (sys.executable, Path(__file__).with_name("mistakes.py"), "give-up")
     outcome = run(_FAILED, "kill all for 6s\nkill app for 1s", ["--topic=orders", "--drain-timeout=5s"], *command)
     assert "app has written nothing since" in _failures(outcome)["stuck"]["description"]
 
 
-@pytest.mark.alone
+@pytest.mark.timed
 def test_an_application_that_ignores_sigterm_fails(run: Run) -> None:
     outcome = run(_FAILED, _MILD, ["--feed=orders"], "sh", "-c", 'trap "" TERM; exec "$@"', "sh", *_RELAY)
     assert list(_failures(outcome)) == ["unstoppable"]

@@ -1,9 +1,10 @@
 """Controls which tests run concurrently under pytest-xdist.
 
-Tests that share a cluster run on one worker, in order. Tests marked `alone` run last, on one worker. That worker
-takes an exclusive file lock, which the others hold in shared mode until they have finished.
+Tests that share a cluster run on one worker, in order. The run has three phases. Each worker holds a shared file lock
+for every phase that it has yet to leave, so an exclusive lock waits for the end of that phase.
 """
 
+import enum
 import fcntl
 import functools
 import os
@@ -14,8 +15,18 @@ import pytest
 from harness.plugins.selection import target_of
 
 
+class _Phase(enum.IntEnum):
+    ORDINARY = 0
+    #: The tests with the marker `timed`, which need little CPU and run beside each other.
+    TIMED = 1
+    #: The tests with the marker `alone`, on one worker.
+    ALONE = 2
+
+
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+    for lock in _locks(config):
+        fcntl.flock(lock, fcntl.LOCK_SH)
     groups = {item: _group(item) for item in items}
     for item, group in groups.items():
         if group:
@@ -23,12 +34,18 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, N
     position = {item: index for index, item in enumerate(items)}
     yield
     # Start the xdist groups first, because they take longest.
-    items.sort(key=lambda item: (_is_alone(item), not groups[item], target_of(item), position[item]))
+    items.sort(key=lambda item: (_phase(item), not groups[item], target_of(item), position[item]))
+
+
+def _phase(item: pytest.Item) -> _Phase:
+    if item.get_closest_marker("alone"):
+        return _Phase.ALONE
+    return _Phase.TIMED if item.get_closest_marker("timed") else _Phase.ORDINARY
 
 
 def _group(item: pytest.Item) -> str | None:
-    if _is_alone(item):
-        return "alone"
+    if _phase(item) is not _Phase.ORDINARY:
+        return "alone" if _phase(item) is _Phase.ALONE else None
     if item.get_closest_marker("docker"):
         return "docker"  # The compose file publishes fixed ports.
     if "shared_cluster" in item.fixturenames:
@@ -37,24 +54,23 @@ def _group(item: pytest.Item) -> str | None:
     return None
 
 
-def _is_alone(item: pytest.Item) -> bool:
-    return item.get_closest_marker("alone") is not None
-
-
 @pytest.hookimpl(wrapper=True, tryfirst=True)  # Outermost: the wait does not count against the test's timeout.
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
-    if not hasattr(item.config, "workerinput"):
-        return (yield)
-    lock = _lock_file(item.config.option.basetemp)
-    fcntl.flock(lock, fcntl.LOCK_EX if _is_alone(item) else fcntl.LOCK_SH)
-    try:
-        return (yield)
-    finally:
-        if nextitem is None:
-            fcntl.flock(lock, fcntl.LOCK_UN)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    for lock in _locks(item.config)[: _phase(item)]:
+        for operation in (fcntl.LOCK_UN, fcntl.LOCK_EX, fcntl.LOCK_UN):
+            fcntl.flock(lock, operation)
+    return (yield)
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    for lock in _locks(session.config):
+        fcntl.flock(lock, fcntl.LOCK_UN)
 
 
 @functools.cache
-def _lock_file(worker_temp: str) -> int:
-    """Opens the lock file in the parent directory that all workers of one run share."""
-    return os.open(os.path.join(os.path.dirname(worker_temp), "alone.lock"), os.O_RDWR | os.O_CREAT, 0o644)
+def _locks(config: pytest.Config) -> list[int]:
+    """Opens a file for each phase, in the directory that all workers of a run share. Empty without workers."""
+    if not hasattr(config, "workerinput"):
+        return []
+    directory = os.path.dirname(config.option.basetemp)
+    return [os.open(f"{directory}/{phase.name}.lock", os.O_RDWR | os.O_CREAT, 0o644) for phase in _Phase]

@@ -25,7 +25,7 @@ _REQUIREMENTS = {
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("ottla")
     group.addoption("--full", action="store_true", help="run the full tier, not only the quick one")
-    group.addoption("--long", action="store_true", help="run the full tier and the soak tests and benchmarks")
+    group.addoption("--long", action="store_true", help="also run soak tests, benchmarks and the target kafka")
     group.addoption("--target", choices=list(_TARGET_MARKS), help="run only against this kind of cluster")
     group.addoption("--binary", type=Path, default=default_binary(), help="the ottla binary (default: %(default)s)")
 
@@ -41,7 +41,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if marker is None or "target" not in metafunc.fixturenames:
         return
     options = metafunc.config.option
-    names = [options.target] if options.target else ["processes", *(marker.args if options.full else ())]
+    # A run against Kafka checks the test and not Ottla, so its result changes only with the test.
+    is_due = {"compose": options.full, "kafka": options.long}
+    names = [options.target] if options.target else ["processes", *filter(is_due.get, marker.args)]
     targets = [pytest.param(name, marks=_TARGET_MARKS[name]) for name in names]
     metafunc.parametrize("target", targets, indirect=True, scope="session")
 

@@ -31,7 +31,7 @@ def main() -> int:
         parser.error("KAFKA_HOME is not set")
     found = _Recorder()
     suite = Path(__file__).parent
-    selection = [str(suite), f"--ignore={suite}/test_page.py", "--full"]
+    selection = [str(suite), f"--ignore={suite}/test_page.py", "--long"]
     code = pytest.main([*selection, *rest, "--numprocesses=0"], plugins=[found])
     if code not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         return code

@@ -81,7 +81,7 @@ def test_an_override_sets_the_limit_for_one_address(bench: Bench, requests: Conf
 
 @pytest.mark.config("max.connection.creation.rate")
 @pytest.mark.full
-@pytest.mark.alone
+@pytest.mark.timed
 def test_the_connection_rate_is_limited(bench: Bench, requests: ConfigRequests) -> None:
     began = time.monotonic()
     check(_admitted(bench) == _MANY, "all connections are accepted")
