@@ -44,13 +44,16 @@ class Pki:
             *(("-CA", parent.ca, "-CAkey", parent.key) if parent else ()),
         )
 
-    def issue(self, name: str, subject: str = "", hosts: str = LOOPBACK, days: int = 30, rsa: bool = False) -> Identity:
+    def issue(
+        self, name: str, subject: str = "", hosts: str = LOOPBACK, days: int = 30, rsa: bool = False, uses: str = ""
+    ) -> Identity:
         """Issues a certificate, by default for `CN=name`. Issuing a name again replaces its store atomically."""
         key, certificate, store, new = (self.directory / f"{name}.{end}" for end in ("key", "crt", "pem", "new"))
         request = openssl(
             "req", "-new", "-nodes", "-newkey", *(["rsa:2048"] if rsa else _EC_KEY), "-keyout", key, "-utf8",
             "-subj", subject or f"/CN={name}",
             "-addext", f"subjectAltName={hosts}" if hosts else "basicConstraints=CA:FALSE",
+            *(("-addext", f"extendedKeyUsage={uses}") if uses else ()),
         )
         openssl(
             "x509", "-req", "-CA", self.ca, "-CAkey", self.key, "-set_serial", str(secrets.randbits(63)),

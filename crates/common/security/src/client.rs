@@ -83,6 +83,34 @@ impl ClientSecurity {
         }
     }
 
+    /// The counterpart of [`crate::ListenerSecurity::try_stores_first`].
+    pub async fn try_stores_first(&self, host: &str) {
+        if let Some(tls) = &self.tls {
+            tls.try_stores_first(self.protocol, host).await;
+        }
+    }
+
+    /// Returns why the store files are not in use, if other nodes would reject them.
+    pub fn rejected_stores(&self) -> Option<Arc<SettingError>> {
+        self.tls.as_ref()?.rejection()
+    }
+
+    /// Reloads changed stores and keeps an OAuth token cached, so that no connection waits for
+    /// either. Drop it to stop.
+    pub async fn maintain(&self) {
+        let stores = async {
+            if let Some(tls) = &self.tls {
+                tls.follow_files().await;
+            }
+        };
+        let token = async {
+            if let Some(sasl) = &self.sasl {
+                sasl.prefetch().await;
+            }
+        };
+        tokio::join!(stores, token);
+    }
+
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol
     }

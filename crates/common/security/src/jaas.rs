@@ -7,7 +7,8 @@ use crate::{
 };
 
 pub(crate) const CONFIG_KEY: &str = "sasl.jaas.config";
-const FILE_KEY: &str = "java.security.auth.login.config";
+/// The key that names a JAAS file.
+pub const FILE_KEY: &str = "java.security.auth.login.config";
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// A login module's class name and options.
@@ -48,6 +49,14 @@ pub(crate) fn options(
             ),
         )),
     }
+}
+
+/// Returns the options in a value of `sasl.jaas.config`. A malformed one has none, and is never used.
+pub(crate) fn inline_options(text: &str) -> impl Iterator<Item = Properties> {
+    parse_config(text)
+        .into_iter()
+        .flatten()
+        .map(|(_, options)| options)
 }
 
 /// Why a JAAS config cannot be read. It quotes none of the text, which holds passwords.

@@ -13,7 +13,7 @@ use crate::{
     protocol::{Mechanism, SecurityProtocol},
     sasl::SaslServer,
     stream::{BufferedSocket, Stream},
-    tls::{self, PrincipalMapper, RELOAD_INTERVAL, Reloading, ServerTls},
+    tls::{self, PrincipalMapper, Reloading, ServerTls, Trial},
 };
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -84,18 +84,11 @@ impl ListenerSecurity {
     }
 
     fn configure_tls(&mut self, properties: &Properties) -> Result<(), SettingError> {
-        let mut client_auth = properties
-            .get(CLIENT_AUTH)
-            .unwrap_or("none")
-            .to_ascii_lowercase();
-        if self.protocol.uses_sasl()
-            && client_auth != "none"
-            && !properties.is_overridden(CLIENT_AUTH)
-        {
+        let client_auth = tls::client_auth(properties, self.protocol);
+        if client_auth != tls::client_auth(properties, SecurityProtocol::Ssl) {
             self.warnings.push(format!(
                 "{CLIENT_AUTH} applies to SASL_SSL only with the listener prefix (KIP-684)"
             ));
-            "none".clone_into(&mut client_auth);
         }
         self.requires_certificate = client_auth == "required";
         let tls = Reloading::new(
@@ -145,33 +138,16 @@ impl ListenerSecurity {
         protocol: SecurityProtocol,
         host: &str,
     ) -> Result<(), SettingError> {
-        let connect = |client: &Properties, server: &Properties| -> io::Result<()> {
-            let mut listener = ListenerSecurity {
-                protocol,
-                ..ListenerSecurity::default()
-            };
-            listener
-                .configure_tls(&server.for_listener(name))
-                .map_err(io::Error::other)?;
-            let client =
-                tls::client_config(&client.for_listener(name)).map_err(io::Error::other)?;
-            listener.tls.map_or(Ok(()), |(server, _)| {
-                tls::handshake(client, Arc::clone(&server.current()?.config), host)
-            })
-        };
-        if connect(current, current).is_err() {
-            return Ok(());
+        let trial = Trial::new(&current.for_listener(name), protocol, host);
+        trial.check_both_directions(&new.for_listener(name))
+    }
+
+    /// Marks this as a listener on which other nodes reach this one as `host`. From now on, changed
+    /// store files that those nodes would reject do not replace the ones in use.
+    pub async fn try_stores_first(&self, host: &str) {
+        if let Some((tls, _)) = &self.tls {
+            tls.try_stores_first(self.protocol, host).await;
         }
-        connect(new, current)
-            .and_then(|()| connect(current, new))
-            .map_err(|error| SettingError {
-                key: format!("listener.name.{}.ssl.*", name.to_ascii_lowercase()),
-                reason: format!(
-                    "the other brokers could no longer connect: a handshake between the new and \
-                     the current settings fails with: {}",
-                    tls::explain(error)
-                ),
-            })
     }
 
     /// Applies changed TLS settings to later connections, which fail while the stores do not load.
@@ -269,10 +245,8 @@ impl ListenerSecurity {
     /// Reloads changed TLS stores and refreshes token keys. Never returns; drop it to stop.
     pub async fn maintain(&self) {
         let stores = async {
-            let Some((tls, _)) = &self.tls else { return };
-            loop {
-                tokio::time::sleep(RELOAD_INTERVAL).await;
-                tls.refresh().await;
+            if let Some((tls, _)) = &self.tls {
+                tls.follow_files().await;
             }
         };
         let keys = async {

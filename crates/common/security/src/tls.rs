@@ -12,14 +12,16 @@ mod config;
 mod mapper;
 mod reload;
 mod stores;
+mod trial;
 mod verify;
 mod version1;
 
 pub(crate) use config::{
-    ServerTls, checks_host, client_config, explain, handshake, own_certificate, server_config,
+    ServerTls, checks_host, client_auth, client_config, explain, own_certificate, server_config,
 };
 pub use mapper::{MappingRuleError, PrincipalMapper};
-pub(crate) use reload::{RELOAD_INTERVAL, Reloading};
+pub(crate) use reload::Reloading;
+pub(crate) use trial::Trial;
 
 /// Performs the client side of a handshake with `host`.
 pub(crate) async fn connect(

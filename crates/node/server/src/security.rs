@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::join_all;
 use ottla_config::{QuorumConfig, ServerConfig};
 use ottla_security::{
-    ClientSecurity, ListenerSecurity, Properties, SaslClient, SecurityProtocol, SettingError, scram,
+    ClientSecurity, ListenerSecurity, Properties, SecurityProtocol, SettingError, scram,
 };
 use ottla_types::ScramUser;
 use tracing::warn;
@@ -69,7 +69,50 @@ impl NodeSecurity {
         }
         node.check_own_principals(config, &properties)?;
         node.warn_of_anonymous_peers(config);
+        node.try_stores_first(config).await;
         Ok(node)
+    }
+
+    /// Keeps changed store files from replacing those with which the node reaches its peers, unless
+    /// the peers would accept them.
+    async fn try_stores_first(&self, config: &ServerConfig) {
+        if config.quorum == QuorumConfig::SingleNode {
+            return;
+        }
+        let listeners = &config.listeners;
+        let advertised = |name: &String| {
+            let mut bound = listeners.clients.iter().chain(&listeners.controllers);
+            let (host, _) = bound
+                .find(|listener| listener.name == *name)?
+                .advertised
+                .as_ref()?;
+            Some(host.clone())
+        };
+        let (controller, _) = &listeners.controller;
+        let broker_host = listeners.inter_broker.as_ref().and_then(advertised);
+        let own_voter = config
+            .quorum
+            .voters()
+            .iter()
+            .find(|voter| voter.id == config.node_id);
+        let controller_host = own_voter
+            .map(|voter| voter.host.clone())
+            .or(advertised(controller))
+            .or(broker_host.clone());
+        for (name, client, host) in [
+            (Some(controller), &self.controller, controller_host),
+            (
+                listeners.inter_broker.as_ref(),
+                &self.inter_broker,
+                broker_host,
+            ),
+        ] {
+            let host = host.unwrap_or_else(crate::hostname::hostname);
+            client.try_stores_first(&host).await;
+            if let Some(listener) = name.and_then(|name| self.listeners.get(name)) {
+                listener.try_stores_first(&host).await;
+            }
+        }
     }
 
     pub(crate) fn listener(&self, name: &str) -> Arc<ListenerSecurity> {
@@ -88,16 +131,11 @@ impl NodeSecurity {
     pub(crate) async fn maintain(self: Arc<Self>) {
         let listeners = self.listeners.values().map(|listener| listener.maintain());
         // A broker that waited for a token when it reconnects to the controller could be fenced.
-        let clients = self
-            .controller
-            .sasl()
-            .into_iter()
-            .chain(self.inter_broker.sasl());
-        let (listeners, tokens) = (
+        tokio::join!(
             join_all(listeners),
-            join_all(clients.map(SaslClient::prefetch)),
+            self.controller.maintain(),
+            self.inter_broker.maintain()
         );
-        tokio::join!(listeners, tokens);
     }
 
     /// Applies changed TLS settings to all listeners and to the connections to other nodes.

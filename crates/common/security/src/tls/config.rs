@@ -17,7 +17,7 @@ use super::{
     stores,
     verify::{ClientVerifier, ServerVerifier},
 };
-use crate::{error::SettingError, properties::Properties};
+use crate::{error::SettingError, properties::Properties, protocol::SecurityProtocol};
 
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const KEY_STORE: &str = "ssl.keystore.location";
@@ -27,6 +27,14 @@ pub(crate) struct ServerTls {
     pub(crate) config: Arc<ServerConfig>,
     /// The earliest expiry in the certificate chain, in Unix seconds.
     pub(crate) expires_at: i64,
+}
+
+/// Returns the effective `ssl.client.auth`. SASL_SSL needs the key with its prefix (KIP-684).
+pub(crate) fn client_auth(properties: &Properties, protocol: SecurityProtocol) -> String {
+    const KEY: &str = "ssl.client.auth";
+    let applies = !protocol.uses_sasl() || properties.is_overridden(KEY);
+    let value = properties.get(KEY).filter(|_| applies);
+    value.unwrap_or("none").to_ascii_lowercase()
 }
 
 /// Builds a listener's configuration. `client_auth` is the effective `ssl.client.auth`.

@@ -13,11 +13,14 @@ use std::{
 use arc_swap::ArcSwapOption;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::stores::{CHAIN_SOURCES, KEY_SOURCES, TRUST_SOURCES, read_bytes};
-use crate::{error::SettingError, properties::Properties};
+use super::{
+    stores::{CHAIN_SOURCES, KEY_SOURCES, TRUST_SOURCES, read_bytes},
+    trial::Trial,
+};
+use crate::{error::SettingError, properties::Properties, protocol::SecurityProtocol};
 
 /// Minimum time between two checks of the store files.
-pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time that a connection waits for a reload before it uses the previous stores.
 const RELOAD_WAIT: Duration = Duration::from_millis(100);
 
@@ -28,6 +31,8 @@ type Build<T> = Box<dyn Fn(&Properties) -> Result<T, SettingError> + Send + Sync
 pub(crate) struct Reloading<T> {
     build: Build<T>,
     current: ArcSwapOption<T>,
+    /// Why the files failed their trial. They are tried again, as a certificate can become valid.
+    rejection: ArcSwapOption<SettingError>,
     last_check: Arc<Mutex<Check>>,
 }
 
@@ -37,6 +42,8 @@ struct Check {
     fingerprint: u64,
     /// The [`settings_hash`] of the last value that was built.
     built_from: u64,
+    /// Set if the stores serve connections between nodes.
+    trial: Option<Trial>,
 }
 
 impl<T: Send + Sync + 'static> Reloading<T> {
@@ -46,10 +53,12 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             time: Instant::now(),
             fingerprint: fingerprint(properties),
             built_from: settings_hash(properties),
+            trial: None,
         };
         Ok(Arc::new(Reloading {
             current: ArcSwapOption::new(Some(Arc::new(build(properties)?))),
             build,
+            rejection: ArcSwapOption::empty(),
             last_check: Arc::new(Mutex::new(check)),
         }))
     }
@@ -61,6 +70,24 @@ impl<T: Send + Sync + 'static> Reloading<T> {
                 "this node's dynamic TLS stores do not load",
             )
         })
+    }
+
+    /// Makes changed files pass a [`Trial`] before they are used. Reads files.
+    pub(crate) async fn try_stores_first(&self, protocol: SecurityProtocol, host: &str) {
+        let mut check = self.last_check.lock().await;
+        check.trial = Some(Trial::new(&check.properties, protocol, host));
+    }
+
+    pub(crate) fn rejection(&self) -> Option<Arc<SettingError>> {
+        self.rejection.load_full()
+    }
+
+    /// Checks the files until it is dropped.
+    pub(crate) async fn follow_files(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            self.refresh().await;
+        }
     }
 
     /// Checks the files on a blocking thread, unless a check is recent or still running.
@@ -85,13 +112,24 @@ impl<T: Send + Sync + 'static> Reloading<T> {
     fn reload(&self, check: &mut Check) {
         check.time = Instant::now();
         let fingerprint = fingerprint(&check.properties);
-        if std::mem::replace(&mut check.fingerprint, fingerprint) == fingerprint {
+        let has_changed = std::mem::replace(&mut check.fingerprint, fingerprint) != fingerprint;
+        if !has_changed && self.rejection.load().is_none() {
             return;
         }
         let listener = check.properties.listener();
         let settings = settings_hash(&check.properties);
-        match (self.build)(&check.properties) {
+        let built = (self.build)(&check.properties);
+        // Changed settings were tried by the request that changed them.
+        let replaces_files =
+            built.is_ok() && settings == check.built_from && self.current.load().is_some();
+        let trial = check.trial.as_ref().filter(|_| replaces_files);
+        let tried = trial.map_or(Ok(()), |trial| trial.check(&check.properties));
+        self.rejection.store(tried.clone().err().map(Arc::new));
+        match tried.and(built) {
             Ok(value) => {
+                if let Some(trial) = &mut check.trial {
+                    trial.adopt(&check.properties);
+                }
                 self.current.store(Some(Arc::new(value)));
                 check.built_from = settings;
                 tracing::info!(listener, "reloaded tls stores");
@@ -105,9 +143,10 @@ impl<T: Send + Sync + 'static> Reloading<T> {
                      or the config is deleted through another listener"
                 );
             }
-            Err(error) => {
+            Err(error) if has_changed => {
                 tracing::warn!(listener, %error, "invalid tls stores; keeping the previous ones")
             }
+            Err(_) => {}
         }
     }
 }
