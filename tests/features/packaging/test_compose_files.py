@@ -40,7 +40,7 @@ WITHOUT_VOLUME = {
 }
 #: The services that stop, and the line that they name.
 REFUSED = {
-    "cp-sasl-unsigned-tokens": (["kafka"], "sasl.oauthbearer.jwks.endpoint.url"),
+    "cp-sasl-unsigned-tokens": (["kafka"], "KAFKA_SASL_OAUTHBEARER_EXPECTED_SCOPE"),
     "cp-zookeeper-three-brokers": (["kafka-2", "kafka-3"], "  KAFKA_CONTROLLER_QUORUM_VOTERS="),
 }
 

@@ -1,14 +1,14 @@
 """Where the image keeps its data, which commands it runs, and what it does with ZooKeeper's settings (ADR 57)."""
 
+import os
 import re
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from features.packaging.projects import LIMIT_S, READY, RECORDS, Project, run
+from features.packaging.projects import LIMIT_S, RECORDS, Project, run
 from harness.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.docker, pytest.mark.timeout(1200)]
@@ -183,16 +183,14 @@ def test_without_zookeeper_only_broker_1_starts(project: Make) -> None:
     assert "KAFKA_BROKER_ID=1" in files.refusal("a")
 
 
-def test_bitnamis_users_do_not_override_the_mechanisms_of_a_file(project: Make, tmp_path: Path) -> None:
-    (tmp_path / "server.properties").write_text("sasl.enabled.mechanisms=SCRAM-SHA-512\n")
-    users = {"KAFKA_CLIENT_USERS": "app", "KAFKA_CLIENT_PASSWORDS": "app-password"}
-    files = project(single("./server.properties:/mnt/shared/config/server.properties", environment=users)).up()
-    files.wait_ready()
-    files.execute("kafka", "sh", "-c", "grep -q SCRAM_INITIAL /proc/1/environ && ! grep -q MECHANISMS /proc/1/environ")
-    assert "no listener uses SASL" in files.log("kafka")
-
-
-def test_a_password_that_would_change_the_jaas_file_is_refused(image: str) -> None:
-    variables = ["--env=KAFKA_CLIENT_USERS=app", '--env=KAFKA_CLIENT_PASSWORDS=a"b']
-    done = subprocess.run(["docker", "run", "--rm", *variables, image], capture_output=True, text=True, check=False)
-    assert done.returncode == 2 and "mount a JAAS file" in done.stderr and READY not in done.stderr
+@pytest.mark.parametrize(("owner", "target"), [(1001, "/bitnami/kafka"), (1000, CP)])
+def test_a_directory_of_the_original_images_user_is_used_as_that_user(
+    project: Make, tmp_path: Path, owner: int, target: str
+) -> None:
+    (tmp_path / "data").mkdir(mode=0o700)
+    os.chown(tmp_path / "data", owner, owner)
+    files = written(project(single(f"./data:{target}")))
+    status = files.execute("kafka", "cat", "/proc/1/status")
+    assert re.search(rf"Uid:(\s{owner}){{4}}", status) and re.search(r"NoNewPrivs:\s1", status)
+    files.down()
+    assert_kept(files)

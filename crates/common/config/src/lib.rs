@@ -17,7 +17,7 @@
 //!
 //! # Invariants
 //! * Every [`ServerConfig`] is valid: its values were checked individually and in combination.
-//! * No unknown key is ignored silently, and a misspelt `ottla.*` or security key is an error.
+//! * No unknown key is ignored silently, and an unknown `ottla.*` or security key is an error.
 
 mod access;
 mod alter;
@@ -28,6 +28,7 @@ mod dynamic;
 mod env;
 mod error;
 mod group;
+mod images;
 mod implied;
 mod key;
 mod layers;
@@ -39,6 +40,7 @@ mod properties;
 mod providers;
 mod quorum;
 mod remote;
+mod requested;
 mod roles;
 mod safety;
 mod security;
@@ -84,6 +86,7 @@ pub use remote::{
     Accepts, BACKUP_RETENTION_MS, ParseTimeError, RETENTION_HOLD, RemoteConfig, RestoreConfig,
     parse_time,
 };
+pub use requested::RequestedUse;
 pub use roles::Roles;
 pub use safety::SafetyKey;
 pub use server::{

@@ -6,7 +6,7 @@
 use crate::{
     env::{Variable, variable},
     error::{ConfigError, ConfigErrors},
-    implied,
+    images, implied,
     key::{ConfigKey, Effect},
     properties::parse_properties,
     providers::Providers,
@@ -65,12 +65,12 @@ impl ServerConfig {
             mut warnings,
             mut ignored,
         } = reader;
-        security::image_variables(&mut statics, &mut unknown)?;
         let single_node = implied::is_single_node(&statics);
         implied::listeners(&mut statics);
+        warnings.extend(images::translate(&mut statics, &mut unknown)?);
         let zookeeper = zookeeper::read(&mut statics, &mut unknown);
         for (key, setting) in unknown.iter() {
-            match unknown::check(key, &setting.origin, single_node) {
+            match unknown::check(key, setting, single_node) {
                 Ok(warning) => ignored.push(warning),
                 Err(error) => errors.push(error),
             }
@@ -146,7 +146,7 @@ impl Reader {
         let mut environment: Vec<_> = environment.iter().collect();
         environment.sort_by_key(|(name, _)| (name.starts_with("KAFKA_CFG_"), name));
         for (name, value) in environment {
-            if let Some((key, path)) = security::jaas_file(name, value) {
+            if let Some((key, path)) = images::jaas_file(name, value) {
                 self.set(key, path, Origin::Environment(name.clone()));
             }
             if let Variable::Sets(key) | Variable::Unknown(key) = variable(name, value) {
@@ -190,6 +190,10 @@ impl Reader {
                     value: value.to_owned(),
                     origin,
                 };
+                if let Some(old) = self.statics.explicit(key) {
+                    self.errors
+                        .extend(images::check_replacement(key, old, &setting).err());
+                }
                 self.statics.settings.insert(key.to_owned(), setting);
             }
         }

@@ -13,6 +13,7 @@ use java_properties::PropertiesError;
 
 use crate::{
     error::ConfigError, properties::parse_properties, statics::StaticConfig, text::split_list,
+    unknown,
 };
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -20,13 +21,14 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 /// Parses a client's properties file and resolves its references to config providers.
 ///
 /// # Errors
-/// The file is malformed, or a reference cannot be resolved.
+/// The file is malformed or has an unknown security key, or a reference cannot be resolved.
 pub fn client_properties(
     text: &str,
     environment: &[(String, String)],
 ) -> Result<ottla_security::Properties, ClientPropertiesError> {
     let mut file = StaticConfig::default();
     for property in parse_properties(text)? {
+        unknown::check_client_key(&property.key).map_err(ClientPropertiesError::UnknownKey)?;
         file.imply(&property.key, property.value.trim());
     }
     let providers = Providers::new(&file, environment)?;
@@ -47,6 +49,8 @@ pub fn client_properties(
 pub enum ClientPropertiesError {
     #[error(transparent)]
     Malformed(#[from] PropertiesError),
+    #[error(transparent)]
+    UnknownKey(ConfigError),
     /// An entry of `config.providers` is invalid.
     #[error(transparent)]
     Provider(#[from] ConfigError),

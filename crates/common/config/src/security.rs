@@ -1,4 +1,4 @@
-//! Validates `listener.name.*` keys and maps the security variables of Kafka's container images.
+//! Validates `listener.name.*` keys.
 //!
 //! The `ottla-security` crate interprets the values.
 
@@ -8,15 +8,11 @@ use crate::{
     error::ConfigError,
     key::Effect,
     server::ServerConfig,
-    statics::{Origin, Setting, StaticConfig},
+    statics::{Setting, StaticConfig},
     tables::{PER_LISTENER, broker_key},
     text::split_list,
     unknown,
 };
-
-const JAAS_FILE: &str = "java.security.auth.login.config";
-/// The directory in which the Apache and Confluent images expect stores and password files.
-const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
 
 impl ServerConfig {
     /// Returns the static settings as input for `ottla-security`.
@@ -69,7 +65,7 @@ pub(crate) fn check_listener_key(
         .find_map(|prefix| suffix.strip_prefix(&prefix))
         .unwrap_or(suffix);
     let Some(known) = broker_key(name) else {
-        return unknown::check(name, &setting.origin, false)
+        return unknown::check(name, setting, false)
             .map(|_| false)
             .map_err(rename);
     };
@@ -81,58 +77,4 @@ pub(crate) fn check_listener_key(
     }
     known.check(&setting.value).map_err(rename)?;
     Ok(known.effect == Effect::Used && PER_LISTENER.iter().any(|prefix| name.starts_with(prefix)))
-}
-
-/// Returns the JAAS file that `KAFKA_OPTS` names, as a config key and value.
-pub(crate) fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<(&'static str, &'a str)> {
-    let mut options = value
-        .split_whitespace()
-        .filter(|_| variable == "KAFKA_OPTS");
-    let path = options.find_map(|option| {
-        option
-            .trim_matches(['"', '\''])
-            .strip_prefix(&format!("-D{JAAS_FILE}="))
-    })?;
-    Some((JAAS_FILE, path.trim_matches(['"', '\'', '='])))
-}
-
-/// Translates `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS`, which arrive as unknown keys.
-pub(crate) fn image_variables(
-    statics: &mut StaticConfig,
-    unknown: &mut StaticConfig,
-) -> Result<(), ConfigError> {
-    if unknown.non_empty("ssl.keystore.filename").is_none() {
-        return Ok(());
-    }
-    for store in ["keystore", "truststore", "key"] {
-        for (from, to) in [("filename", "location"), ("credentials", "password")] {
-            let Some(Setting { value, origin }) =
-                unknown.settings.remove(&format!("ssl.{store}.{from}"))
-            else {
-                continue;
-            };
-            let key = format!("ssl.{store}.{to}");
-            let mut value = format!("{IMAGE_SECRETS}/{value}");
-            if to == "password" {
-                let error = |error| {
-                    ConfigError::without_value(
-                        &key,
-                        format!("read the file in {IMAGE_SECRETS}: {error}"),
-                    )
-                    .at(&origin)
-                };
-                value = std::fs::read_to_string(&value)
-                    .map_err(error)?
-                    .trim()
-                    .to_owned();
-            }
-            if statics
-                .explicit(&key)
-                .is_none_or(|setting| setting.origin != Origin::Override)
-            {
-                statics.settings.insert(key, Setting { value, origin });
-            }
-        }
-    }
-    Ok(())
 }

@@ -1,14 +1,14 @@
 //! Keys that are not in the table.
 //!
 //! Kafka ignores them, and real files are full of removed, vendor and client keys, so they only get
-//! a warning. They are errors where ignoring a typo is dangerous. Values are never shown, since an
-//! unknown key may hold a secret.
+//! a warning. An unknown security key is an error, in a node and in a client. Values are never
+//! shown, since an unknown key may hold a secret.
 
 use crate::{
     error::ConfigError,
     implied::CLUSTER_KEYS,
-    statics::Origin,
-    tables::{broker_keys, nearest},
+    statics::Setting,
+    tables::{broker_key, broker_keys, nearest},
 };
 
 /// Keys that turn security on, or whose default is an open listener.
@@ -21,13 +21,47 @@ const SECURITY_SWITCHES: [&str; 7] = [
     "ssl.client.auth",
     "super.users",
 ];
-const SECURITY_PREFIXES: [&str; 5] = [
+const SECURITY_PREFIXES: [&str; 7] = [
+    "authorizer.",
     "delegation.token.",
     "principal.",
     "sasl.",
     "security.",
     "ssl.",
+    "tls.",
 ];
+
+/// The security keys of Java's client, librdkafka, the images and older brokers that are not ours,
+/// and that are either implemented or harmless to ignore. `ssl.crl.location`, for one, is neither.
+const OTHER_SECURITY_KEYS: [&str; 26] = [
+    "delegation.token.master.key",
+    "sasl.kerberos.keytab",
+    "sasl.kerberos.principal",
+    "sasl.mechanism",
+    "sasl.mechanisms",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.config",
+    "sasl.oauthbearer.grant.type",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.method",
+    "sasl.password",
+    "sasl.username",
+    "security.protocol",
+    "ssl.ca.certificate.stores",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.pem",
+    "ssl.key.credentials",
+    "ssl.key.location",
+    "ssl.key.pem",
+    "ssl.keystore.credentials",
+    "ssl.keystore.filename",
+    "ssl.providers",
+    "ssl.truststore.credentials",
+    "ssl.truststore.filename",
+];
+const UNKNOWN_SECURITY_KEY: &str = "unknown or unsupported security key; correct or remove it";
 
 /// Keys removed in Kafka 4 that old files still contain, each with an explanation.
 const REMOVED: [(&str, &str); 7] = [
@@ -59,7 +93,12 @@ const REMOVED: [(&str, &str); 7] = [
 ];
 
 /// Returns a warning for an unknown key, or an error if ignoring the key would be unsafe.
-pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<String, ConfigError> {
+pub(crate) fn check(
+    key: &str,
+    setting: &Setting,
+    single_node: bool,
+) -> Result<String, ConfigError> {
+    let origin = &setting.origin;
     let report = |reason: &str, nearest| ConfigError {
         nearest,
         ..ConfigError::without_value(key, reason).at(origin)
@@ -76,6 +115,9 @@ pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<Str
             Some(meant),
         ));
     }
+    if is_unknown_security_key(key) && !setting.value.is_empty() {
+        return Err(report(UNKNOWN_SECURITY_KEY, nearest(key, broker_keys())));
+    }
     let mut cluster_keys = CLUSTER_KEYS.into_iter();
     if single_node
         && let Some(meant) =
@@ -89,6 +131,35 @@ pub(crate) fn check(key: &str, origin: &Origin, single_node: bool) -> Result<Str
         return Ok(format!("{origin}: ignored a line that is not a setting"));
     }
     Ok(report("unknown key, ignored", nearest(key, broker_keys())).to_string())
+}
+
+/// Rejects a client property that is meant to be a security setting, and would have no effect.
+pub(crate) fn check_client_key(key: &str) -> Result<(), ConfigError> {
+    // A mirror's source config has this prefix for the source's controllers.
+    let name = key.strip_prefix("controller.").unwrap_or(key);
+    if broker_key(name).is_some() || OTHER_SECURITY_KEYS.contains(&name) {
+        return Ok(());
+    }
+    let of_clients = OTHER_SECURITY_KEYS
+        .into_iter()
+        .find(|known| is_typo(name, known));
+    let nearest = of_clients.or_else(|| similar_security_key(name));
+    if nearest.is_none() && !is_unknown_security_key(name) {
+        return Ok(());
+    }
+    Err(ConfigError {
+        nearest,
+        ..ConfigError::without_value(key, UNKNOWN_SECURITY_KEY)
+    })
+}
+
+fn is_unknown_security_key(key: &str) -> bool {
+    let normalized = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let is_security = SECURITY_PREFIXES
+        .iter()
+        .any(|prefix| normalized.starts_with(prefix))
+        || (normalized.ends_with(".client.auth") && !normalized.starts_with("confluent."));
+    is_security && !OTHER_SECURITY_KEYS.contains(&key)
 }
 
 fn removal_reason(key: &str) -> Option<&'static str> {

@@ -1,0 +1,26 @@
+# For bitnami/kafka, like Shotover's: SCRAM over TLS, PLAIN on the controller, and the image's default mechanisms.
+services:
+  kafka:
+    image: ${OTTLA_IMAGE}
+    volumes:
+      - {type: tmpfs, target: /bitnami/kafka}
+      - ${HOST_DIRECTORY}:/opt/bitnami/kafka/config/certs
+    environment:
+      KAFKA_CFG_NODE_ID: 0
+      KAFKA_CFG_PROCESS_ROLES: controller,broker
+      KAFKA_CFG_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_CFG_CONTROLLER_QUORUM_VOTERS: 0@kafka:9093
+      KAFKA_CFG_LISTENERS: BROKER://:9092,CONTROLLER://:9093
+      KAFKA_CFG_ADVERTISED_LISTENERS: BROKER://127.0.0.1:9092
+      KAFKA_CFG_INTER_BROKER_LISTENER_NAME: BROKER
+      KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:SASL_PLAINTEXT,BROKER:SASL_SSL
+      KAFKA_CERTIFICATE_PASSWORD: store-pass
+      KAFKA_TLS_CLIENT_AUTH: none
+      KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL: PLAIN
+      KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL: SCRAM-SHA-256
+      KAFKA_CLIENT_USERS: app
+      KAFKA_CLIENT_PASSWORDS: app-pass
+      KAFKA_CONTROLLER_USER: node
+      KAFKA_CONTROLLER_PASSWORD: node-pass
+      KAFKA_INTER_BROKER_USER: node
+      KAFKA_INTER_BROKER_PASSWORD: node-pass
