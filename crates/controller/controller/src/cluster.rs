@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use ottla_metadata::{ClusterState, Command, Image, Outcome, Position, Record};
 use ottla_types::{BrokerId, Levels, UnsupportedLevel};
 
-use crate::{changes::Changes, counts::PartitionCounts, level::OwnLevel};
+use crate::{audit, changes::Changes, counts::PartitionCounts, level::OwnLevel};
 
 /// The data that brings a subscribed broker up to the latest metadata index.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ struct Applied {
     revision: u64,
     changes: Changes,
     counts: PartitionCounts,
+    /// Whether the stored log is being applied again. Its changes were audited the first time.
+    is_replaying: bool,
 }
 
 /// The controller's applied metadata, shared between its tasks.
@@ -57,6 +59,7 @@ impl Cluster {
             revision: 0,
             changes: Changes::default(),
             counts: PartitionCounts::default(),
+            is_replaying: true,
         };
         Cluster {
             applied: RwLock::new(applied),
@@ -88,7 +91,17 @@ impl Cluster {
             applied.changes.push(index, encoded.into());
         }
         applied.index = index;
+        let is_new = !applied.is_replaying;
+        drop(guard);
+        if is_new {
+            audit::log_changes(index, command, &decided.records);
+        }
         Ok(decided.outcome)
+    }
+
+    /// Notes that the entries which were committed before this start have been applied.
+    pub(crate) fn end_replay(&self) {
+        self.applied.write().is_replaying = false;
     }
 
     /// Notifies subscribers that all entries up to `index` are applied, including those without a

@@ -10,6 +10,7 @@
 //! activates the controller; `sessions` tracks brokers; `service` handles their requests;
 //! `balancer` moves replicas; `recovery` rebuilds a lost quorum from one stopped controller.
 
+mod audit;
 mod balancer;
 mod changes;
 mod clock;

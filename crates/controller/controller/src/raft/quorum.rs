@@ -140,6 +140,7 @@ impl Quorum {
         let log = LogStore::new(disk.clone());
         let raft = Raft::new(me, Arc::new(settings), network, log, machine).await;
         let raft = raft.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
+        cluster.end_replay();
         // Wait for raft to respond, so that the first report to a peer reflects the stored state.
         let running = raft.is_initialized().await;
         running.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
