@@ -19,7 +19,7 @@ def _create_topic(site: Site) -> int:
 
 def test_other_sites_cannot_use_a_loopback_console(start_cluster: Start) -> None:
     # As behind a container's port mapping, the node cannot reach its own advertised address.
-    settings = {"advertised.listeners": "PLAINTEXT://broker.invalid:1", "ottla.console.allowed.hosts": "my_proxy"}
+    settings = {"advertised.listeners": "PLAINTEXT://broker.invalid:1", "ottla.console.allowed.hosts": "*.proxy.test"}
     site = Site(start_cluster(settings, brokers=1).nodes[1].http)
     assert _create_topic(site) == 200
     del site.session.headers["Sec-Fetch-Site"]
@@ -39,7 +39,10 @@ def test_other_sites_cannot_use_a_loopback_console(start_cluster: Start) -> None
         assert response.status_code == status, headers
         assert "default-src 'none'; script-src 'self';" in response.headers["Content-Security-Policy"]
     assert set(search(site, "t")) == {"303"}
-    assert site.session.get(f"{site.url}topics", headers={"Host": "other.invalid"}).status_code == 421
+    names = ("other.invalid", "broker-1:8080", "ottla.shop.svc.cluster.local", "a.proxy.test")
+    for path in ("topics", "metrics", "metrics/cluster"):
+        statuses = [site.session.get(site.url + path, headers={"Host": name}).status_code for name in names]
+        assert statuses == [421, 200, 200, 200], path
 
 
 @pytest.mark.full

@@ -198,7 +198,7 @@ def test_bad_requests(rest: Rest, subject: str) -> None:
     assert rest.register(subject, record(doc="x" * (2**20 - 100)))
 
 
-def test_a_loopback_listener_refuses_unknown_host_names(rest: Rest) -> None:
+def test_an_unknown_public_host_name_is_refused(rest: Rest) -> None:
     errors = [replace(rest, headers={"Host": host}).error("GET /subjects") for host in ("localhost:1", "example.com")]
     assert errors == [None, 421]
 

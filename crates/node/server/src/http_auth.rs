@@ -28,6 +28,7 @@ use ottla_types::ScramUsers;
 
 use crate::{
     access::Access,
+    http_hosts::KnownHosts,
     security::{NodeSecurity, hides_names, is_secured},
     sessions::Sessions,
 };
@@ -45,6 +46,7 @@ pub(crate) struct HttpAuth {
     /// `ottla.http.metrics.public`.
     public_metrics: Option<bool>,
     hides_names: bool,
+    hosts: KnownHosts,
     /// Why anonymous clients get only the public endpoints, if they could bypass Kafka's logins.
     anonymous_refusal: Option<Refusal>,
     /// Allows one password hash at a time, so that a login flood uses at most one core.
@@ -78,6 +80,7 @@ impl HttpAuth {
             listener: named.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext("HTTP"))),
             public_metrics: config.network.http_metrics_public,
             hides_names: hides_names(config),
+            hosts: KnownHosts::new(config),
             hashing: Budget::new("http_logins", 1),
             sessions: Sessions::new("console_sessions", SESSION_LIFETIME),
             verified_headers: Sessions::new("http_verified_headers", HEADER_LIFETIME),
@@ -93,6 +96,15 @@ impl HttpAuth {
         ]
     }
 
+    /// Checks the host name of a request without a login. A browser sends no credentials to another
+    /// site's name, and with TLS it checks the name itself.
+    fn check_host(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        if self.listener.protocol().uses_tls() || self.hosts.admit(headers) {
+            return Ok(());
+        }
+        Err(Refusal::UnknownHost)
+    }
+
     /// Identifies a request by its `Authorization` header on a SASL listener, and otherwise by its
     /// client certificate, if any.
     pub(crate) async fn authenticate(
@@ -101,6 +113,7 @@ impl HttpAuth {
         headers: &HeaderMap,
     ) -> Result<Principal, Refusal> {
         if self.listener.sasl().is_none() {
+            self.check_host(headers)?;
             return match self.anonymous_refusal {
                 Some(reason) if client.principal == Principal::anonymous() => Err(reason),
                 Some(_) | None => Ok(client.principal.clone()),
@@ -194,12 +207,15 @@ pub(crate) async fn check(
     next: Next,
 ) -> Response {
     let (path, headers) = (request.uri().path(), request.headers());
-    if matches!(path, "/healthz" | "/readyz")
-        || (matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics == Some(true))
-    {
+    // Load balancers send any host name to these two, which name nothing.
+    let is_probe = matches!(path, "/healthz" | "/readyz");
+    let is_public =
+        matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics == Some(true);
+    let is_known_host = auth.check_host(headers).is_ok();
+    if is_probe || (is_public && is_known_host) {
         return next.run(request).await;
     }
-    if path == "/metrics" && auth.omits_names(&client, headers).await {
+    if path == "/metrics" && is_known_host && auth.omits_names(&client, headers).await {
         request.extensions_mut().insert(WithoutNames);
         return next.run(request).await;
     }

@@ -20,6 +20,7 @@ mod format;
 mod hostname;
 mod http;
 mod http_auth;
+mod http_hosts;
 mod image;
 mod listen;
 mod log_dirs;

@@ -1,14 +1,12 @@
-//! Admits requests to the pages: origin, login, host name and the limits of anonymous users.
+//! Admits requests to the pages: origin, login and the limits of anonymous users.
 //!
 //! Every route except the assets is behind [`check`], so a new page is protected by default.
-
-use std::net::IpAddr;
 
 use askama::Template;
 use axum::{
     Extension,
     extract::{Request, State},
-    http::{HeaderMap, HeaderValue, StatusCode, request::Parts, uri::Authority},
+    http::{HeaderMap, HeaderValue, StatusCode, request::Parts},
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
@@ -94,12 +92,6 @@ async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result
     };
     client.record_login(&principal);
     let is_anonymous = principal == Principal::anonymous();
-    if is_anonymous && !is_allowed_host(headers, &console.allowed_hosts) {
-        return Err(PageError::new(
-            StatusCode::MISDIRECTED_REQUEST,
-            "To use the console under this host name, add it to ottla.console.allowed.hosts.",
-        ));
-    }
     cx.admit(
         principal,
         console.node.image().map_err(PageError::unavailable)?,
@@ -134,24 +126,6 @@ pub fn is_same_origin(headers: &HeaderMap) -> bool {
         .into_iter()
         .filter_map(|name| headers.get(name));
     hosts.any(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
-}
-
-/// Rejects DNS rebinding, where another site's name resolves to this node. A login makes the check
-/// unnecessary, because browsers do not send its credentials to that name.
-#[must_use]
-pub fn is_allowed_host(headers: &HeaderMap, allowed: &[String]) -> bool {
-    let Some(Ok(authority)) = headers
-        .get("host")
-        .map(|host| Authority::try_from(host.as_bytes()))
-    else {
-        return false;
-    };
-    let host = authority.host();
-    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || host.eq_ignore_ascii_case("localhost")
-        || allowed
-            .iter()
-            .any(|name| name == "*" || name.eq_ignore_ascii_case(host))
 }
 
 /// Adds each security header that the handler has not set.

@@ -20,7 +20,7 @@ mod pages;
 mod router;
 mod state;
 
-pub use guard::{is_allowed_host, is_same_origin};
+pub use guard::is_same_origin;
 pub use node::{BucketState, Credentials, HttpClient, NoMetadata, Node, Refusal};
 pub use router::router;
 pub use state::ConsoleConfig;

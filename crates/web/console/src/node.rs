@@ -56,6 +56,9 @@ pub enum Refusal {
     Anonymous,
     #[error("cross-site requests are not allowed")]
     CrossSite,
+    /// The name may be that of a web site which resolves to this node (DNS rebinding).
+    #[error("to use this host name, add it to ottla.console.allowed.hosts")]
+    UnknownHost,
     #[error("the users are not loaded yet")]
     UsersNotLoaded,
     #[error("the broker is starting")]
@@ -70,6 +73,7 @@ impl Refusal {
             Refusal::NoListenerSecurity | Refusal::Anonymous | Refusal::CrossSite => {
                 StatusCode::FORBIDDEN
             }
+            Refusal::UnknownHost => StatusCode::MISDIRECTED_REQUEST,
             Refusal::UsersNotLoaded | Refusal::Starting => StatusCode::SERVICE_UNAVAILABLE,
         }
     }

@@ -35,8 +35,6 @@ pub struct ConsoleConfig {
     pub is_loopback: bool,
     /// `ottla.console.anonymous.full.access`.
     pub anonymous_full_access: bool,
-    /// Host names that anonymous requests may use besides `localhost` and IP addresses, or `*`.
-    pub allowed_hosts: Vec<String>,
     pub tasks: TaskGroup,
 }
 

@@ -11,26 +11,9 @@ use ottla_registry::Registry;
 use ottla_security::Principal;
 
 use super::{Node, state::NodeState};
-use crate::{hostname, http_auth::HttpAuth, routes::NodeStatus as _};
+use crate::{http_auth::HttpAuth, routes::NodeStatus as _};
 
 impl Node {
-    /// Returns the host names under which anonymous HTTP clients may address this node.
-    pub(super) fn allowed_hosts(&self) -> Vec<String> {
-        let (settings, listeners) = (&self.config.console, &self.config.listeners);
-        let advertised = listeners
-            .clients
-            .iter()
-            .filter_map(|listener| listener.advertised.as_ref());
-        let mut allowed_hosts = settings.allowed_hosts.clone();
-        allowed_hosts.extend(
-            advertised
-                .chain(&listeners.http)
-                .map(|(host, _)| host.clone()),
-        );
-        allowed_hosts.push(hostname::hostname());
-        allowed_hosts
-    }
-
     /// Returns the console's routes. Call this inside the control runtime.
     pub(super) fn console(&self, auth: Arc<HttpAuth>, is_loopback: bool) -> Router {
         let (router, usage) = ottla_console::router(ConsoleConfig {
@@ -44,7 +27,6 @@ impl Node {
             anonymous_full_access: self.config.console.anonymous_full_access,
             tasks: self.tasks.clone(),
             is_loopback,
-            allowed_hosts: self.allowed_hosts(),
         });
         self.state.report(usage);
         router

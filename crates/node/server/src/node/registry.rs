@@ -57,16 +57,11 @@ impl Node {
                 ExitReason::Start(format!("ottla.schema.registry.listener: {error}"))
             })?;
         tracing::info!(address = %format_address(listener.local_addr()), "serving the schema registry");
-        // On other addresses, clients use service names that the node does not know.
-        let is_loopback = listener
-            .local_addr()
-            .is_ok_and(|address| address.ip().is_loopback());
-        let allowed_hosts = is_loopback.then(|| Arc::new(self.allowed_hosts()));
         let connections = http::Connections::new("registry_connections", CONNECTIONS_MAX);
         let serving = http::serve(
             listener,
             Arc::clone(&auth.listener),
-            registry::router(registry, auth, allowed_hosts),
+            registry::router(registry, auth),
             Arc::clone(&connections),
             self.services.tracker().clone(),
             self.services.token().clone(),

@@ -11,7 +11,7 @@ use axum::{
 };
 use ottla_access::{Operation, Resource, Subject};
 use ottla_budget::Tenant;
-use ottla_console::{Refusal, is_allowed_host, is_same_origin};
+use ottla_console::{Refusal, is_same_origin};
 use ottla_registry::{Caller, Error, Registry};
 use ottla_security::Principal;
 
@@ -20,22 +20,18 @@ use crate::{
     http_auth::{HttpAuth, HttpClient},
 };
 
-/// The host names that anonymous requests may use. `None` allows all.
-type AllowedHosts = Option<Arc<Vec<String>>>;
-
-pub(crate) fn router(registry: Registry, auth: Arc<HttpAuth>, hosts: AllowedHosts) -> Router {
-    ottla_registry::router(registry).layer(from_fn_with_state((auth, hosts), identify))
+pub(crate) fn router(registry: Registry, auth: Arc<HttpAuth>) -> Router {
+    ottla_registry::router(registry).layer(from_fn_with_state(auth, identify))
 }
 
 async fn identify(
-    State((auth, hosts)): State<(Arc<HttpAuth>, AllowedHosts)>,
+    State(auth): State<Arc<HttpAuth>>,
     Extension(client): Extension<HttpClient>,
     mut request: Request,
     next: Next,
 ) -> Response {
     // The API accepts any content type, so any web page could make a browser post to it.
     let is_cross_site = !is_same_origin(request.headers());
-    let is_known_host = hosts.is_none_or(|hosts| is_allowed_host(request.headers(), &hosts));
     let principal = if !auth.access.is_loaded() {
         Err(Refusal::Starting)
     } else if is_cross_site && !request.method().is_safe() {
@@ -44,10 +40,6 @@ async fn identify(
         auth.authenticate(&client, request.headers()).await
     };
     match principal {
-        Ok(principal) if !is_known_host && principal == Principal::anonymous() => {
-            let reason = "to use this host name, add it to ottla.console.allowed.hosts";
-            Error::http(StatusCode::MISDIRECTED_REQUEST, reason).into_response()
-        }
         Ok(principal) => {
             let user = User {
                 access: Arc::clone(&auth.access),
