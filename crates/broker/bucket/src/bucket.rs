@@ -24,6 +24,11 @@ use crate::{
 
 /// The most that a manifest, index or point may expand to.
 pub(crate) const DECODED_BYTES_MAX: u64 = 1 << 30;
+/// Beyond `ALWAYS_DECODED_BYTES`, an object may decode to this multiple of its size.
+const EXPANSION_MAX: u64 = 1_000;
+const ALWAYS_DECODED_BYTES: u64 = 8 << 20;
+/// Begins a frame that a decoder skips (RFC 8878, section 3.1.2).
+const SKIPPABLE_FRAME: u32 = 0x184D_2A50;
 
 /// A kind of request to the object store, by which requests and errors are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,8 +210,18 @@ pub(crate) fn encode<T: Serialize>(format: Format, value: &T) -> Bytes {
 }
 
 pub(crate) fn compress(format: Format, encoded: &[u8]) -> Bytes {
-    let body = zstd::bulk::compress(encoded, 1).expect("memory can be compressed");
+    let mut body = zstd::bulk::compress(encoded, 1).expect("memory can be compressed");
+    // Padding keeps an object readable whose content is very repetitive.
+    if encoded.len() as u64 > decoded_bytes_max(&body) {
+        let padding = u32::try_from(encoded.len() as u64 / EXPANSION_MAX).unwrap_or(0);
+        body.extend([SKIPPABLE_FRAME, padding].map(u32::to_le_bytes).concat());
+        body.resize(body.len() + padding as usize, 0);
+    }
     format.seal(&body).into()
+}
+
+fn decoded_bytes_max(compressed: &[u8]) -> u64 {
+    (compressed.len() as u64 * EXPANSION_MAX).clamp(ALWAYS_DECODED_BYTES, DECODED_BYTES_MAX)
 }
 
 fn decode<T: DeserializeOwned>(
@@ -214,7 +229,28 @@ fn decode<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, Box<dyn std::error::Error>> {
     let mut body = Vec::new();
-    let decoder = zstd::Decoder::with_buffer(format.open(bytes)?)?;
-    decoder.take(DECODED_BYTES_MAX).read_to_end(&mut body)?;
+    let compressed = format.open(bytes)?;
+    let limit = decoded_bytes_max(compressed);
+    zstd::Decoder::with_buffer(compressed)?
+        .take(limit + 1)
+        .read_to_end(&mut body)?;
+    if body.len() as u64 > limit {
+        return Err(format!("it decodes to more than {limit} bytes").into());
+    }
     Ok(codec::decode(&body)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_object_that_decodes_to_much_is_corrupt_and_is_never_written() {
+        let format = ottla_format::BUCKET_POINT;
+        let text = "a".repeat(9 << 20);
+        let unpadded = zstd::bulk::compress(&codec::encode(&text), 1).unwrap();
+        let error = decode::<String>(format, &format.seal(&unpadded)).err();
+        assert!(error.is_some_and(|error| error.to_string().contains("decodes to more")));
+        assert!(decode::<String>(format, &encode(format, &text)).is_ok_and(|read| read == text));
+    }
 }

@@ -2,10 +2,11 @@
 
 use std::{
     error::Error,
-    fmt,
+    fmt, fs,
     net::Ipv6Addr,
     ops::Range,
-    sync::{Arc, LazyLock},
+    os::unix::fs::PermissionsExt as _,
+    sync::{Arc, LazyLock, Once},
     time::Duration,
 };
 
@@ -24,6 +25,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::{
     http::Http,
+    names::POINTS,
     store::{BucketError, ObjectSizes, Store},
 };
 
@@ -55,6 +57,8 @@ struct Objects {
     store: Box<dyn ObjectStore>,
     /// Removed from error messages, because a server may repeat them.
     secrets: Vec<String>,
+    /// The directory of a `file:` bucket.
+    directory: Option<String>,
 }
 
 /// Why the client of a bucket cannot be created. It holds no secret.
@@ -110,7 +114,11 @@ pub fn open(url: &str, options: &str) -> Result<Arc<dyn Store>, OpenError> {
             .map(|(_, value)| value),
     );
     match build(url, &pairs) {
-        Ok(store) => Ok(Arc::new(Objects { store, secrets })),
+        Ok(store) => Ok(Arc::new(Objects {
+            store,
+            secrets,
+            directory: url.strip_prefix("file://").map(str::to_owned),
+        })),
         Err(error) => Err(OpenError::Client {
             reason: describe(&*error, &secrets),
         }),
@@ -269,6 +277,25 @@ impl Objects {
     }
 }
 
+/// Creates a directory, and closes it to all but its owner and group, like the controller's store.
+fn close_to_others(directory: &str) {
+    const OTHERS: u32 = 0o007;
+    static WARNING: Once = Once::new();
+    // If this fails, so does the write that follows.
+    let Ok(metadata) = fs::create_dir_all(directory).and_then(|()| fs::metadata(directory)) else {
+        return;
+    };
+    let mode = metadata.permissions().mode();
+    if mode & OTHERS != 0
+        && let Err(error) =
+            fs::set_permissions(directory, fs::Permissions::from_mode(mode & !OTHERS))
+    {
+        WARNING.call_once(
+            || tracing::warn!(directory, %error, "other users can read the restore points"),
+        );
+    }
+}
+
 fn timeout_for(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_SECOND)
 }
@@ -288,7 +315,14 @@ impl Store for Objects {
         } else {
             PutMode::Overwrite
         };
-        let put = self.store.put_opts(&path, payload, mode.into());
+        let put = async {
+            // A restore point holds the SCRAM keys and the passwords of mirrors.
+            if let Some(directory) = self.directory.as_ref().filter(|_| name.starts_with(POINTS)) {
+                let points = format!("{directory}/{POINTS}");
+                let _ = tokio::task::spawn_blocking(move || close_to_others(&points)).await;
+            }
+            self.store.put_opts(&path, payload, mode.into()).await
+        };
         match self.run(name, limit, put).await {
             Err(BucketError::Missing(_)) => Err(BucketError::unavailable(name, "no such bucket")),
             result => result.map(drop),
