@@ -16,6 +16,7 @@ use std::{
 
 use async_trait::async_trait;
 use ottla_client::BrokerId;
+use ottla_config::dynamic_key;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -182,14 +183,22 @@ impl Child {
         let log_start = log.metadata()?.len();
         let is_inherited = |name| Some((name, std::env::var_os(name)?));
         let switch = format!("{}:{}", std::process::id(), self.status.borrow().boot);
+        let mut arguments = vec!["server".to_owned()];
+        let mut secrets = Vec::new();
+        for setting in &self.settings {
+            match setting.split_once('=') {
+                // Every user of the machine can read a process's arguments.
+                Some((key, value)) if dynamic_key(key).is_some_and(|key| key.is_sensitive()) => {
+                    let name = key.replace('_', "__").replace('-', "___").replace('.', "_");
+                    secrets.push((format!("KAFKA_{}", name.to_ascii_uppercase()), value));
+                }
+                Some(_) | None => arguments.push(format!("--override={setting}")),
+            }
+        }
         let process = Command::new(binary)
-            .arg("server")
-            .args(
-                self.settings
-                    .iter()
-                    .map(|setting| format!("--override={setting}")),
-            )
+            .args(arguments)
             .env_clear()
+            .envs(secrets)
             .envs(INHERITED_VARIABLES.into_iter().filter_map(is_inherited))
             .env("OTTLA_CHAOS_NODE", switch)
             .stdin(Stdio::null())
