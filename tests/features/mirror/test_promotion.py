@@ -435,7 +435,7 @@ def test_no_node_serves_a_schema_from_beyond_the_cut_and_its_id_is_not_used_agai
 def test_deleting_a_mirror_keeps_the_quotas_that_another_needs(start: Start, is_promoted: bool) -> None:
     source, here = start(brokers=1), start(brokers=1)
     source.cli.run("quota set --user alice consumer_byte_rate=5000000")
-    first, second = (Mirror(source, here, Topic(source)).wait() for _ in range(2))
+    first, second = (Mirror(source, here, Topic(source), options="--all-access").wait() for _ in range(2))
     if is_promoted:
         second.promote("--force")
     first.run("delete", "--yes")

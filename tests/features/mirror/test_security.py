@@ -88,7 +88,7 @@ def test_acls_quotas_and_users_come_along_and_no_password_shows(source: Site, he
             done = Cli(binary).attempt(f"mirror {line} {selection} --source-config {login}")
             assert done.code == 1 and error in done.all.lower(), done
             shown += done.all
-    controllers = f"{config} --source-controllers {theirs.controller}"
+    controllers = f"{config} --all-access --source-controllers {theirs.controller}"
     report = Cli(binary).attempt(f"mirror check {selection} {controllers} -o json").json
     assert [report[it] for it in ("acls", "quotas", "users", "problems")] == [theirs.count_acls(), 1, 2, []]
 
@@ -113,7 +113,7 @@ def test_the_acl_that_stops_the_writers_of_the_source_is_not_copied(source: Site
         return errors(site.cluster.connect("alice").call("Produce", 7, **requests.produce(topic.topic)))
 
     producer.send(topic, "open")
-    mirror = Mirror(theirs.users, here, topic, options=f"--source-config {theirs.login('mirror')}").wait()
+    mirror = Mirror(theirs.users, here, topic, options=f"--all-access --source-config {theirs.login('mirror')}").wait()
     mirror.run("promote", "--no-wait --yes")
     mirror.reports("waiting_for", "an open transaction")
     mirror.run("resume")

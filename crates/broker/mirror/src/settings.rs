@@ -11,7 +11,7 @@ use ottla_config::{
     DEAD_LETTER_CREATION, DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, GroupSettings,
     REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, group_key,
 };
-use ottla_metadata::{ConfigResource, Image, Setting, SettingValue, Settings};
+use ottla_metadata::{ConfigResource, CopiedAccess, Image, Setting, SettingValue, Settings};
 
 use crate::{
     context::{Context, MirrorError},
@@ -23,6 +23,8 @@ const OF_TOPIC: i8 = 1;
 pub(crate) const BY_DEFAULT: i8 = 5;
 const OF_GROUP: i8 = 8;
 const RESOURCES_PER_REQUEST: usize = 200;
+/// The most ACLs that narrowing may produce: a prefix or a wildcard gives one for each topic.
+const NARROWED_ACLS_MAX: usize = 100_000;
 /// What the source's brokers set for these becomes a topic config, because applications depend on it.
 const INHERITED: [&str; 12] = [
     "cleanup.policy",
@@ -91,11 +93,13 @@ impl Target {
     }
 }
 
-/// Returns all settings but the users, and a notice for each that is left out.
+/// Returns all settings but the users, and a notice for each that is left out. `copies` are the
+/// `topics` and those copied topics that the source no longer has, which keep their ACLs.
 pub(crate) async fn read(
     source: &Source,
     target: &Target,
     topics: &[&str],
+    copies: &[&str],
 ) -> Result<(Settings, Vec<String>), MirrorError> {
     let topics = Vec::from_iter(topics.iter().copied().filter(|topic| is_data(topic)));
     let (configs, mut notices) = topic_configs(source, target, &topics).await?;
@@ -104,9 +108,32 @@ pub(crate) async fn read(
         add_configs(&mut settings, &ConfigResource::Topic(topic), configs);
     }
     read_groups(source, target, &topics, &mut settings, &mut notices).await?;
-    if !source.options.skips_access {
-        read_acls(source, &mut settings, &mut notices).await?;
-        read_quotas(source, &mut settings, &mut notices).await?;
+    let acls = match source.options.access() {
+        CopiedAccess::Nothing => Vec::new(),
+        CopiedAccess::TopicAcls => narrow(
+            &read_acls(source, &mut notices).await?,
+            copies,
+            &mut notices,
+        )?,
+        CopiedAccess::Everything => read_acls(source, &mut notices).await?,
+    };
+    settings.extend(
+        acls.into_iter()
+            .map(|acl| (Setting::Acl(acl), SettingValue::Acl)),
+    );
+    match source.options.access() {
+        CopiedAccess::Nothing => {}
+        CopiedAccess::TopicAcls => {
+            if source
+                .client
+                .quotas()
+                .await
+                .is_ok_and(|quotas| !quotas.is_empty())
+            {
+                notices.push("the quotas are not copied without --all-access".to_owned());
+            }
+        }
+        CopiedAccess::Everything => read_quotas(source, &mut settings, &mut notices).await?,
     }
     Ok((settings, notices))
 }
@@ -248,11 +275,41 @@ fn write_block(topic: &str) -> Acl {
     }
 }
 
-async fn read_acls(
-    source: &Source,
-    settings: &mut Settings,
+/// Returns ACLs that have the same effect on `topics`, and none on any other resource.
+fn narrow(
+    acls: &[Acl],
+    topics: &[&str],
     notices: &mut Vec<String>,
-) -> Result<(), MirrorError> {
+) -> Result<Vec<Acl>, MirrorError> {
+    let mut narrowed = Vec::new();
+    let mut reaching_further = 0;
+    for acl in acls {
+        let is_covered = |topic: &&&str| {
+            acl.resource_type == ResourceType::Topic && acl.covers(topic) && is_data(topic)
+        };
+        narrowed.extend(topics.iter().filter(is_covered).map(|topic| Acl {
+            resource_name: (*topic).to_owned(),
+            pattern_type: PatternType::Literal,
+            ..acl.clone()
+        }));
+        reaching_further += usize::from(narrowed.last() != Some(acl));
+        if narrowed.len() > NARROWED_ACLS_MAX {
+            return Err(MirrorError::Refused(format!(
+                "the copied topics would need over {NARROWED_ACLS_MAX} ACLs: use --all-access"
+            )));
+        }
+    }
+    if reaching_further > 0 {
+        notices.push(format!(
+            "only rights on the copied topics are copied, and none on groups, transactional ids, \
+             other topics or the cluster ({reaching_further} of the ACLs): --all-access copies them"
+        ));
+    }
+    Ok(narrowed)
+}
+
+async fn read_acls(source: &Source, notices: &mut Vec<String>) -> Result<Vec<Acl>, MirrorError> {
+    let mut usable = Vec::new();
     let acls = match source.client.acls().await {
         Err(AdminError::Rejected(error)) if error.code == ErrorCode::SecurityDisabled => Vec::new(),
         acls => acls.map_err(|error| MirrorError::of_source("list the ACLs", &error))?,
@@ -264,11 +321,11 @@ async fn read_acls(
             Ok(()) if is_block => {
                 notices.push(format!("the ACL {acl} is not copied: it stops all writers"))
             }
-            Ok(()) => drop(settings.insert(Setting::Acl(acl), SettingValue::Acl)),
+            Ok(()) => usable.push(acl),
             Err(reason) => notices.push(format!("the ACL {acl} is not copied: {reason}")),
         }
     }
-    Ok(())
+    Ok(usable)
 }
 
 async fn read_quotas(

@@ -8,6 +8,7 @@ use ottla_client::{
     Admin, BrokerError, ClientConfig, ClientSecurity, ErrorCode, FetchLimits, FetchedLog,
     IsolationLevel, LogPosition, Metadata, OffsetSpec, Properties, Topic, TopicPartition,
 };
+use ottla_config::RequestedUse;
 use ottla_coordinator::{StateTopic, cut::Step};
 use ottla_metadata::{Image, MIRROR_TOPIC_PREFIX, MirrorOptions, MirroredTopic};
 use ottla_types::{Offset, PartitionId, PartitionIndex};
@@ -23,7 +24,6 @@ const READ_ATTEMPTS: usize = 10;
 const READ_WAIT: Duration = Duration::from_millis(500);
 /// Its records describe the source's own bucket.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 pub(crate) type Offsets = BTreeMap<PartitionId, Offset>;
 /// The source's partition for each local one.
@@ -84,8 +84,12 @@ impl Listing {
 }
 
 impl Source {
-    /// Connects on first use.
+    /// Connects on first use. Each broker decides for itself which files the mirror may name.
     pub(crate) fn open(cx: &Context, options: &MirrorOptions) -> Result<Source, MirrorError> {
+        let allowed = cx
+            .server
+            .check_requested(&properties(options).collect(), RequestedUse::Client);
+        allowed.map_err(refused)?;
         Source::new(cx.host.connect(options)?, options)
     }
 
@@ -283,30 +287,23 @@ pub(crate) fn connect(
     options: &MirrorOptions,
     prefix: &str,
 ) -> Result<Admin, MirrorError> {
-    let refused = |error: &dyn ToString| {
-        MirrorError::Refused(format!("source config: {}", error.to_string()))
-    };
-    let all = (options.properties.iter())
-        .map(|(key, value)| (key.as_str(), String::from_utf8_lossy(&value.0).into_owned()));
-    let own = all
-        .clone()
-        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
-    let properties = Properties::from_iter(all.chain(own));
-    // A broker would send that file to whichever source it is given.
-    if properties
-        .get(TOKEN_URL)
-        .is_some_and(|url| url.starts_with("file:"))
-    {
-        return Err(refused(&format!("{TOKEN_URL} must be an HTTP URL")));
-    }
+    let own =
+        properties(options).filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+    let properties = Properties::from_iter(properties(options).chain(own));
     let mut config = ClientConfig::new(addresses);
     config.client_id = "ottla-mirror".to_owned();
-    config.security =
-        ClientSecurity::from_properties(&properties).map_err(|error| refused(&error))?;
+    config.security = ClientSecurity::from_properties(&properties).map_err(refused)?;
     config.retry_backoff_max = Duration::from_millis(500);
-    Ok(Admin::new(config)
-        .map_err(|error| refused(&error))?
-        .timeout(TIMEOUT))
+    Ok(Admin::new(config).map_err(refused)?.timeout(TIMEOUT))
+}
+
+fn properties(options: &MirrorOptions) -> impl Iterator<Item = (&str, String)> {
+    let stored = options.properties.iter();
+    stored.map(|(key, value)| (key.as_str(), String::from_utf8_lossy(&value.0).into_owned()))
+}
+
+fn refused(error: impl std::fmt::Display) -> MirrorError {
+    MirrorError::Refused(format!("source config: {error}"))
 }
 
 /// Returns the partitions of the mirror's topics whose name on the source `selects` accepts.

@@ -216,7 +216,7 @@ async fn count_settings(
     let names = Vec::from_iter(listing.topics.keys().map(String::as_str));
     let states = Vec::from_iter(names.iter().copied().filter(|name| !is_data(name)));
     settings::topic_configs(source, target, &states).await?;
-    let (settings, notices) = settings::read(source, target, &names).await?;
+    let (settings, notices) = settings::read(source, target, &names, &names).await?;
     survey.notices.extend(notices);
     survey.acls = settings
         .keys()

@@ -4,7 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use ottla_metadata::{ConfigResource, Mirror, MirrorChange, Setting, SettingValue, Settings};
+use ottla_metadata::{
+    ConfigResource, CopiedAccess, Mirror, MirrorChange, Setting, SettingValue, Settings,
+};
 
 use crate::{
     context::{Context, MirrorError, fitting},
@@ -21,6 +23,8 @@ const USERS_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct Synced {
     due: Option<Instant>,
+    /// The number of the mirror's topics.
+    copies: usize,
     sent: Option<Settings>,
     users: Option<(Instant, BTreeSet<String>, Users)>,
     pub(crate) notices: Vec<String>,
@@ -42,7 +46,11 @@ impl Synced {
         listing: &Listing,
     ) {
         let (began, (least, multiple)) = (cx.now(), INTERVAL);
-        if self.due.is_none_or(|due| due <= began) {
+        // A new copy must not wait long for its ACLs.
+        let copies = cx.broker.image().topics_of_mirror(name).count();
+        let lacks_acls = std::mem::replace(&mut self.copies, copies) != copies
+            && source.options.access() == CopiedAccess::TopicAcls;
+        if lacks_acls || self.due.is_none_or(|due| due <= began) {
             self.error = self.send(cx, name, mirror, source, listing).await.err();
             let pause = self.error.is_none().then(|| (cx.now() - began) * multiple);
             self.due = Some(cx.now() + least.max(pause.unwrap_or_default()));
@@ -64,7 +72,10 @@ impl Synced {
             .filter(|(_, topic)| listing.has(topic));
         let topics = BTreeSet::from_iter(topics.map(|(_, topic)| topic.source_name.as_str()));
         let names = Vec::from_iter(topics.iter().copied());
-        let (mut settings, mut notices) = settings::read(source, &Target::of(cx), &names).await?;
+        let copies = image.topics_of_mirror(name);
+        let copies = Vec::from_iter(copies.map(|(_, topic)| topic.source_name.as_str()));
+        let (mut settings, mut notices) =
+            settings::read(source, &Target::of(cx), &names, &copies).await?;
         let again = source.list(&names).await?;
         if names.iter().any(|name| {
             again.topics.get(*name).map(|topic| topic.id)
@@ -90,6 +101,11 @@ impl Synced {
                 .filter(|key| copied.and_then(|copied| copied.get(*key)) != settings.get(*key));
             let mut changes =
                 Vec::from_iter(changed.map(|key| (key.clone(), settings.get(key).cloned())));
+            let gone = mirror
+                .found
+                .iter()
+                .filter(|key| !settings.contains_key(key));
+            changes.extend(gone.map(|key| (key.clone(), None)));
             while !changes.is_empty() {
                 let part = Vec::from_iter(changes.drain(..fitting(&changes)));
                 cx.change(name, mirror, MirrorChange::Sync(part)).await?;

@@ -78,6 +78,9 @@ enum MirrorCommand {
         /// Regular expression for the whole names of the topics to copy; earlier copies stay
         #[arg(long, value_name = "PATTERN")]
         topics: Option<String>,
+        /// From now on, copy all ACLs, quotas and users
+        #[arg(long)]
+        all_access: bool,
     },
     /// Show the state, lag and problems of mirrors
     Status(status::StatusArguments),
@@ -135,6 +138,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         MirrorCommand::Create { options, selection } => {
             let request = request(&options.name, MirrorAction::Create)
                 .with_topics(selection.topics.map(Into::into))
+                .with_all_access(selection.all_access)
                 .with_skip_access(selection.skip_access);
             configure(common, &options, request, "created").await?;
             let name = options.name;
@@ -144,13 +148,19 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         MirrorCommand::Alter {
             options,
             topics: None,
+            all_access: false,
         } if options.source.is_empty() && options.throttle.is_none() => Err(Failure::usage(
             "nothing to change",
         )
         .hint("use --source, --source-config, --source-controllers, --topics or --throttle")),
-        MirrorCommand::Alter { options, topics } => {
-            let request =
-                request(&options.name, MirrorAction::Alter).with_topics(topics.map(Into::into));
+        MirrorCommand::Alter {
+            options,
+            topics,
+            all_access,
+        } => {
+            let request = request(&options.name, MirrorAction::Alter)
+                .with_all_access(all_access)
+                .with_topics(topics.map(Into::into));
             configure(common, &options, request, "altered").await
         }
         MirrorCommand::Status(options) => status::run(&open().await?, &options).await,
@@ -217,7 +227,7 @@ async fn configure(
         .with_properties(properties)
         .with_throttle_bytes(options.throttle.unwrap_or(-1));
     let mut common = common.clone();
-    let is_inspected = !options.source.is_empty() || request.topics.is_some();
+    let is_inspected = !options.source.is_empty() || request.topics.is_some() || request.all_access;
     if is_inspected {
         common.connection.timeout += INSPECTION_TIMEOUT;
     }

@@ -234,7 +234,8 @@ impl Acl {
             || (self.host.contains('/') && self.host.parse().is_ok_and(has_client))
     }
 
-    pub(crate) fn covers(&self, name: &str) -> bool {
+    /// Returns whether the ACL's pattern matches a resource of this name.
+    pub fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.resource_name == name || self.resource_name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.resource_name),

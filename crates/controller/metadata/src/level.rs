@@ -9,7 +9,10 @@
 
 use ottla_types::Level;
 
-use crate::{Command, CommandError, ConfigResource::ClientMetrics, Image, QuorumCommand, Record};
+use crate::{
+    Command, CommandError, ConfigResource::ClientMetrics, Image, MirrorChange, MirrorCommand,
+    QuorumCommand, Record,
+};
 
 impl Image {
     /// Returns the finalized level: the highest whose formats may be written.
@@ -67,6 +70,10 @@ impl Command {
     pub fn since(&self) -> Level {
         match self {
             Command::Quorum(command) => command.since(),
+            Command::Mirror(MirrorCommand {
+                change: MirrorChange::Create(options) | MirrorChange::SetOptions(options),
+                ..
+            }) if options.limits_access => Level::V3,
             Command::Balance(..) | Command::Remote(..) | Command::Mirror(..) => Level::V2,
             Command::ReportReplicas { .. } | Command::CompareLogs { .. } => Level::V2,
             Command::SetDemotions { .. } => Level::V2,
@@ -141,6 +148,11 @@ impl Record {
     /// Like [`Command::since`].
     pub fn since(&self) -> Level {
         match self {
+            Record::Mirror(_, Some(mirror))
+                if mirror.options.limits_access || !mirror.found.is_empty() =>
+            {
+                Level::V3
+            }
             Record::Decommissioned { .. }
             | Record::RemoteLog { .. }
             | Record::Mirror(..)

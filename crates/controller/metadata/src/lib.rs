@@ -70,8 +70,8 @@ pub use impairment::Impairment;
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use mirror::{
-    Bounds, Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState, MirroredTopic,
-    Promotion, Setting, SettingValue, Settings,
+    Bounds, CopiedAccess, Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState,
+    MirroredTopic, Promotion, Setting, SettingValue, Settings,
 };
 pub use ottla_types::{BrokerFlag, PromotionMode};
 pub use partition::{

@@ -25,6 +25,10 @@ pub struct Mirror {
     pub state: MirrorState,
     /// The settings that came from the source. Only these follow its changes.
     pub copied: Settings,
+    /// The source's ACLs, quotas and users that this cluster, or another mirror, had first. The
+    /// mirror leaves them alone, so one that is deleted here does not return.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub found: BTreeSet<Setting>,
     /// The topics that the promotion made writable.
     pub promoted: Vec<TopicId>,
     /// The cut of each partition of the source's `__consumer_offsets` at the promotion.
@@ -50,6 +54,30 @@ pub struct MirrorOptions {
     pub throttle: Option<u64>,
     /// Whether ACLs, quotas and users are left out.
     pub skips_access: bool,
+    /// Whether all of them are left out but the ACLs of the copied topics. Level 2 has only the
+    /// first of these two flags; read them through [`MirrorOptions::access`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub limits_access: bool,
+}
+
+/// Which of its source's ACLs, quotas and users a mirror copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopiedAccess {
+    Nothing,
+    /// The ACLs that cover a copied topic, each narrowed to that topic's name.
+    TopicAcls,
+    Everything,
+}
+
+impl MirrorOptions {
+    /// Returns what the mirror copies of who may do what.
+    pub fn access(&self) -> CopiedAccess {
+        match (self.skips_access, self.limits_access) {
+            (true, _) => CopiedAccess::Nothing,
+            (false, true) => CopiedAccess::TopicAcls,
+            (false, false) => CopiedAccess::Everything,
+        }
+    }
 }
 
 /// The stage of a mirror's life cycle. `Promoted` is final, and the only one in which its topics
@@ -154,6 +182,13 @@ pub enum Setting {
     Acl(Acl),
     Quota(QuotaEntity, QuotaKind),
     User(String),
+}
+
+impl Setting {
+    /// Returns whether it is an ACL, a quota or a user.
+    pub fn is_access(&self) -> bool {
+        !matches!(self, Setting::Config(..))
+    }
 }
 
 /// The value of the [`Setting`] of the same variant. An ACL has none, because its key describes it

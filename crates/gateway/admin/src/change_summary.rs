@@ -6,9 +6,9 @@
 use ottla_config::dynamic_key;
 use ottla_events::Subject;
 use ottla_metadata::{
-    AlterConfigOp, BalanceCommand, BrokerFlag, Command, ConfigAlteration, ConfigResource, Deletion,
-    Image, ImportTarget, MirrorChange, MirrorCommand, QuorumCommand, QuotaAlteration, ScramChange,
-    TopicRef,
+    AlterConfigOp, BalanceCommand, BrokerFlag, Command, ConfigAlteration, ConfigResource,
+    CopiedAccess, Deletion, Image, ImportTarget, MirrorChange, MirrorCommand, MirrorOptions,
+    QuorumCommand, QuotaAlteration, ScramChange, TopicRef,
 };
 
 /// Returns one description per item of a command, in the order of its results.
@@ -76,7 +76,10 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
         }
         Command::Mirror(MirrorCommand { name, change, .. }) => vec![match change {
             MirrorChange::Create(options) => {
-                format!("create mirror {name}: {}", options.bootstrap.join(","))
+                format!("create mirror {name}: {}", mirror_options(options))
+            }
+            MirrorChange::SetOptions(options) => {
+                format!("alter mirror {name}: {}", mirror_options(options))
             }
             MirrorChange::SetState(state) => format!("set mirror {name} to {state:?}"),
             MirrorChange::AcceptGaps => format!("accept the gaps of mirror {name}"),
@@ -164,6 +167,40 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Of the source config, only the values that say where the credentials go are shown.
+fn mirror_options(options: &MirrorOptions) -> String {
+    let access = match options.access() {
+        CopiedAccess::Nothing => "none",
+        CopiedAccess::TopicAcls => "the ACLs of its topics",
+        CopiedAccess::Everything => "all",
+    };
+    let mut items = vec![
+        quoted(&options.bootstrap.join(",")),
+        format!("controllers={}", quoted(&options.controllers.join(","))),
+        format!(
+            "topics={}",
+            quoted(options.topics.as_deref().unwrap_or(".*"))
+        ),
+        format!("copied access={access}"),
+        format!("throttle={}", options.throttle.unwrap_or(0)),
+    ];
+    for (key, value) in &options.properties {
+        const PUBLIC: [&str; 4] = [
+            "security.protocol",
+            "sasl.mechanism",
+            ".location",
+            ".endpoint.url",
+        ];
+        if PUBLIC.iter().any(|suffix| key.ends_with(suffix)) {
+            items.push(quoted(&format!(
+                "{key}={}",
+                String::from_utf8_lossy(&value.0)
+            )));
+        }
+    }
+    items.join(", ")
 }
 
 fn deleted(image: &Image, deletion: &Deletion) -> String {

@@ -14,6 +14,7 @@ mod controller_call;
 mod denied;
 mod groups;
 mod loggers;
+mod outbound;
 mod routes;
 mod service;
 mod state;

@@ -55,7 +55,7 @@ pub(crate) static OPERATIONS: &[Route] = operations! {
     UndeleteTopic 0..=0 => undelete::undelete [each Create Topic | Cluster];
     PurgeTopic 0..=0 => undelete::purge [each Delete Topic | Cluster];
     RestoreTopic 0..=0 => restore::restore [Alter Cluster];
-    AlterMirror 0..=0 => mirrors::alter [Alter Cluster];
+    AlterMirror 0..=1 => mirrors::alter [Alter Cluster];
     DescribeMirrors 0..=0 => mirrors::describe [Describe Cluster, each Describe Topic];
     StartScrub 0..=0 => scrub::start [Alter Cluster];
     DescribeScrub 0..=0 => scrub::describe [Describe Cluster];

@@ -18,6 +18,7 @@ pub(crate) async fn survey(source: MirrorSource) -> Result<SourceReport, MirrorE
             .collect(),
         topics: source.topics,
         skips_access: source.skips_access,
+        limits_access: !source.copies_all_access,
         ..MirrorOptions::default()
     };
     let survey = ottla_mirror::survey(&options).await?;

@@ -65,6 +65,7 @@ pub(super) async fn run(
 ) -> Outcome {
     let source = MirrorSource {
         topics: arguments.selection.topics,
+        copies_all_access: arguments.selection.all_access,
         skips_access: arguments.selection.skip_access,
         ..arguments.source.load()?
     };

@@ -19,6 +19,7 @@ pub struct MirrorSource {
     pub properties: Option<Properties>,
     pub topics: Option<String>,
     pub skips_access: bool,
+    pub copies_all_access: bool,
 }
 
 #[derive(Debug, Args)]
@@ -26,11 +27,12 @@ pub(super) struct SourceArguments {
     /// Comma-separated `HOST:PORT` list of the source's bootstrap brokers
     #[arg(long, value_name = "BROKERS")]
     source: Option<String>,
-    /// Kafka client properties file for the source. A mirror reads the paths in it on the brokers
+    /// Kafka client properties file for the source. A mirror reads the paths in it on the brokers,
+    /// if they are in ottla.request.allowed.directories
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
-    /// Controller listeners of a Kafka source, to copy SCRAM users. For these, keys of
-    /// --source-config that start with `controller.` override the others
+    /// Controller listeners of a Kafka source, to copy SCRAM users with --all-access. For these,
+    /// keys of --source-config that start with `controller.` override the others
     #[arg(long, value_name = "CONTROLLERS")]
     source_controllers: Option<String>,
 }
@@ -40,7 +42,11 @@ pub(super) struct Selection {
     /// Regular expression for the whole names of the topics to copy (default: all)
     #[arg(long, value_name = "PATTERN")]
     pub(super) topics: Option<String>,
-    /// Do not copy ACLs, quotas and users
+    /// Copy all ACLs, quotas and users, and not only the ACLs of the copied topics. The source's
+    /// administrators can then grant any right on this cluster
+    #[arg(long, conflicts_with = "skip_access")]
+    pub(super) all_access: bool,
+    /// Copy no ACLs
     #[arg(long)]
     pub(super) skip_access: bool,
 }

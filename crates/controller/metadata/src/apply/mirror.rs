@@ -15,10 +15,10 @@ use ottla_types::{
 use super::{Draft, imports::LAST_EPOCH_MAX};
 use crate::partition::{Event, InheritEvent};
 use crate::{
-    Bounds, CommandError, ConfigResource, CreatePartitions, CreateTopic, DeleteDelay, Deletion,
-    Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut, MirrorOptions,
-    MirrorState, MirroredTopic, Outcome, Promotion, PromotionMode, Record, Setting, SettingValue,
-    SourceTopic,
+    Bounds, CommandError, ConfigResource, CopiedAccess, CreatePartitions, CreateTopic, DeleteDelay,
+    Deletion, Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorChange, MirrorCommand, MirrorCut,
+    MirrorOptions, MirrorState, MirroredTopic, Outcome, Promotion, PromotionMode, Record, Setting,
+    SettingValue, SourceTopic,
 };
 
 const MIRRORS_MAX: usize = 16;
@@ -76,6 +76,7 @@ impl Draft<'_> {
             options: options.clone(),
             state: MirrorState::Copying,
             copied: Default::default(),
+            found: BTreeSet::new(),
             promoted: Vec::new(),
             offsets_ends: Vec::new(),
         };
@@ -121,7 +122,7 @@ impl Draft<'_> {
                 self.add_gap(*topic_id, *gap);
             }
             MirrorChange::AcceptGaps => self.accept_gaps(name),
-            MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror.copied, settings),
+            MirrorChange::Sync(settings) => self.sync_settings(name, &mut mirror, settings),
             MirrorChange::Cut {
                 replaces,
                 time,
@@ -150,7 +151,9 @@ impl Draft<'_> {
                     .collect();
                 mirror.promoted = self.promote(name, committed);
                 self.release_shared_settings(&mirror);
-                (mirror.state, mirror.copied) = (MirrorState::Promoted, Default::default());
+                mirror.state = MirrorState::Promoted;
+                mirror.copied.clear();
+                mirror.found.clear();
                 self.advance_counters(*producer_id, &[]);
                 self.skip_producer_ids(mirror.id);
             }
@@ -223,23 +226,47 @@ impl Draft<'_> {
                 None => self.emit(Record::RemoveTopic { topic_id }),
             }
         }
-        if let Some((heir_name, mut heir)) = self.mirrors_sharing_access(&mirror).pop() {
+        self.hand_over_found_settings(&mut mirror);
+        if mirror.options.access() == CopiedAccess::Everything
+            && let Some((heir_name, mut heir)) = self.mirrors_sharing_access(&mirror).pop()
+        {
             let (access, configs) = mirror
                 .copied
                 .into_iter()
-                .partition(|(key, _)| is_access(key));
+                .partition(|(key, _)| key.is_access());
             mirror.copied = configs;
             heir.copied.extend(access);
             self.store_mirror(&heir_name, heir);
         }
         let removals = Vec::from_iter(mirror.copied.keys().map(|key| (key.clone(), None)));
-        self.sync_settings(name, &mut mirror.copied, &removals);
+        self.sync_settings(name, &mut mirror, &removals);
         self.emit(Record::Mirror(name.to_owned(), None));
         Ok(())
     }
 
-    /// Returns the other unpromoted mirrors that copy the same ACLs, quotas and users. Of each setting,
-    /// only the first to copy it has a record.
+    /// Gives each setting of a mirror that is being deleted to another whose source has it too.
+    fn hand_over_found_settings(&mut self, deleted: &mut Mirror) {
+        let others = self
+            .image
+            .mirrors
+            .iter()
+            .filter(|(_, other)| other.id != deleted.id);
+        let others =
+            Vec::from_iter(others.map(|(name, other)| (name.clone(), Mirror::clone(other))));
+        for (name, mut other) in others {
+            deleted.copied.retain(|key, value| {
+                let is_wanted = other.found.remove(key);
+                if is_wanted {
+                    other.copied.insert(key.clone(), value.clone());
+                }
+                !is_wanted
+            });
+            self.store_mirror(&name, other);
+        }
+    }
+
+    /// Returns the other unpromoted mirrors that copy all ACLs, quotas and users of the same source.
+    /// Of each setting, only the first to copy it has a record.
     fn mirrors_sharing_access(&self, mirror: &Mirror) -> Vec<(String, Mirror)> {
         let source = |mirror: &Mirror| {
             mirror
@@ -251,6 +278,7 @@ impl Draft<'_> {
         let others = self.image.mirrors.iter().filter(|(_, other)| {
             other.id != mirror.id
                 && !is_promoted(other)
+                && other.options.access() == CopiedAccess::Everything
                 && source(other).is_some()
                 && source(other) == source(mirror)
         });
@@ -262,7 +290,8 @@ impl Draft<'_> {
     /// Makes the ACLs, quotas and users of a promoted mirror's source this cluster's own.
     fn release_shared_settings(&mut self, promoted: &Mirror) {
         for (name, mut other) in self.mirrors_sharing_access(promoted) {
-            other.copied.retain(|key, _| !is_access(key));
+            other.copied.retain(|key, _| !key.is_access());
+            other.found.clear();
             other.options.skips_access = true;
             self.store_mirror(&name, other);
         }
@@ -555,10 +584,6 @@ impl Draft<'_> {
         self.end_copy(topic_id, &bounds, &BTreeSet::new());
         !self.holds_source_state(topic_id)
     }
-}
-
-fn is_access(setting: &Setting) -> bool {
-    !matches!(setting, Setting::Config(..))
 }
 
 fn is_promoted(mirror: &Mirror) -> bool {

@@ -5,22 +5,30 @@
 
 use std::collections::BTreeMap;
 
+use ottla_types::Level;
+
 use super::Draft;
 use crate::{
-    AlterConfigOp, ConfigAlteration, ConfigResource, Outcome, QuotaAlteration, Record, Setting,
-    SettingValue, Settings,
+    AlterConfigOp, ConfigAlteration, ConfigResource, Mirror, Outcome, QuotaAlteration, Record,
+    Setting, SettingValue, Settings,
 };
 
 impl Draft<'_> {
     pub(super) fn sync_settings(
         &mut self,
         name: &str,
-        copied: &mut Settings,
+        Mirror { copied, found, .. }: &mut Mirror,
         changes: &[(Setting, Option<SettingValue>)],
     ) {
         let mut configs = BTreeMap::<ConfigResource, Vec<_>>::new();
         for (key, new) in changes {
             let (key, old, new) = (key.clone(), copied.get(key), new.as_ref());
+            if new.is_none() {
+                found.remove(&key);
+            } else if old.is_none() && (found.contains(&key) || self.has_other_origin(name, &key)) {
+                found.insert(key);
+                continue;
+            }
             if old == new || !self.may_copy(name, &key) {
                 continue;
             }
@@ -69,6 +77,21 @@ impl Draft<'_> {
                 self.note_copied(copied, Setting::Config(alteration.resource.clone(), config));
             }
         }
+    }
+
+    /// Returns whether the cluster has this ACL, quota or user, or has had it while another mirror's
+    /// source did. Level 2 has no place to note that.
+    fn has_other_origin(&self, name: &str, key: &Setting) -> bool {
+        let mut others = self
+            .image
+            .mirrors
+            .iter()
+            .filter(|(other, _)| *other != name);
+        self.image.level() >= Level::V3
+            && key.is_access()
+            && (self.image.setting(key).is_some()
+                || others
+                    .any(|(_, other)| other.copied.contains_key(key) || other.found.contains(key)))
     }
 
     fn may_copy(&self, name: &str, key: &Setting) -> bool {

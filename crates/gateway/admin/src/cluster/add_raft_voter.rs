@@ -1,10 +1,12 @@
 //! AddRaftVoter: makes a running controller a voter once it has caught up (KIP-853).
 
+use ottla_config::RequestedUse;
 use ottla_gateway::{
     RequestContext,
     translate::{Rejection, reject},
 };
 use ottla_metadata::{ControllerAddress, Image, QuorumCommand};
+use ottla_security::Properties;
 use ottla_types::BrokerId;
 use ottla_wire::{
     ErrorCode,
@@ -12,6 +14,7 @@ use ottla_wire::{
 };
 
 use super::voter_change;
+use crate::outbound;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -28,6 +31,7 @@ pub(crate) async fn handle(
 }
 
 async fn add(cx: &RequestContext, request: &AddRaftVoterRequest) -> Result<(), Rejection> {
+    outbound::authorize(cx, &Properties::default(), RequestedUse::Client)?;
     let (name, _) = &cx.config().server.listeners.controller;
     let mut listeners = request.listeners.iter();
     let Some(listener) = listeners.find(|listener| listener.name.eq_ignore_ascii_case(name)) else {

@@ -3,13 +3,14 @@
 use uuid::Uuid;
 
 use ottla_access::Resource;
+use ottla_config::RequestedUse;
 use ottla_gateway::{
     RequestContext,
-    translate::{Rejection, denial, reject},
+    translate::{Rejection, reject},
 };
 use ottla_metadata::{Command, Mirror, MirrorChange, MirrorCommand, MirrorOptions, MirrorState};
 use ottla_mirror::{MirrorStatus, Mirrors, gap_problems};
-use ottla_types::{MirrorAction, SecretBytes, WallClockMs};
+use ottla_types::{Level, MirrorAction, SecretBytes, WallClockMs};
 use ottla_wire::{
     ErrorCode, StrBytes,
     messages::{
@@ -21,6 +22,7 @@ use ottla_wire::{
 use crate::{
     Admin,
     controller_call::{done, execute_one},
+    outbound,
     topics::delete_topics::delete_delay,
 };
 
@@ -33,8 +35,10 @@ pub(crate) async fn alter(
     cx: &RequestContext,
     request: AlterMirrorRequest,
 ) -> Result<AlterMirrorResponse, Rejection> {
-    // A source can give any rights to any user.
-    cx.authorize_delegation().map_err(denial)?;
+    let properties = request.properties.iter().flatten();
+    let settings =
+        properties.map(|property| (property.name.to_string(), property.value.to_string()));
+    outbound::authorize(cx, &settings.collect(), RequestedUse::Client)?;
     let (image, name) = (cx.image(), request.name.to_string());
     let known = image.mirrors.get(&name).map(AsRef::as_ref);
     let Ok(action) = request.action.parse() else {
@@ -44,6 +48,7 @@ pub(crate) async fn alter(
         (MirrorAction::Create, None) => {
             let options = MirrorOptions {
                 skips_access: request.skip_access,
+                limits_access: limits_access(cx, &request)?,
                 ..MirrorOptions::default()
             };
             MirrorChange::Create(changed_options(cx, &request, options).await?)
@@ -76,6 +81,17 @@ pub(crate) async fn alter(
     Ok(AlterMirrorResponse::default())
 }
 
+/// Returns [`MirrorOptions::limits_access`] for a new mirror.
+fn limits_access(cx: &RequestContext, request: &AlterMirrorRequest) -> Result<bool, Rejection> {
+    let is_wanted = !request.skip_access && !request.all_access;
+    let can_be_stored = cx.image().level() >= Level::V3;
+    if is_wanted && !can_be_stored && cx.config().server.authorizer.is_some() {
+        let reason = "below level 3 of ottla.version, choose --all-access or --skip-access";
+        return reject(ErrorCode::InvalidRequest, reason);
+    }
+    Ok(is_wanted && can_be_stored)
+}
+
 /// Applies the request, and tries the source if that changes how it is reached.
 async fn changed_options(
     cx: &RequestContext,
@@ -95,6 +111,14 @@ async fn changed_options(
         if !given.is_empty() {
             *own = given.iter().map(ToString::to_string).collect();
         }
+    }
+    if request.all_access {
+        options.skips_access = false;
+        options.limits_access = false;
+    }
+    if options.limits_access && !options.controllers.is_empty() {
+        let reason = "users can log in to the whole cluster: to copy them, add --all-access";
+        return reject(ErrorCode::InvalidRequest, reason);
     }
     if let Some(properties) = &request.properties {
         let secret = |text: &StrBytes| SecretBytes(text.as_bytes().to_vec());

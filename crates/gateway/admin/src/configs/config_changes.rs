@@ -8,8 +8,9 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use ottla_access::{Operation, Resource};
 use ottla_broker::ClusterConfigs;
 use ottla_config::{
-    BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, Update, check_broker_config,
-    check_group_config, check_subscription_config, check_topic_config, dynamic_key,
+    BrokerScope, CORDONED_LOG_DIRS, DEAD_LETTER_TOPIC, Dynamic, RequestedUse, Update,
+    check_broker_config, check_group_config, check_subscription_config, check_topic_config,
+    dynamic_key,
 };
 use ottla_gateway::{
     RequestContext,
@@ -33,6 +34,7 @@ use ottla_wire::{
 
 use super::{resource, tiering};
 use crate::controller_call::{Call, execute, missing_result};
+use crate::outbound;
 
 pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
@@ -225,6 +227,10 @@ pub(super) fn alteration(
     Ok(ConfigAlteration { resource, ops })
 }
 
+fn is_tls_key(name: &str) -> bool {
+    dynamic_key(name).is_some_and(|key| key.name.starts_with("ssl."))
+}
+
 /// Rejects on a controller what only the broker can check, with its files and its listeners.
 fn check_remote_broker(
     cx: &RequestContext,
@@ -242,12 +248,11 @@ fn check_remote_broker(
         let reason = format!("{name}: only the broker can check it: use --bootstrap-server");
         return reject(ErrorCode::InvalidRequest, reason);
     }
-    let is_tls = |name: &str| dynamic_key(name).is_some_and(|key| key.name.starts_with("ssl."));
     let deleted = BTreeSet::from_iter(
         deleted
             .iter()
             .map(|change| &change.0)
-            .filter(|name| is_tls(name)),
+            .filter(|name| is_tls_key(name)),
     );
     if deleted.is_empty() {
         return Ok(());
@@ -256,7 +261,7 @@ fn check_remote_broker(
     // A mix of dynamic and static TLS settings may not work.
     let image = cx.image();
     let mut stored = image.configs_of(resource).into_iter().flatten();
-    match stored.find(|(name, _)| is_tls(name) && !deleted.contains(name)) {
+    match stored.find(|(name, _)| is_tls_key(name) && !deleted.contains(name)) {
         Some((name, _)) => reject(
             ErrorCode::InvalidRequest,
             format!("{name} would remain: delete all TLS configs, or use --bootstrap-server"),
@@ -270,11 +275,19 @@ async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result
     let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
     let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
     let is_local = matches!(resource, ConfigResource::Broker(_)) && !cx.is_on_controller();
-    if !is_local || !ops.iter().any(is_tls) {
+    // A setting without effect is stored too, and applies once its listener uses TLS.
+    let changed = ops.iter().filter(|(name, _)| is_tls_key(name));
+    if !is_local || changed.clone().next().is_none() {
         return Ok(());
     }
-    // Whoever chooses a trust store can log in as anyone.
-    cx.authorize_delegation().map_err(denial)?;
+    let requested = changed.filter_map(|(name, op)| match op {
+        AlterConfigOp::Set(value) => Some((name.as_str(), value.trim())),
+        _ => None,
+    });
+    outbound::authorize(cx, &requested.collect(), RequestedUse::Listener)?;
+    if !ops.iter().any(is_tls) {
+        return Ok(());
+    }
     let current = cx.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = current.clone();
     for (name, op) in ops.iter().filter(|op| is_tls(op)) {

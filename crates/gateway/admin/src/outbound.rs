@@ -1,0 +1,24 @@
+//! The gate for requests that make a node call an address or read a file (ADR 65).
+//!
+//! A node sends its credentials to the voters, a mirror's source can grant rights here, and whoever
+//! chooses a trust store can log in as anyone.
+
+use ottla_config::RequestedUse;
+use ottla_gateway::{
+    RequestContext,
+    translate::{Rejection, denial},
+};
+use ottla_security::Properties;
+use ottla_wire::ErrorCode;
+
+/// Requires ALTER on the cluster from an ACL or `super.users`, and that the node's configuration
+/// allows every file and token URL in the request's `settings`.
+pub(crate) fn authorize(
+    cx: &RequestContext,
+    settings: &Properties,
+    purpose: RequestedUse,
+) -> Result<(), Rejection> {
+    cx.authorize_delegation().map_err(denial)?;
+    let checked = cx.config().server.check_requested(settings, purpose);
+    checked.map_err(|error| Rejection::new(ErrorCode::InvalidRequest, error))
+}

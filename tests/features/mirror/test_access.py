@@ -1,0 +1,76 @@
+"""What a mirror's source may grant here, and which of the broker's files a mirror may name."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from harness.authorized import AuthorizedNode
+from harness.plugins.failures import running
+from harness.waiting import until
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture
+def source(request: pytest.FixtureRequest, binary: Path) -> Iterator[AuthorizedNode]:
+    with running(AuthorizedNode("processes", binary), request.session) as node:
+        node.admin_cli().run("topic create orders stock")
+        yield node
+
+
+@pytest.fixture
+def here(request: pytest.FixtureRequest, binary: Path, tmp_path: Path) -> Iterator[AuthorizedNode]:
+    bucket = {"ottla.remote.storage.url": f"file://{tmp_path}/bucket", "ottla.backup.interval.ms": "500"}
+    with running(AuthorizedNode("processes", binary, bucket), request.session) as node:
+        yield node
+
+
+def mirror(source: AuthorizedNode, here: AuthorizedNode, topic: str, options: str = "") -> None:
+    address = f"--source {source.bootstrap} --source-config {source.admin_cli().config}"
+    here.admin_cli().run(f"mirror create {topic} {address} --topics {topic} {options}")
+    here.admin_cli().run(f"mirror status {topic} --wait 60s")
+
+
+def wait_for_acls(node: AuthorizedNode, user: str, count: int) -> None:
+    until(f"{count} ACLs of {user}", 60, lambda: node.count_acls(PrincipalFilter=f"User:{user}") == count, poll_s=0.2)
+
+
+def test_rights_beyond_the_copied_topics_come_only_on_request(source: AuthorizedNode, here: AuthorizedNode) -> None:
+    source.admin_cli().run("acl add bob all --topic * --topic payroll --group * --cluster")
+    mirror(source, here, "orders")
+    wait_for_acls(here, "bob", 1)
+    assert here.count_acls(ResourceNameFilter="orders") == 1
+    here.admin_cli().run("mirror alter orders --all-access")
+    wait_for_acls(here, "bob", 4)
+
+    def audited() -> list[str]:
+        return [line for line in here.log(1).splitlines() if 'cause="mirror orders"' in line and "User:bob" in line]
+
+    until("five ACLs added and one removed", 10, lambda: len(audited()) == 6)
+    assert f"alter mirror orders: {source.bootstrap}" in here.log(1) and "admin-secret" not in here.log(1)
+
+
+@pytest.mark.parametrize("options", ["", "--all-access"])
+def test_a_deleted_acl_does_not_return(source: AuthorizedNode, here: AuthorizedNode, options: str) -> None:
+    source.admin_cli().run("acl add bob read,write --topic orders")
+    here.admin_cli().run("acl add bob write --topic orders")
+    mirror(source, here, "orders", options)
+    mirror(source, here, "stock", "--all-access")
+    wait_for_acls(here, "bob", 2)
+    here.admin_cli().run("acl delete bob read,write --topic orders")
+    source.admin_cli().run("acl add alice read --topic orders --topic stock")
+    wait_for_acls(here, "alice", 2)
+    here.admin_cli().run("mirror delete orders --yes")
+    source.admin_cli().run("acl add allow read --topic stock")
+    wait_for_acls(here, "allow", 1)
+    assert [here.count_acls(PrincipalFilter=f"User:{user}") for user in ("bob", "alice")] == [0, 2]
+
+
+def test_the_brokers_files_and_secrets_stay_with_it(here: AuthorizedNode, tmp_path: Path) -> None:
+    for key in ("java.security.auth.login.config", "ssl.keystore.location", "sasl.oauthbearer.token.endpoint.url"):
+        request = dict(Name="m", Action="create", Source=["127.0.0.1:1"], Properties=[dict(Name=key, Value="/none")])
+        assert "ottla.request.allowed." in here.admin.call("AlterMirror", 0, **request)["ErrorMessage"]
+    points = tmp_path / "bucket/points"
+    until("a restore point", 60, lambda: list(points.glob("*")))
+    assert points.stat().st_mode & 0o007 == 0
