@@ -20,6 +20,8 @@ use crate::metadata::TopicPartition;
 
 /// The most obstacles among the problems. A reason that names a file differs for each partition.
 const OBSTACLES_MAX: usize = 10;
+/// The most failing logins among the problems. One cause can affect every pair of nodes.
+const LOGINS_MAX: usize = 5;
 
 /// What is known about a cluster's nodes and partitions: see [`Admin::health`](crate::Admin::health).
 #[derive(Clone, Debug, Default)]
@@ -49,6 +51,8 @@ pub struct Health {
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
+    /// The new logins between nodes that fail, or would after a restart, as lowercase clauses.
+    pub login_problems: Vec<String>,
     /// The brokers with a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: Vec<BrokerId>,
     /// What an operator should know, and is no problem by itself, as lowercase clauses.
@@ -207,6 +211,8 @@ pub enum Problem {
     Impaired(Impairment),
     /// These links, which all lead to one listener, are silent.
     Silent(Vec<Link>),
+    /// An entry of [`Health::login_problems`].
+    Login(String),
     /// The entries of [`Health::obstacles`] with this reason.
     Obstacle(String, Vec<TopicPartition>),
     /// The reassignments of these partitions make no progress, for this reason.
@@ -261,6 +267,7 @@ impl Health {
         problems.extend(group(controllers, Problem::Controllers));
         problems.extend(self.impairments.iter().cloned().map(Problem::Impaired));
         problems.extend(self.link_problems(|id| !self.is_absent(id)));
+        problems.extend(self.failing_logins());
         let partitions = (self.partitions.iter())
             .filter(|partition| partition.status < PartitionStatus::Reassigning)
             .map(|partition| (partition.status, partition.partition.clone()));
@@ -312,6 +319,14 @@ impl Health {
         problems
     }
 
+    fn failing_logins(&self) -> impl Iterator<Item = Problem> {
+        self.login_problems
+            .iter()
+            .take(LOGINS_MAX)
+            .cloned()
+            .map(Problem::Login)
+    }
+
     fn broken_links(&self, kind: LinkKind) -> Vec<&Link> {
         let broken = self.links.iter().filter(|link| link.state != LinkState::Up);
         broken.filter(|link| link.kind == kind).collect()
@@ -340,6 +355,8 @@ impl Health {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });
         }
         risks.extend(self.risks_to_partitions(node));
+        // A failover needs new connections, and so does the node's return.
+        risks.extend(self.failing_logins());
         if !risks.is_empty() {
             risks.extend(self.link_problems(|id| id != node && !self.is_absent(id)));
         }
@@ -439,6 +456,7 @@ impl Problem {
             | Problem::Brokers(..)
             | Problem::Controllers(..)
             | Problem::Bucket(_)
+            | Problem::Login(_)
             | Problem::Mirror
             | Problem::PossibleLoss(_)
             | Problem::Unchecked(_)
@@ -505,6 +523,7 @@ impl fmt::Display for Problem {
                 "{} truncated records that may have been acknowledged (see `ottla stray list`)",
                 nodes("broker", ids)
             ),
+            Problem::Login(clause) => f.write_str(clause),
             Problem::Mirror => f.write_str("a mirror has a problem"),
             Problem::Unchecked(what) => write!(f, "could not check {what}"),
             Problem::WouldLoseQuorum { remaining, voters } => write!(

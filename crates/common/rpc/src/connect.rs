@@ -11,7 +11,7 @@ use std::{
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
     time::{Instant, error::Elapsed, sleep, timeout},
 };
 use tonic::{
@@ -20,7 +20,7 @@ use tonic::{
 };
 
 use ottla_metadata::sessions::Dial;
-use ottla_security::{ClientSecurity, Stream};
+use ottla_security::{ClientSecurity, HTTP2_PREFACE, SecurityProtocol, Stream};
 
 use crate::{connection::delegate_write, login, tcp::Paths, timeouts::Step};
 
@@ -112,6 +112,32 @@ impl Connector {
         dialing.await.unwrap_or(Dial::Unknown)
     }
 
+    /// Returns the TLS and SASL settings with which it connects.
+    pub fn security(&self) -> &ClientSecurity {
+        &self.security
+    }
+
+    /// Logs in at `address` on a new connection, and returns why that fails. A node that cannot be
+    /// reached within `limit` has rejected nothing, and neither has one without TLS and SASL.
+    pub async fn login_failure(&self, address: &str, limit: Duration) -> Option<String> {
+        if self.security.protocol() == SecurityProtocol::Plaintext {
+            return None;
+        }
+        let deadline = Instant::now() + limit;
+        if let Some(sasl) = self.security.sasl()
+            && timeout(limit, sasl.start()).await.is_err()
+        {
+            return Some("the token endpoint does not respond".to_owned());
+        }
+        let (endpoint, transport) = self.prepare(address, |endpoint| endpoint).ok()?;
+        // A node that is stopping also closes a connection, but it accepts no second one.
+        let attempts = async {
+            transport.rejection(endpoint.uri()).await?;
+            transport.rejection(endpoint.uri()).await
+        };
+        tokio::time::timeout_at(deadline, attempts).await.ok()?
+    }
+
     fn prepare(
         &self,
         address: &str,
@@ -160,6 +186,25 @@ impl Transport {
                 }
             };
         }
+    }
+
+    /// Opens a connection up to the server's first frame. With TLS 1.3, that is when a client
+    /// learns that its certificate was rejected.
+    async fn rejection(&self, uri: &Uri) -> Option<String> {
+        let reason = |error: io::Error| {
+            (error.kind() == io::ErrorKind::InvalidData).then(|| error.to_string())
+        };
+        let mut stream = match self.open(uri).await {
+            Ok((stream, _)) => stream,
+            Err(error) => return reason(error),
+        };
+        let greeting = async {
+            stream.write_all(HTTP2_PREFACE).await?;
+            stream.flush().await?;
+            stream.read_u8().await
+        };
+        let closed = "it closes the connection after the handshake (see its log)";
+        Some(reason(greeting.await.err()?).unwrap_or_else(|| closed.to_owned()))
     }
 
     /// Returns a new connection and the lifetime of its SASL session.

@@ -8,6 +8,7 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod events;
 pub(crate) mod health;
+mod logins;
 pub(crate) mod mirrors;
 mod obstacles;
 pub(crate) mod remove_raft_voter;

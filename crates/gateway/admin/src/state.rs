@@ -7,6 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 
+use ottla_broker::Connectors;
 use ottla_gateway::RequestContext;
 use ottla_mirror::Mirrors;
 use ottla_remote::Remote;
@@ -25,7 +26,16 @@ pub struct Admin {
     /// `None` without a bucket.
     pub remote: Option<Remote>,
     pub mirrors: Option<Mirrors>,
+    /// How the broker connects to other nodes.
+    pub connectors: Connectors,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
+    pub(crate) tried_logins: tokio::sync::Mutex<Option<TriedLogins>>,
+}
+
+/// The result of the last health check of new logins at the other nodes.
+pub(crate) struct TriedLogins {
+    pub(crate) at: tokio::time::Instant,
+    pub(crate) problems: Vec<String>,
 }
 
 impl Admin {
@@ -37,7 +47,9 @@ impl Admin {
             events: ottla_events::Events::default(),
             remote: None,
             mirrors: None,
+            connectors: Connectors::default(),
             auto_creating: Mutex::default(),
+            tried_logins: Default::default(),
         }
     }
 

@@ -23,9 +23,22 @@ pub(crate) async fn describe(
     cx: &RequestContext,
     request: DescribeHealthRequest,
 ) -> Result<DescribeHealthResponse, Rejection> {
-    let broker = cx.broker();
     // Every client may learn that it is served stale metadata, but not write to the metadata log.
     let sees_cluster = cx.allows(Operation::Describe, Resource::CLUSTER);
+    let state = describe_state(cx, &request, sees_cluster);
+    if !sees_cluster || request.confirm_timeout_ms <= 0 {
+        return Ok(state.await);
+    }
+    let (response, problems) = tokio::join!(state, super::logins::problems(cx));
+    Ok(response.with_login_problems(problems.into_iter().map(Into::into).collect()))
+}
+
+async fn describe_state(
+    cx: &RequestContext,
+    request: &DescribeHealthRequest,
+    sees_cluster: bool,
+) -> DescribeHealthResponse {
+    let broker = cx.broker();
     let timeout = Duration::from_millis(request.confirm_timeout_ms.try_into().unwrap_or(0));
     let reason = match broker.staleness() {
         // A short gap may be an election, which the barrier waits for.
@@ -47,7 +60,7 @@ pub(crate) async fn describe(
         reason.map(|reason| format!("the metadata of broker {id} is stale: {reason}").into());
     let response = DescribeHealthResponse::default().with_stale(stale);
     if !sees_cluster {
-        return Ok(response);
+        return response;
     }
     let mut response = response.with_links(broker_links(cx));
     if request.include_voters {
@@ -80,7 +93,7 @@ pub(crate) async fn describe(
     if response.stale.is_none() {
         response.obstacles = super::obstacles::list(cx, &image);
     }
-    Ok(response
+    response
         .with_strays(strays(|dir| dir.strays))
         .with_possible_losses(strays(|dir| dir.possible_losses))
         .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
@@ -93,7 +106,7 @@ pub(crate) async fn describe(
             broker.state(),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown
         ))
-        .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect()))
+        .with_removed_voters(image.quorum.removed.iter().map(|id| id.get()).collect())
 }
 
 fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {

@@ -6,7 +6,7 @@ use ottla_wire::messages::{DescribeHealthResponse, describe_health_response::Mea
 use crate::health::{Health, Impairment, Link, LinkKind, NodeStatus};
 use crate::metadata::TopicPartition;
 
-/// Adds a broker's impairments, its failing replicas and its possible losses.
+/// Adds a broker's impairments, its failing replicas and logins, and its possible losses.
 pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealthResponse) {
     for row in &own.impairments {
         let evidence = row.evidence.to_string();
@@ -26,6 +26,9 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
         }
         health.obstacles.insert((row.reason.to_string(), partition));
     }
+    health
+        .login_problems
+        .extend(own.login_problems.iter().map(ToString::to_string));
     if own.possible_losses > 0 {
         health.possible_losses.push(broker);
     }

@@ -1,0 +1,61 @@
+"""A credential with which nodes log in to each other is tried before the cluster relies on it."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+
+from harness.cli import Cli
+from harness.credentials import Credentials, settings
+from harness.ottla import Start
+from harness.security import Pki
+from harness.waiting import until
+
+_MUTUAL_TLS = {
+    "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL", "ssl.client.auth": "required",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:CN=node;User:CN=admin",
+}
+
+
+def assert_unsafe(cli: Cli, reason: str) -> None:
+    until(f"{reason!r} in the health", 30, lambda: reason in cli.attempt("cluster health").all, poll_s=0.3)
+    assert reason in cli.run("cluster health --safe-to-stop 1", code=1).all
+
+
+def test_a_certificate_that_the_peers_would_reject_is_not_used(pki: Pki, start_cluster: Start) -> None:
+    node = pki.issue("node")
+    admin = pki.issue("admin")
+    cluster = start_cluster(_MUTUAL_TLS | pki.settings(node))
+    config = pki.directory / "client.properties"
+    config.write_text("security.protocol=SSL\n")
+    cli = cluster.cli.with_config(config).using(pki.settings(admin))
+
+    def served() -> str:
+        return ssl.get_server_certificate(("127.0.0.1", cluster.nodes[1].controller_port))
+
+    working = served()
+    foreign = Pki(pki.directory / "foreign").issue("node")
+    for renew, reason in [
+        (lambda: pki.issue("node", uses="serverAuth"), "client authentication"),
+        (lambda: pki.issue("node", hosts="DNS:elsewhere"), "not valid for name"),
+        (lambda: pki.issue("node", "/CN=renamed"), "User:CN=renamed is not in super.users"),
+        (lambda: foreign.store.replace(node.store), "UnknownIssuer"),
+    ]:
+        renew()
+        assert_unsafe(cli, reason)
+        assert served() == working
+    pki.issue("node")
+    until("the renewal", 20, lambda: served() != working, poll_s=0.3)
+    cli.run("cluster health --safe-to-stop 1 --wait 30s")
+
+
+@pytest.mark.full
+def test_health_fails_while_the_nodes_have_an_outdated_password(
+    binary: Path, workspace: Path, start_cluster: Start
+) -> None:
+    credentials = Credentials(binary, workspace).generate()
+    cli = start_cluster(settings(credentials)).cli.with_config(credentials.admin)
+    cli.run("cluster health --wait 30s")
+    cli.run("user set node --password-stdin", stdin="another-password")
+    assert_unsafe(cli, "a new login of broker 1 at controller 1 fails")
