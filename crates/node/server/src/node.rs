@@ -48,7 +48,7 @@ use crate::{
     quorum,
     remote::NodeBucket,
     routes::NodeStatus,
-    security::{NodeSecurity, has_private_controller},
+    security::NodeSecurity,
     wiring,
 };
 
@@ -229,7 +229,7 @@ impl Node {
             .map_err(quorum::listener_error)?;
         (listeners.iter()).for_each(|listener| self.state.report(listener.gate.usage()));
         let (kafka, accepted) = mpsc::channel(controller_gateway::QUEUED_MAX);
-        let is_public = !has_private_controller(&self.config);
+        let is_public = !self.peers.has_private_controller();
         if let Some(first) = listeners.first_mut().filter(|_| is_public) {
             first.gate = first.gate.clone().share_with(kafka);
         }
@@ -338,6 +338,7 @@ impl Node {
         );
         let registry = self.start_registry(broker.handle());
         let mut admin = self.state.admin(loggers);
+        admin.connectors = self.peers.connectors.clone();
         admin.remote.clone_from(&remote);
         admin.mirrors = Some(mirrors.clone());
         let mut gateway_config = self.gateway_config();

@@ -69,6 +69,11 @@ impl Peers {
         })
     }
 
+    /// Returns whether only this node's own broker may use the controller listener.
+    pub(crate) fn has_private_controller(&self) -> bool {
+        self.private.is_some()
+    }
+
     /// Returns the gate for gRPC on the inter-broker listener `name`.
     pub(crate) fn broker_gate(&self, name: &str) -> Gate {
         Gate::new(
