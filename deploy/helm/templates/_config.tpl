@@ -48,7 +48,8 @@ reaches only the first pod of a rolling update.
 */}}
 {{- define "ottla.serverEnv" -}}
 {{- $properties := include "ottla.defaults" . | fromYaml }}
-{{- range $key, $value := merge (include "ottla.properties" . | fromYaml) .Values.config }}
+{{- $hosts := printf "%s.%s,*.%s-nodes.%s" .Release.Name .Release.Namespace .Release.Name .Release.Namespace }}
+{{- range $key, $value := merge (include "ottla.properties" . | fromYaml) .Values.config (dict "ottla.console.allowed.hosts" $hosts) }}
 {{- $_ := set $properties $key $value }}
 {{- end }}
 {{- range $key, $value := $properties }}

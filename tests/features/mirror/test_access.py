@@ -38,8 +38,11 @@ def wait_for_acls(node: AuthorizedNode, user: str, count: int) -> None:
 
 def test_rights_beyond_the_copied_topics_come_only_on_request(source: AuthorizedNode, here: AuthorizedNode) -> None:
     source.admin_cli().run("acl add bob all --topic * --topic payroll --group * --cluster")
+    source.admin_cli().run("config set group/workers errors.deadletterqueue.topic.name=dlq.bob")
     mirror(source, here, "orders")
     wait_for_acls(here, "bob", 1)
+    assert "dlq.bob" not in here.log(1)
+    assert here.log(1).index("ACL added") < here.log(1).index("topic orders is copied")
     assert here.count_acls(ResourceNameFilter="orders") == 1
     here.admin_cli().run("mirror alter orders --all-access")
     wait_for_acls(here, "bob", 4)
@@ -65,6 +68,18 @@ def test_a_deleted_acl_does_not_return(source: AuthorizedNode, here: AuthorizedN
     source.admin_cli().run("acl add allow read --topic stock")
     wait_for_acls(here, "allow", 1)
     assert [here.count_acls(PrincipalFilter=f"User:{user}") for user in ("bob", "alice")] == [0, 2]
+
+
+def test_the_fallback_does_not_open_the_copy_of_a_deleted_mirror(
+    request: pytest.FixtureRequest, binary: Path, source: AuthorizedNode
+) -> None:
+    source.admin_cli().run("produce orders", stdin="private")
+    fallback = {"allow.everyone.if.no.acl.found": "true"}
+    with running(AuthorizedNode("processes", binary, fallback), request.session) as here:
+        mirror(source, here, "orders")
+        here.admin_cli().run("mirror delete orders --yes")
+        assert "AUTHORIZATION_FAILED" in here.admin_cli().login("no_acl").attempt("topic undelete orders").err
+        here.admin_cli().run("topic undelete orders")
 
 
 def test_the_brokers_files_and_secrets_stay_with_it(here: AuthorizedNode, tmp_path: Path) -> None:

@@ -41,6 +41,7 @@ def test_a_certificate_that_the_peers_would_reject_is_not_used(pki: Pki, start_c
         (lambda: pki.issue("node", hosts="DNS:elsewhere"), "not valid for name"),
         (lambda: pki.issue("node", "/CN=renamed"), "User:CN=renamed is not in super.users"),
         (lambda: foreign.store.replace(node.store), "UnknownIssuer"),
+        (lambda: node.store.write_text(node.key.read_text()), "no certificate matches the private key"),
     ]:
         renew()
         assert_unsafe(cli, reason)

@@ -47,3 +47,4 @@ pub use protocol::{MirrorStatus, TopicLag};
 pub use service::Mirrors;
 pub use source::connect_to_source;
 pub use survey::{Survey, SurveyedTopic, survey};
+pub use topics::OWNER_PREFIX;

@@ -94,7 +94,7 @@ impl Target {
 }
 
 /// Returns all settings but the users, and a notice for each that is left out. `copies` are the
-/// `topics` and those copied topics that the source no longer has, which keep their ACLs.
+/// topics that need ACLs: also those that are yet to be copied, or that the source no longer has.
 pub(crate) async fn read(
     source: &Source,
     target: &Target,
@@ -108,19 +108,7 @@ pub(crate) async fn read(
         add_configs(&mut settings, &ConfigResource::Topic(topic), configs);
     }
     read_groups(source, target, &topics, &mut settings, &mut notices).await?;
-    let acls = match source.options.access() {
-        CopiedAccess::Nothing => Vec::new(),
-        CopiedAccess::TopicAcls => narrow(
-            &read_acls(source, &mut notices).await?,
-            copies,
-            &mut notices,
-        )?,
-        CopiedAccess::Everything => read_acls(source, &mut notices).await?,
-    };
-    settings.extend(
-        acls.into_iter()
-            .map(|acl| (Setting::Acl(acl), SettingValue::Acl)),
-    );
+    settings.extend(copied_acls(source, copies, &mut notices).await?);
     match source.options.access() {
         CopiedAccess::Nothing => {}
         CopiedAccess::TopicAcls => {
@@ -273,6 +261,23 @@ fn write_block(topic: &str) -> Acl {
         operation: Operation::Write,
         permission: Permission::Deny,
     }
+}
+
+/// Returns the ACLs that a mirror with these topics is to have here.
+pub(crate) async fn copied_acls(
+    source: &Source,
+    topics: &[&str],
+    notices: &mut Vec<String>,
+) -> Result<Settings, MirrorError> {
+    let acls = match source.options.access() {
+        CopiedAccess::Nothing => Vec::new(),
+        CopiedAccess::TopicAcls => narrow(&read_acls(source, notices).await?, topics, notices)?,
+        CopiedAccess::Everything => read_acls(source, notices).await?,
+    };
+    Ok(acls
+        .into_iter()
+        .map(|acl| (Setting::Acl(acl), SettingValue::Acl))
+        .collect())
 }
 
 /// Returns ACLs that have the same effect on `topics`, and none on any other resource.

@@ -231,7 +231,7 @@ async fn count_settings(
         survey.users = readable.len();
         let missing = &users::names(source).await? - &readable;
         survey.notices.extend(missing.iter().map(|user| {
-            format!("the SCRAM user {user} is copied only from a Kafka controller listener")
+            format!("the SCRAM user {user} is copied only with --all-access, from a Kafka's --source-controllers")
         }));
     }
     Ok(())

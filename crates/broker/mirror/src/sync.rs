@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
+use ottla_config::DEAD_LETTER_PAIRS;
 use ottla_metadata::{
     ConfigResource, CopiedAccess, Mirror, MirrorChange, Setting, SettingValue, Settings,
 };
@@ -23,12 +24,29 @@ const USERS_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct Synced {
     due: Option<Instant>,
-    /// The number of the mirror's topics.
-    copies: usize,
     sent: Option<Settings>,
     users: Option<(Instant, BTreeSet<String>, Users)>,
     pub(crate) notices: Vec<String>,
     pub(crate) error: Option<MirrorError>,
+}
+
+/// Sends the new values of settings to the controller, in as many commands as they need.
+pub(crate) async fn send_changes(
+    cx: &Context,
+    name: &str,
+    mirror: &Mirror,
+    mut changes: Vec<(Setting, Option<SettingValue>)>,
+) -> Result<(), MirrorError> {
+    while !changes.is_empty() {
+        let part = Vec::from_iter(changes.drain(..fitting(&changes)));
+        cx.change(name, mirror, MirrorChange::Sync(part)).await?;
+    }
+    Ok(())
+}
+
+fn directs_dead_letters(setting: &Setting) -> bool {
+    matches!(setting, Setting::Config(ConfigResource::Group(_), key)
+        if key.starts_with("errors.deadletterqueue.") || key == DEAD_LETTER_PAIRS)
 }
 
 impl Synced {
@@ -46,11 +64,7 @@ impl Synced {
         listing: &Listing,
     ) {
         let (began, (least, multiple)) = (cx.now(), INTERVAL);
-        // A new copy must not wait long for its ACLs.
-        let copies = cx.broker.image().topics_of_mirror(name).count();
-        let lacks_acls = std::mem::replace(&mut self.copies, copies) != copies
-            && source.options.access() == CopiedAccess::TopicAcls;
-        if lacks_acls || self.due.is_none_or(|due| due <= began) {
+        if self.due.is_none_or(|due| due <= began) {
             self.error = self.send(cx, name, mirror, source, listing).await.err();
             let pause = self.error.is_none().then(|| (cx.now() - began) * multiple);
             self.due = Some(cx.now() + least.max(pause.unwrap_or_default()));
@@ -73,7 +87,9 @@ impl Synced {
         let topics = BTreeSet::from_iter(topics.map(|(_, topic)| topic.source_name.as_str()));
         let names = Vec::from_iter(topics.iter().copied());
         let copies = image.topics_of_mirror(name);
-        let copies = Vec::from_iter(copies.map(|(_, topic)| topic.source_name.as_str()));
+        let mut copies = Vec::from_iter(copies.map(|(_, topic)| topic.source_name.as_str()));
+        let listed = listing.topics.keys().map(String::as_str);
+        copies.extend(listed.filter(|topic| !image.topic_ids.contains_key(*topic)));
         let (mut settings, mut notices) =
             settings::read(source, &Target::of(cx), &names, &copies).await?;
         let again = source.list(&names).await?;
@@ -85,12 +101,21 @@ impl Synced {
                 "the source has deleted a topic".to_owned(),
             ));
         }
+        // A group's dead-letter topic gets records of any topic that the group reads here.
+        let may_redirect =
+            cx.server.authorizer.is_none() || source.options.access() == CopiedAccess::Everything;
+        if !may_redirect && settings.keys().any(directs_dead_letters) {
+            settings.retain(|key, _| !directs_dead_letters(key));
+            notices.push(
+                "the groups' dead-letter settings are not copied without --all-access".to_owned(),
+            );
+        }
         let mut users = self.add_users(cx, source, &mut settings).await?;
         if self.sent.as_ref() != Some(&settings) {
             let copied = image.mirrors.get(name).map(|mirror| &mirror.copied);
             let follows = |key: &&Setting| match key {
                 Setting::Config(ConfigResource::Topic(topic), _) => topics.contains(topic.as_str()),
-                _ => true,
+                _ => may_redirect || !directs_dead_letters(key),
             };
             let keys = BTreeSet::from_iter(
                 settings
@@ -106,10 +131,7 @@ impl Synced {
                 .iter()
                 .filter(|key| !settings.contains_key(key));
             changes.extend(gone.map(|key| (key.clone(), None)));
-            while !changes.is_empty() {
-                let part = Vec::from_iter(changes.drain(..fitting(&changes)));
-                cx.change(name, mirror, MirrorChange::Sync(part)).await?;
-            }
+            send_changes(cx, name, mirror, changes).await?;
         }
         let image = cx.broker.image();
         let differing =

@@ -14,14 +14,17 @@ use ottla_types::{LeaderEpoch, PartitionId, TopicId};
 use crate::{
     context::{Context, MirrorError, fitting},
     protocol::{Fault, MirrorStatus, Progress},
-    settings::{Target, topic_configs},
+    settings::{Target, copied_acls, topic_configs},
     source::{Listing, Mark, Partitions, Source, is_data},
+    sync::send_changes,
 };
 
 /// The most partitions that one round adds, unless a single topic has more.
 const ADDED_MAX: usize = 2_000;
 /// A leader epoch is raised once the source's is this close.
 const EPOCH_MARGIN: i32 = 10_000;
+/// The owner of a copied topic is this, followed by the mirror's name.
+pub const OWNER_PREFIX: &str = "mirror:";
 pub(crate) const COPY_AGAIN: &str = "delete the topic here to copy it again";
 
 /// The listed topics of which some partitions have no copy, by their name on the source.
@@ -110,6 +113,16 @@ pub(crate) async fn follow(
     }
     let mut topics = describe(cx, name, source, &missing).await?;
     topics.truncate(fitting(&topics));
+    if cx.server.authorizer.is_some() {
+        // A copy without its ACLs could be open to everyone.
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.as_str()));
+        let mut acls = copied_acls(source, &names, &mut Vec::new()).await?;
+        if let Some(stored) = image.mirrors.get(name) {
+            acls.retain(|key, _| !stored.copied.contains_key(key) && !stored.found.contains(key));
+        }
+        let changes = acls.into_iter().map(|(key, value)| (key, Some(value)));
+        send_changes(cx, name, mirror, changes.collect()).await?;
+    }
 
     let Outcome::CreatedPartitions(results) = cx
         .change(name, mirror, MirrorChange::AddTopics(topics))
@@ -185,7 +198,7 @@ async fn describe(
                 seed: unique.as_u64_pair().0,
                 // Like the internal topics here, the source's count towards no tenant's share.
                 owner: if is_data(name) {
-                    format!("mirror:{mirror}")
+                    format!("{OWNER_PREFIX}{mirror}")
                 } else {
                     String::new()
                 },

@@ -26,8 +26,8 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Examples:
-  ottla mirror check --source kafka-1:9092
-  ottla mirror create old --source kafka-1:9092 --source-config old.properties
+  ottla mirror check --source kafka-1:9092 --all-access
+  ottla mirror create old --source kafka-1:9092 --source-config old.properties --all-access
   ottla mirror status old --wait
   ottla mirror promote old
   ottla mirror delete old";
@@ -78,7 +78,8 @@ enum MirrorCommand {
         /// Regular expression for the whole names of the topics to copy; earlier copies stay
         #[arg(long, value_name = "PATTERN")]
         topics: Option<String>,
-        /// From now on, copy all ACLs, quotas and users
+        /// From now on, copy all ACLs, quotas and users. A prefix or wildcard then also covers a topic
+        /// whose own ACL was deleted here
         #[arg(long)]
         all_access: bool,
     },
@@ -152,7 +153,7 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         } if options.source.is_empty() && options.throttle.is_none() => Err(Failure::usage(
             "nothing to change",
         )
-        .hint("use --source, --source-config, --source-controllers, --topics or --throttle")),
+        .hint("use --source, --source-config, --source-controllers, --topics, --all-access or --throttle")),
         MirrorCommand::Alter {
             options,
             topics,

@@ -40,6 +40,7 @@ impl ServerConfig {
                 .filter(|(key, _)| key.ends_with("store.location"));
             directories.extend(stores.filter_map(|(_, store)| Path::new(&store.value).parent()));
         }
+        directories.retain(|directory| !directory.as_os_str().is_empty());
         let is_allowed = |path: &Path| {
             let is_inside = |directory: &&Path| {
                 let rest = path.strip_prefix(directory);

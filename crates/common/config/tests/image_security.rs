@@ -79,6 +79,25 @@ fn bitnami_requires_client_certificates_unless_told_otherwise() {
 }
 
 #[test]
+fn a_variable_that_the_original_image_ignores_admits_nobody() {
+    let authorizer =
+        "CFG_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let table = "
+        ALLOW_EVERYONE_IF_NO_ACL_FOUND=true    => error: …begin it with KAFKA_CFG_, or remove it
+        ALLOW_EVERYONE_IF_NO_ACL_FOUND=false   => allow.everyone.if.no.acl.found=false
+        SUPER_USERS=User:a                     => error: …KAFKA_SUPER_USERS…
+        LISTENER_NAME_OUT_SSL_CLIENT_AUTH=none => error: …KAFKA_LISTENER_NAME_OUT_SSL_CLIENT_AUTH…";
+    check(BITNAMI, "SSL", authorizer, table);
+    let row = "CLIENT_PASSWORDS=p => error: …KAFKA_CLIENT_PASSWORDS…KAFKA_OPTS…";
+    check(
+        APACHE_OR_CONFLUENT,
+        "SASL_SSL",
+        "OPTS=-Djava.security.auth.login.config=/j",
+        row,
+    );
+}
+
+#[test]
 fn bitnami_users_have_no_default_password_and_no_login_on_the_controller() {
     let users = "CLIENT_USERS=a CLIENT_PASSWORDS=p INTER_BROKER_PASSWORD=i CONTROLLER_PASSWORD=c";
     let table = r#"

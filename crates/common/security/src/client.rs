@@ -90,7 +90,7 @@ impl ClientSecurity {
         }
     }
 
-    /// Returns why the store files are not in use, if other nodes would reject them.
+    /// Returns why the store files are not in use, if they are invalid or other nodes would reject them.
     pub fn rejected_stores(&self) -> Option<Arc<SettingError>> {
         self.tls.as_ref()?.rejection()
     }

@@ -24,7 +24,14 @@ pub(crate) fn log_changes(index: u64, command: &Command, records: &[Record]) {
 }
 
 fn describe(command: &Command, record: &Record) -> Option<String> {
+    let is_mirror = matches!(command, Command::Mirror(_));
     Some(match record {
+        Record::Topic { topic_id, name, .. } if is_mirror => {
+            format!("topic {name} is copied, with id {topic_id}")
+        }
+        Record::MirroredTopic(topic_id, None) if is_mirror => {
+            format!("the copy with id {topic_id} is promoted")
+        }
         Record::Acl(acl) => format!("ACL added: {acl}"),
         Record::RemoveAcl(acl) => format!("ACL removed: {acl}"),
         Record::ScramUser(name, user) => {
@@ -50,7 +57,7 @@ fn describe(command: &Command, record: &Record) -> Option<String> {
             resource,
             key,
             value,
-        } if matches!(command, Command::Mirror(_)) => match value {
+        } if is_mirror => match value {
             Some(value) => format!("config of {resource:?} set: {key}={value}"),
             None => format!("config of {resource:?} removed: {key}"),
         },

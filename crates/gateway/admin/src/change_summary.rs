@@ -187,17 +187,18 @@ fn mirror_options(options: &MirrorOptions) -> String {
         format!("throttle={}", options.throttle.unwrap_or(0)),
     ];
     for (key, value) in &options.properties {
-        const PUBLIC: [&str; 4] = [
+        const PUBLIC: [&str; 5] = [
+            ".identification.algorithm",
             "security.protocol",
             "sasl.mechanism",
             ".location",
             ".endpoint.url",
         ];
-        if PUBLIC.iter().any(|suffix| key.ends_with(suffix)) {
-            items.push(quoted(&format!(
-                "{key}={}",
-                String::from_utf8_lossy(&value.0)
-            )));
+        let is_public = PUBLIC.iter().any(|suffix| key.ends_with(suffix));
+        let shown = if is_public { &value.0[..] } else { b"[hidden]" };
+        // A line of a private key that lacks its continuation backslash is parsed as a key.
+        if key.contains('.') {
+            items.push(quoted(&format!("{key}={}", String::from_utf8_lossy(shown))));
         }
     }
     items.join(", ")

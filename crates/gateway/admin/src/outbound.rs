@@ -11,6 +11,8 @@ use ottla_gateway::{
 use ottla_security::Properties;
 use ottla_wire::ErrorCode;
 
+use crate::audit::audit;
+
 /// Requires ALTER on the cluster from an ACL or `super.users`, and that the node's configuration
 /// allows every file and token URL in the request's `settings`.
 pub(crate) fn authorize(
@@ -20,5 +22,9 @@ pub(crate) fn authorize(
 ) -> Result<(), Rejection> {
     cx.authorize_delegation().map_err(denial)?;
     let checked = cx.config().server.check_requested(settings, purpose);
-    checked.map_err(|error| Rejection::new(ErrorCode::InvalidRequest, error))
+    checked.map_err(|error| {
+        audit(cx, format!("use a file or URL: {error}")).finish(Some(ErrorCode::InvalidRequest));
+        let remedy = "add it there on every broker and restart them; paths must be absolute";
+        Rejection::new(ErrorCode::InvalidRequest, format!("{error}: {remedy}"))
+    })
 }

@@ -53,10 +53,10 @@ impl KnownHosts {
     fn contain(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        // Compose names a container `service` and `service.project_network`.
-        let is_service = host
-            .rsplit_once('.')
-            .is_none_or(|(_, last)| last.contains('_'));
+        // These are `service`, or `service.network` if that cannot be a top-level domain.
+        let is_service = host.rsplit_once('.').is_none_or(|(_, last)| {
+            last.contains(|c: char| !c.is_ascii_alphabetic()) && !last.starts_with("xn--")
+        });
         let matches = |pattern: &String| match pattern.strip_prefix('*') {
             Some(suffix) => host.ends_with(suffix),
             None => host == pattern,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use ottla_security::SecurityProtocol;
+use ottla_security::{JAAS_FILE, SecurityProtocol};
 
 use crate::{
     error::ConfigError,
@@ -57,6 +57,10 @@ fn takes_precedence(origin: &Origin) -> bool {
     }
 }
 
+fn lacks_prefix(origin: &Origin) -> bool {
+    matches!(origin, Origin::Environment(name) if !name.starts_with("KAFKA_CFG_"))
+}
+
 impl<'a> Bitnami<'a> {
     /// Takes the variables out of `unknown`. Returns `None` if nothing points to Bitnami's image.
     pub(super) fn detect(
@@ -82,10 +86,60 @@ impl<'a> Bitnami<'a> {
             warnings: Vec::new(),
         };
         image.check_mounted_directory()?;
+        if names_listeners {
+            image.check_variables_without_prefix()?;
+        } else {
+            image.check_leftover_users()?;
+        }
         let is_bitnami = names_listeners
             || !image.variables.settings.is_empty()
             || image.mounted(&["certs", "kafka_jaas.conf"]).is_some();
         Ok(is_bitnami.then_some(image))
+    }
+
+    /// Bitnami's image ignores `KAFKA_*` for these keys, so such a variable must admit nobody here.
+    fn check_variables_without_prefix(&self) -> Result<(), ConfigError> {
+        let has_authorizer = self.statics.explicit("authorizer.class.name");
+        let has_authorizer = has_authorizer.is_some_and(|setting| !lacks_prefix(&setting.origin));
+        for (key, Setting { value, origin }) in self.statics.iter() {
+            let admits_clients = match key {
+                "allow.everyone.if.no.acl.found" => {
+                    has_authorizer && !value.eq_ignore_ascii_case("false")
+                }
+                "super.users" => has_authorizer,
+                _ if key.ends_with(".ssl.client.auth") => value != "required",
+                _ => {
+                    key.ends_with(".sasl.jaas.config")
+                        || key.ends_with("ssl.principal.mapping.rules")
+                }
+            };
+            if admits_clients && lacks_prefix(origin) && !value.is_empty() {
+                let reason =
+                    "Bitnami's image ignores this variable: begin it with KAFKA_CFG_, or remove it";
+                return Err(ConfigError::without_value(key, reason).at(origin));
+            }
+        }
+        Ok(())
+    }
+
+    /// The other images ignore Bitnami's users, so those must not join the users of a JAAS config.
+    fn check_leftover_users(&self) -> Result<(), ConfigError> {
+        let own_users = self.statics.iter().find(|(key, setting)| {
+            let is_jaas = *key == JAAS_FILE || key.ends_with(".sasl.jaas.config");
+            is_jaas && lacks_prefix(&setting.origin) && !setting.value.contains("/bitnami/")
+        });
+        let password = self
+            .variables
+            .iter()
+            .find(|(key, _)| key.contains("password") && *key != "certificate.password");
+        let Some(((_, jaas), (key, variable))) = own_users.zip(password) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "only Bitnami's image reads this, and the {} has users too: remove one",
+            jaas.origin
+        );
+        Err(ConfigError::without_value(key, reason).at(&variable.origin))
     }
 
     /// A properties file that is passed over may be the one that asks for logins.

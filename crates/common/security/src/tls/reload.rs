@@ -31,7 +31,7 @@ type Build<T> = Box<dyn Fn(&Properties) -> Result<T, SettingError> + Send + Sync
 pub(crate) struct Reloading<T> {
     build: Build<T>,
     current: ArcSwapOption<T>,
-    /// Why the files failed their trial. They are tried again, as a certificate can become valid.
+    /// Why the files are not in use. They are tried again, as a certificate can become valid.
     rejection: ArcSwapOption<SettingError>,
     last_check: Arc<Mutex<Check>>,
 }
@@ -124,8 +124,10 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             built.is_ok() && settings == check.built_from && self.current.load().is_some();
         let trial = check.trial.as_ref().filter(|_| replaces_files);
         let tried = trial.map_or(Ok(()), |trial| trial.check(&check.properties));
-        self.rejection.store(tried.clone().err().map(Arc::new));
-        match tried.and(built) {
+        let loaded = tried.and(built);
+        self.rejection
+            .store(loaded.as_ref().err().cloned().map(Arc::new));
+        match loaded {
             Ok(value) => {
                 if let Some(trial) = &mut check.trial {
                     trial.adopt(&check.properties);
@@ -134,6 +136,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
                 check.built_from = settings;
                 tracing::info!(listener, "reloaded tls stores");
             }
+            Err(_) if !has_changed => {}
             Err(error) if settings != check.built_from || self.current.load().is_none() => {
                 self.current.store(None);
                 tracing::error!(
@@ -143,10 +146,9 @@ impl<T: Send + Sync + 'static> Reloading<T> {
                      or the config is deleted through another listener"
                 );
             }
-            Err(error) if has_changed => {
+            Err(error) => {
                 tracing::warn!(listener, %error, "invalid tls stores; keeping the previous ones")
             }
-            Err(_) => {}
         }
     }
 }

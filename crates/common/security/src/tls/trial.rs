@@ -4,11 +4,17 @@
 
 use std::{io, sync::Arc};
 
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{
+    ClientConfig, ServerConfig,
+    pki_types::{CertificateDer, UnixTime},
+    server::danger::ClientCertVerifier as _,
+};
 
 use super::{
-    config::{client_auth, client_config, explain, handshake, own_certificate, server_config},
+    config::{client_auth, client_config, explain, handshake, server_config},
     mapper::PrincipalMapper,
+    stores,
+    verify::ClientVerifier,
 };
 use crate::{
     error::SettingError, principal::Principal, properties::Properties, protocol::SecurityProtocol,
@@ -26,6 +32,8 @@ pub(crate) struct Trial {
 struct Node {
     client: ClientConfig,
     server: Arc<ServerConfig>,
+    chain: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
     /// The node's principal, if its certificate decides it.
     principal: Option<Principal>,
 }
@@ -73,14 +81,15 @@ impl Trial {
         properties: &Properties,
         fit_together: impl Fn(&Node, &Node) -> io::Result<()>,
     ) -> Result<(), SettingError> {
-        // Stores that do not work, for example since they have expired, can be replaced by any.
-        let Some(old) = self
-            .in_use
-            .as_ref()
-            .filter(|old| self.connect(old, old).is_ok())
-        else {
+        let Some(old) = &self.in_use else {
             return Ok(());
         };
+        // A broker's certificate for the controllers may be one that only a client can use.
+        let serves = self.connect(old, old).is_ok();
+        // Stores that do not work, for example since they have expired, can be replaced by any.
+        if !serves && old.verify_as_client().is_err() {
+            return Ok(());
+        }
         let rejected = |reason: String| {
             properties.error(
                 "ssl.*",
@@ -88,9 +97,12 @@ impl Trial {
             )
         };
         let new = Node::load(properties, self.protocol)?;
-        let handshakes = self
-            .connect(&new, &new)
-            .and_then(|()| fit_together(old, &new));
+        let handshakes = if serves {
+            self.connect(&new, &new)
+                .and_then(|()| fit_together(old, &new))
+        } else {
+            new.verify_as_client()
+        };
         handshakes
             .map_err(|error| rejected(format!("a handshake fails with: {}", explain(error))))?;
         match new.principal {
@@ -116,16 +128,28 @@ impl Trial {
 }
 
 impl Node {
+    /// Verifies the certificate as a server with the same trust store would.
+    fn verify_as_client(&self) -> io::Result<()> {
+        let provider = Arc::clone(self.client.crypto_provider());
+        let verifier =
+            ClientVerifier::new(self.trusted.clone(), provider, true).map_err(io::Error::other)?;
+        let (leaf, intermediates) = self.chain.split_first().ok_or(io::ErrorKind::NotFound)?;
+        let verified = verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
+        verified.map(drop).map_err(io::Error::other)
+    }
     fn load(properties: &Properties, protocol: SecurityProtocol) -> Result<Node, SettingError> {
         const RULES: &str = "ssl.principal.mapping.rules";
         let client_auth = client_auth(properties, protocol);
         let names_principal = !protocol.uses_sasl() && client_auth != "none";
         let mapper: PrincipalMapper = properties.parse(RULES, "DEFAULT")?;
-        let certificate = names_principal
-            .then(|| own_certificate(properties))
-            .flatten();
-        let principal = certificate.map(|certificate| mapper.principal(&certificate));
+        let chain = stores::identity(properties)?
+            .map(|identity| identity.cert)
+            .unwrap_or_default();
+        let certificate = chain.first().filter(|_| names_principal);
+        let principal = certificate.map(|certificate| mapper.principal(certificate));
         Ok(Node {
+            chain,
+            trusted: stores::trusted(properties)?.unwrap_or_default(),
             client: client_config(properties)?,
             server: server_config(properties, &client_auth)?.config,
             principal: principal

@@ -65,7 +65,7 @@ async fn try_all(cx: &RequestContext) -> Vec<String> {
         .into_iter()
         .find_map(|connector| connector.security().rejected_stores());
     problems.extend(rejection.map(|error| {
-        format!("broker {own_id} keeps its previous TLS stores until it restarts: {error}")
+        format!("broker {own_id} does not use its changed TLS stores, and must not restart with them: {error}")
     }));
     problems
 }

@@ -9,6 +9,7 @@ use ottla_gateway::{
     translate::{Rejection, denial, reject},
 };
 use ottla_metadata::{Command, Deletion, IntactLogs, RetainedTopic};
+use ottla_mirror::OWNER_PREFIX;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
     ErrorCode,
@@ -70,6 +71,13 @@ async fn authorize(
     let resource = Resource::topic(&topic.name);
     if !(cx.allows_item(Resource::CLUSTER) && cx.allows(Operation::Describe, resource)) {
         cx.authorize_item(resource).map_err(denial)?;
+    }
+    // The copy's ACLs may have gone with its mirror, which leaves it to the fallback.
+    let authorizer = cx.config().server.authorizer.as_ref();
+    if topic.owner.starts_with(OWNER_PREFIX)
+        && authorizer.is_some_and(|authorizer| authorizer.allow_if_no_acl)
+    {
+        cx.authorize_delegation().map_err(denial)?;
     }
     Ok(topic.deletion)
 }
