@@ -31,7 +31,7 @@ def cluster(start_cluster: Callable[..., Cluster]) -> Cluster:
 
 @pytest.mark.parametrize(("protocol", "count"), [
     ("classic", 6_000), pytest.param("streams", 6_000, marks=pytest.mark.full),
-    pytest.param("classic", FLIGHTS, marks=pytest.mark.full),
+    pytest.param("classic", FLIGHTS, marks=pytest.mark.long),
 ])
 def test_daily_delays_equal_an_offline_computation(
     cluster: Cluster, apps: Applications, protocol: str, count: int
@@ -74,7 +74,7 @@ def test_daily_delays_equal_an_offline_computation(
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("count", [30_000, FLIGHTS])
+@pytest.mark.parametrize("count", [30_000, pytest.param(FLIGHTS, marks=pytest.mark.long)])
 @pytest.mark.parametrize("protocol", ["classic", "streams"])
 def test_exactly_once_counts_each_departure_once(
     cluster: Cluster, apps: Applications, protocol: str, count: int

@@ -106,7 +106,7 @@ def test_more_segments_than_descriptors(binary: Path, segments: int, limit: int)
 
         for deleted in admin.delete_records([TopicPartition(TOPIC, 0, segments // 2)]).values():
             deleted.result(60)
-        assert len(list(directory.glob("*.log"))) == segments // 2
+        until("the removal of the files", 60, lambda: len(list(directory.glob("*.log"))) == segments // 2, poll_s=0.5)
 
 
 @pytest.mark.parametrize("flush_messages", ["1", pytest.param("1000000", marks=pytest.mark.full)])

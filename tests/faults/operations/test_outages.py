@@ -1,6 +1,7 @@
 """After a crash before any checkpoint, a replica that has lost records must not cost the others theirs (R-29)."""
 
 import shutil
+import struct
 from collections.abc import Callable
 
 import pytest
@@ -26,6 +27,13 @@ def run(start_cluster: Callable[..., OttlaProcesses]) -> Scenario:
     topics.wait_in_sync(cluster, TOPIC)
     run.produce(NEWER)
     run.acknowledged += [b"first", *NEWER]
+
+    def has_saved_high_watermark(node: int) -> bool:
+        entry = struct.pack(">iq", 0, len(run.acknowledged))
+        return any(entry in file.read_bytes() for file in cluster.data_dir(node).glob("ottla-high-watermarks.*"))
+
+    # Until then, the followers cannot tell these records from writes that were in flight (ADR 63).
+    until("the saved high watermarks", LIMIT_S, lambda: all(map(has_saved_high_watermark, (2, 3))))
     cluster.kill(2, 3)
     client = topics.admin(run.bootstrap)
     until("an ISR of one", LIMIT_S, lambda: (found := topics.describe(client, TOPIC)) and list(found[0].isr) == [1])
