@@ -334,7 +334,7 @@ impl Checker<'_> {
     /// Checks L-2 to L-4 across both tiers of each compacted partition.
     pub(crate) fn check_tiered_keys(&mut self) -> Option<()> {
         self.checks.compaction.as_ref()?;
-        for id in [&self.partitions[..], &self.transactions.output].concat() {
+        for id in [self.partitions, &self.transactions.output].concat() {
             let (whole, compaction) = (self.both_tiers(id), self.checks.compaction.as_ref()?);
             let highest = compaction.originals.highest.get(&id);
             if let Some(whole) =
