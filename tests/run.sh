@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [--resume] [STEP...]
 #
-# The quick tier has the lints, the unit tests and scenarios, the demo and a sample of every end-to-end suite.
+# The quick tier has the unit tests and scenarios, the demo and a sample of every end-to-end suite. CI adds the step `lint`.
 # It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
 # OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
@@ -142,7 +142,8 @@ step() {
 is_selected() {
     local prefix
     for prefix in "${selected[@]}"; do [[ $1 == "$prefix"* ]] && return 0; done
-    [ ${#selected[@]} -eq 0 ]
+    # The lints check every dependency once more, which only a contributor needs.
+    [ ${#selected[@]} -eq 0 ] && { [ -n "$full" ] || [ "$1" != lint ]; }
 }
 
 if [ "${1:-}" = --step ]; then

@@ -44,6 +44,7 @@ jobs:
             ~/.cache/ottla-target
             ~/.cache/ottla-tests/venv-*
           key: tests-${{ hashFiles('.github/workflows/tests.yml', 'Cargo.*', 'deploy/prepare.sh', 'tests/requirements*.txt') }}
+      - run: bash tests/run.sh lint
       - run: bash tests/run.sh
       - if: failure()
         uses: actions/upload-artifact@v5
