@@ -199,7 +199,7 @@ def test_the_implicit_controller_of_a_single_node_is_private(binary: Path, crede
 def test_an_administrator_cannot_lock_the_nodes_out(
     credentials: Credentials, start_cluster: Start, tmp_path: Path
 ) -> None:
-    cluster = start_cluster(settings(credentials), brokers=1)
+    cluster = start_cluster(settings(credentials) | {"ottla.request.allowed.directories": str(tmp_path)}, brokers=1)
     admin, other, both = cluster.cli.with_config(credentials.admin), Pki(tmp_path / "other"), tmp_path / "both"
     assert "switch all nodes to another user" in admin.run("user delete node", code=1).all
 

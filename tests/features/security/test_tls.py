@@ -185,15 +185,15 @@ def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start,
 
 
 @pytest.mark.full
-def test_x13_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start, tmp_path: Path) -> None:
-    broker, successor = pki.issue("broker"), Pki(tmp_path / "successor")
+def test_x13_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> None:
+    broker, successor = pki.issue("broker"), Pki(pki.directory / "successor")
     revoked, trusted = pki.context(broker), pki.context(successor.issue("app"))
     listeners, cluster = start(SSL=pki.settings(broker))
     with ConfigRequests(("127.0.0.1", listeners.ports["PLAINTEXT"])) as requests:
         change = ("listener.name.ssl.ssl.truststore.location", SET, str(successor.ca))
         assert requests.alter_incrementally([((BROKER, "1"), [change])]) == [0]
     cluster.kill(1)
-    moved = successor.ca.rename(tmp_path / "moved")
+    moved = successor.ca.rename(pki.directory / "moved")
     cluster.restart(1)
     assert not is_served(listeners, "SSL", revoked) and not is_served(listeners, "SSL", trusted)
     cluster.wait_logged(1, "invalid dynamic tls stores", 10)

@@ -135,7 +135,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "ottla-controller",
         &[
-            "tasks", "types", "format", "mutants", "metadata", "rpc", "config",
+            "tasks", "types", "format", "mutants", "metadata", "security", "rpc", "config",
         ],
     ),
     (
