@@ -167,12 +167,15 @@ def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start,
         with ConfigRequests(("127.0.0.1", listeners.ports["PLAINTEXT"])) as requests:
             return requests.alter_incrementally([((BROKER, "1"), changes)])[0]
 
-    broker, successor = pki.issue("broker"), Pki(tmp_path / "successor")
+    broker, successor = pki.issue("broker"), Pki(pki.directory / "successor")
     renewed = successor.issue("broker")
     before, after, revoked = pki.context(broker), successor.context(renewed), successor.context(broker)
     listeners, cluster = start(SSL=pki.settings(broker))
     assert alter(SET, keystore=broker.store) == 0
-    assert [alter(SET, keystore=path) for path in (pki.ca, Path("/dev/null"), tmp_path / "absent")] == [42] * 3
+    (pki.directory / "device").symlink_to("/dev/null")
+    elsewhere = shutil.copy(broker.store, tmp_path)
+    for path in (pki.ca, pki.directory / "device", pki.directory / "absent", elsewhere):
+        assert alter(SET, keystore=path) == 42, path
     with listeners.connect("SSL", before) as session:
         assert alter(SET, keystore=renewed.store, truststore=successor.ca) == 0
         until("the new stores are in use", 10, lambda: is_served(listeners, "SSL", after))

@@ -41,6 +41,7 @@ def node(request: pytest.FixtureRequest, binary: Path) -> Iterator[OttlaProcesse
     extra = {
         "message.max.bytes": "8000", "group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1", "transaction.state.log.min.isr": "1",
+        "ottla.request.allowed.directories": "/stores",
     }
     with running(OttlaProcesses(binary, brokers=1, extra=extra), request.session) as node:
         yield node
@@ -66,6 +67,7 @@ def test_every_dynamic_key_is_accepted_and_described(requests: ConfigRequests) -
                 continue
             value = _SAMPLES.get(kind, "x") if default in ("null", "auto") else default
             value = current[key].value if key in _STATIC else value
+            value = "/stores/x" if key.endswith(".location") else value
             if prefix:
                 code = 0 if resource == _ONE or key in _LISTENER_LIMITS else _INVALID_REQUEST
             elif key.startswith(_STORES) or (mode, resource) == ("per-broker", _ALL):

@@ -187,7 +187,8 @@ def test_the_audit_log_has_denials_and_changes_but_no_secrets(node: AuthorizedNo
     node.admin.succeed("IncrementalAlterConfigs", 1, **requests.set_config(4, "1", "plugin.token", "hunter2"))
     node.wait_logged(1, "plugin.token=[hidden]", 10)
     log = node.log(1)
-    created, denied = [line for line in log.splitlines() if "DENY ALL on GROUP:PREFIXED:audited" in line]
+    applied, created, denied = [line for line in log.splitlines() if "DENY ALL on GROUP:PREFIXED:audited" in line]
+    assert "metadata change" in applied and "ACL added" in applied
     assert all(word in created for word in ("User:admin", "CreateAcls", "OK"))
     assert all(word in denied for word in ("access denied", "User:bob", "Heartbeat", "127.0.0.1", "second line"))
     assert len(denied) < 1000 and "hunter2" not in log and "-secret" not in log
