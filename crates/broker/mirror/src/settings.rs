@@ -12,6 +12,7 @@ use ottla_config::{
     REMOTE_STORAGE_ENABLE, ServerConfig, check_group_config, check_topic_config, group_key,
 };
 use ottla_metadata::{ConfigResource, CopiedAccess, Image, Setting, SettingValue, Settings};
+use ottla_types::validate_topic_name;
 
 use crate::{
     context::{Context, MirrorError},
@@ -286,12 +287,14 @@ fn narrow(
     topics: &[&str],
     notices: &mut Vec<String>,
 ) -> Result<Vec<Acl>, MirrorError> {
+    // The names come from the source, and in an ACL the invalid name `*` would cover every topic.
+    let mut topics = topics.to_vec();
+    topics.retain(|topic| is_data(topic) && validate_topic_name(topic).is_ok());
     let mut narrowed = Vec::new();
     let mut reaching_further = 0;
     for acl in acls {
-        let is_covered = |topic: &&&str| {
-            acl.resource_type == ResourceType::Topic && acl.covers(topic) && is_data(topic)
-        };
+        let is_covered =
+            |topic: &&&str| acl.resource_type == ResourceType::Topic && acl.covers(topic);
         narrowed.extend(topics.iter().filter(is_covered).map(|topic| Acl {
             resource_name: (*topic).to_owned(),
             pattern_type: PatternType::Literal,
@@ -385,4 +388,15 @@ pub(crate) fn differs(image: &Image, setting: &Setting) -> Option<String> {
     Some(format!(
         "{what} differs from the source's, and is not overwritten"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_cannot_keep_a_wildcard_acl_by_listing_a_topic_of_that_name() {
+        let narrowed = narrow(&[write_block("*")], &["*", "orders"], &mut Vec::new());
+        assert_eq!(narrowed.unwrap(), [write_block("orders")]);
+    }
 }
