@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    fmt, fs,
+    fmt, fs, io,
     net::Ipv6Addr,
     ops::Range,
     os::unix::fs::PermissionsExt as _,
@@ -277,15 +277,23 @@ impl Objects {
     }
 }
 
+/// Creates a directory and its parents durably. `object_store` syncs only those that it creates.
+fn create_durably(directory: &std::path::Path) -> io::Result<()> {
+    let missing = directory
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .count();
+    fs::create_dir_all(directory)?;
+    let mut changed = directory.ancestors().skip(1).take(missing);
+    changed.try_for_each(|parent| fs::File::open(parent)?.sync_all())
+}
+
 /// Creates a directory, and closes it to all but its owner and group, like the controller's store.
-fn close_to_others(directory: &str) {
+fn close_to_others(directory: &str) -> io::Result<()> {
     const OTHERS: u32 = 0o007;
     static WARNING: Once = Once::new();
-    // If this fails, so does the write that follows.
-    let Ok(metadata) = fs::create_dir_all(directory).and_then(|()| fs::metadata(directory)) else {
-        return;
-    };
-    let mode = metadata.permissions().mode();
+    create_durably(directory.as_ref())?;
+    let mode = fs::metadata(directory)?.permissions().mode();
     if mode & OTHERS != 0
         && let Err(error) =
             fs::set_permissions(directory, fs::Permissions::from_mode(mode & !OTHERS))
@@ -294,6 +302,7 @@ fn close_to_others(directory: &str) {
             || tracing::warn!(directory, %error, "other users can read the restore points"),
         );
     }
+    Ok(())
 }
 
 fn timeout_for(bytes: u64) -> Duration {
@@ -319,7 +328,11 @@ impl Store for Objects {
             // A restore point holds the SCRAM keys and the passwords of mirrors.
             if let Some(directory) = self.directory.as_ref().filter(|_| name.starts_with(POINTS)) {
                 let points = format!("{directory}/{POINTS}");
-                let _ = tokio::task::spawn_blocking(move || close_to_others(&points)).await;
+                let closed = tokio::task::spawn_blocking(move || close_to_others(&points)).await?;
+                closed.map_err(|error| object_store::Error::Generic {
+                    store: "LocalFileSystem",
+                    source: error.into(),
+                })?;
             }
             self.store.put_opts(&path, payload, mode.into()).await
         };
