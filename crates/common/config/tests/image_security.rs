@@ -251,3 +251,10 @@ fn a_request_may_name_only_the_files_and_urls_that_the_node_allows() {
         RequestedUse::Listener
     ));
 }
+
+#[test]
+fn bitnami_users_without_a_sasl_listener_cause_a_warning() {
+    let sources = sources(BITNAMI, "PLAINTEXT", "CLIENT_USERS=a CLIENT_PASSWORDS=p");
+    let warnings = ServerConfig::load(&sources).unwrap().warnings;
+    assert!(warnings.concat().contains("no listener uses SASL"));
+}
