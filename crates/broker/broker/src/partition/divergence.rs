@@ -162,6 +162,11 @@ impl Divergence {
         true
     }
 
+    /// The log ends at the cut. A later cut at the same offset removes other records.
+    pub(super) fn finish_cut(&mut self) {
+        self.uncopied_cut = None;
+    }
+
     /// Copies the records from `offset` on, which a restore would replace. Returns whether they are safe.
     pub(super) fn prepare_restore(&mut self, cx: Context<'_>, offset: Offset) -> bool {
         let marks = cx.replica.marks();

@@ -275,6 +275,9 @@ impl Partition {
                     return self.replica.on_fit_in_progress(now.at);
                 }
                 self.truncate(env, now, to);
+                if self.log.get().is_some_and(|log| log.log_end_offset() <= to) {
+                    self.divergence.finish_cut();
+                }
             }
             Fit::RestartAt { offset } => {
                 if offset == self.metadata.log_bounds(&self.settings).bucket_end {
