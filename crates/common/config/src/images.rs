@@ -47,27 +47,36 @@ pub(crate) fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<(&'static 
     Some((JAAS_FILE, path.trim_matches(['"', '\'', '='])))
 }
 
-/// Rejects two values of a security key if the images disagree on which of them counts. Bitnami's
-/// reads only `KAFKA_CFG_*`, and not even those beside its mounted file. The others ignore them.
-pub(crate) fn check_replacement(
+/// Rejects a variable that changes a security key if the images disagree on whether it counts.
+/// Bitnami's reads only `KAFKA_CFG_*`, and not even those beside its mounted file. The others ignore them.
+pub(crate) fn check_variable(
+    statics: &StaticConfig,
     key: &str,
-    old: &Setting,
     new: &Setting,
 ) -> Result<(), ConfigError> {
-    let images_disagree = matches!(new.origin, Origin::Environment(_))
-        && (matches!(old.origin, Origin::Environment(_)) || bitnami::is_mounted_file(&old.origin));
+    let old = statics.explicit(key);
     let decides_access = match key {
         "allow.everyone.if.no.acl.found" | "authorizer.class.name" | "super.users" => true,
         "listeners" | "listener.security.protocol.map" => {
-            old.value.contains("SSL") || old.value.contains("SASL")
+            let value = &old.unwrap_or(new).value;
+            value.contains("SSL") || value.contains("SASL")
         }
         _ => key.contains("ssl.") || key.contains("sasl."),
     };
-    if images_disagree && decides_access && old.value != new.value {
-        let reason = format!("{} gives it another value: remove one of them", old.origin);
-        return Err(ConfigError::without_value(key, reason).at(&new.origin));
+    let is_variable = |setting: &Setting| matches!(setting.origin, Origin::Environment(_));
+    if !decides_access || !is_variable(new) {
+        return Ok(());
     }
-    Ok(())
+    let has_mounted_file = bitnami::has_mounted_file(statics);
+    let reason = match old {
+        Some(old) if old.value != new.value && (is_variable(old) || has_mounted_file) => {
+            format!("{} gives it another value: remove one of them", old.origin)
+        }
+        // Java reads the name of the JAAS file itself.
+        None if has_mounted_file && key != JAAS_FILE => bitnami::IGNORED_BESIDE_FILE.to_owned(),
+        _ => return Ok(()),
+    };
+    Err(ConfigError::without_value(key, reason).at(&new.origin))
 }
 
 /// Translates `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS` of apache/kafka and cp-kafka.

@@ -190,10 +190,8 @@ impl Reader {
                     value: value.to_owned(),
                     origin,
                 };
-                if let Some(old) = self.statics.explicit(key) {
-                    self.errors
-                        .extend(images::check_replacement(key, old, &setting).err());
-                }
+                self.errors
+                    .extend(images::check_variable(&self.statics, key, &setting).err());
                 self.statics.settings.insert(key.to_owned(), setting);
             }
         }

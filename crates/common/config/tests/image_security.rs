@@ -112,6 +112,7 @@ fn bitnami_users_have_no_default_password_and_no_login_on_the_controller() {
         BROKER_USER=b BROKER_PASSWORD=q => listener.name.out.plain.…Module required "user_b"="q";
         TLS_OUT_CLIENT_AUTH=required    => listener.name.out.ssl.client.auth=required
         CLIENT_USERS= CLIENT_PASSWORDS= => error: KAFKA_CLIENT_PASSWORDS: must be set…
+        CLIENT_USERS=user               => error: KAFKA_INTER_BROKER_USER: user is also a client…
         CLIENT_USERS=a,b                => error: KAFKA_CLIENT_PASSWORDS: needs one password…
         CLIENT_PASSWORDS=p"q            => error: KAFKA_CLIENT_PASSWORDS: mount a JAAS file…
         INTER_BROKER_PASSWORD=          => error: KAFKA_INTER_BROKER_PASSWORD: must be set…
@@ -160,14 +161,36 @@ fn bitnami_finds_its_mounted_files() {
 
 #[test]
 fn a_variable_cannot_weaken_the_file_beside_which_bitnami_ignores_it() {
-    for variable in ["CFG_SSL_CLIENT_AUTH=none", "TLS_CLIENT_AUTH=none"] {
-        let mut sources = sources(BITNAMI, "SSL", variable);
-        sources.file = Some(ConfigFile {
-            name: "/bitnami/kafka/config/server.properties".to_owned(),
-            text: "ssl.client.auth=required".to_owned(),
-        });
-        assert!(outcome(&sources).contains("server.properties line 1"));
+    let beside_file = |name: &str, value: &str| {
+        outcome(&Sources {
+            file: Some(ConfigFile {
+                name: "/bitnami/kafka/config/server.properties".to_owned(),
+                text:
+                    "listeners=SSL://:1\ninter.broker.listener.name=SSL\nssl.client.auth=required"
+                        .to_owned(),
+            }),
+            environment: vec![(name.to_owned(), value.to_owned())],
+            hostname: "a".to_owned(),
+            ..Sources::default()
+        })
+    };
+    for (name, value) in [
+        ("KAFKA_CFG_SSL_CLIENT_AUTH", "none"),
+        ("KAFKA_TLS_CLIENT_AUTH", "none"),
+        ("KAFKA_TLS_SSL_CLIENT_AUTH", "none"),
+        ("KAFKA_CFG_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "none"),
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "SSL:PLAINTEXT"),
+        ("KAFKA_CFG_SUPER_USERS", "User:a"),
+        ("KAFKA_CLIENT_PASSWORDS", "p"),
+    ] {
+        let seen = beside_file(name, value);
+        assert!(
+            seen.contains(name) && seen.contains("server.properties"),
+            "{name}: {seen}"
+        );
     }
+    let seen = beside_file("KAFKA_CFG_SSL_CLIENT_AUTH", "required");
+    assert!(!seen.starts_with("error"), "{seen}");
 }
 
 #[test]

@@ -13,6 +13,8 @@ use crate::{
 const MOUNTED_DIRECTORY: &str = "/bitnami/kafka/config";
 /// That image copies the mounted directory over this one.
 pub(super) const CONFIG_DIRECTORY: &str = "/opt/bitnami/kafka/config";
+pub(super) const IGNORED_BESIDE_FILE: &str = "Bitnami's image ignores this variable beside a \
+    mounted server.properties: remove it, and configure that in the file";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
@@ -43,9 +45,11 @@ pub(super) struct Bitnami<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Returns whether a setting is from the file beside which that image reads no variable.
-pub(super) fn is_mounted_file(origin: &Origin) -> bool {
-    matches!(origin, Origin::File { name, .. } if name.starts_with(MOUNTED_DIRECTORY))
+/// Returns whether settings come from the file beside which that image applies no variable.
+pub(super) fn has_mounted_file(statics: &StaticConfig) -> bool {
+    statics.iter().any(|(_, setting)| {
+        matches!(&setting.origin, Origin::File { name, .. } if name.starts_with(MOUNTED_DIRECTORY))
+    })
 }
 
 /// Returns whether that image applies a setting after its own variables and defaults.
@@ -55,6 +59,10 @@ fn takes_precedence(origin: &Origin) -> bool {
         Origin::Override => true,
         Origin::File { .. } | Origin::Implied => false,
     }
+}
+
+fn is_user_password(variable: &str) -> bool {
+    variable.contains("password") && variable != "certificate.password"
 }
 
 fn lacks_prefix(origin: &Origin) -> bool {
@@ -86,6 +94,7 @@ impl<'a> Bitnami<'a> {
             warnings: Vec::new(),
         };
         image.check_mounted_directory()?;
+        image.check_variables_beside_file()?;
         if names_listeners {
             image.check_variables_without_prefix()?;
         } else {
@@ -95,6 +104,21 @@ impl<'a> Bitnami<'a> {
             || !image.variables.settings.is_empty()
             || image.mounted(&["certs", "kafka_jaas.conf"]).is_some();
         Ok(is_bitnami.then_some(image))
+    }
+
+    /// Beside a mounted file, no variable may add a user or an authority, or waive a certificate.
+    fn check_variables_beside_file(&self) -> Result<(), ConfigError> {
+        let admitting = self.variables.iter().find(|(key, setting)| {
+            is_user_password(key)
+                || *key == "tls.truststore.file"
+                || (key.ends_with(".client.auth") && setting.value != "required")
+        });
+        match admitting {
+            Some((key, setting)) if has_mounted_file(self.statics) => {
+                Err(ConfigError::without_value(key, IGNORED_BESIDE_FILE).at(&setting.origin))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Bitnami's image ignores `KAFKA_*` for these keys, so such a variable must admit nobody here.
@@ -128,10 +152,7 @@ impl<'a> Bitnami<'a> {
             let is_jaas = *key == JAAS_FILE || key.ends_with(".sasl.jaas.config");
             is_jaas && lacks_prefix(&setting.origin) && !setting.value.contains("/bitnami/")
         });
-        let password = self
-            .variables
-            .iter()
-            .find(|(key, _)| key.contains("password") && *key != "certificate.password");
+        let password = self.variables.iter().find(|(key, _)| is_user_password(key));
         let Some(((_, jaas), (key, variable))) = own_users.zip(password) else {
             return Ok(());
         };
@@ -200,11 +221,7 @@ impl<'a> Bitnami<'a> {
             .listeners
             .values()
             .any(|protocol| *protocol == SecurityProtocol::Ssl);
-        let has_mounted_file = self
-            .statics
-            .iter()
-            .any(|(_, setting)| is_mounted_file(&setting.origin));
-        let default = (has_ssl && !has_mounted_file).then(|| Setting {
+        let default = (has_ssl && !has_mounted_file(self.statics)).then(|| Setting {
             value: "required".to_owned(),
             origin: Origin::Environment("KAFKA_TLS_CLIENT_AUTH (by default: required)".to_owned()),
         });

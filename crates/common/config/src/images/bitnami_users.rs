@@ -73,6 +73,9 @@ pub(super) fn translate(image: &mut Bitnami<'_>) -> Result<(), ConfigError> {
         } else {
             (Some(name) == inter_broker.as_ref()).then_some(&INTER_BROKER)
         };
+        if let Some(login) = login.filter(|_| *name != controller && !is_file_in_charge) {
+            login.check_namesakes(image, &clients)?;
+        }
         if let Some(login) = login
             && matches!(login.mechanism(image), Some(Mechanism::Scram(_)))
         {
@@ -180,22 +183,42 @@ impl NodeLogin {
             .transpose()
     }
 
+    /// A user has one password, so either the nodes or a client of the same name could not log in.
+    fn check_namesakes(&self, image: &Bitnami<'_>, clients: &[User]) -> Result<(), ConfigError> {
+        let Some(node) = self.given(image)?.filter(|_| !is_alone(image)) else {
+            return Ok(());
+        };
+        if clients
+            .iter()
+            .any(|client| client.name == node.name && client.password != node.password)
+        {
+            let reason = format!(
+                "{} is also a client with another password: choose another name",
+                node.name
+            );
+            return Err(variable_error(self.user, &reason));
+        }
+        Ok(())
+    }
+
     /// A node that is a cluster by itself shares its password with nobody, so a random one does.
     fn required(&self, image: &Bitnami<'_>) -> Result<User, ConfigError> {
         if let Some(user) = self.given(image)? {
             return Ok(user);
         }
-        let count = |key| split_list(image.statics.value(key).unwrap_or_default()).count();
-        let is_alone = implied::is_single_node(image.statics)
-            || (count("process.roles") == 2 && count(VOTERS) == 1);
         // The node does log in to its own controller, and a SCRAM password must outlive a restart.
         let must_last =
             self.user == CONTROLLER.user && self.mechanism(image) != Some(Mechanism::Plain);
-        if !is_alone || must_last {
+        if !is_alone(image) || must_last {
             return Err(variable_error(self.password, NO_DEFAULT));
         }
         self.with_password(image, &random_text())
     }
+}
+
+fn is_alone(image: &Bitnami<'_>) -> bool {
+    let count = |key| split_list(image.statics.value(key).unwrap_or_default()).count();
+    implied::is_single_node(image.statics) || (count("process.roles") == 2 && count(VOTERS) == 1)
 }
 
 impl User {
