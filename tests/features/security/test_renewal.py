@@ -8,6 +8,7 @@ import pytest
 from harness.cli import Cli
 from harness.credentials import Credentials, settings
 from harness.ottla import Start
+from harness.ports import free_block
 from harness.security import Pki
 from harness.waiting import until
 
@@ -60,3 +61,37 @@ def test_health_fails_while_the_nodes_have_an_outdated_password(
     cli.run("cluster health --wait 30s")
     cli.run("user set node --password-stdin", stdin="another-password")
     assert_unsafe(cli, "a new login of broker 1 at controller 1 fails")
+
+
+def test_health_checks_the_credentials_of_dedicated_controllers(pki: Pki, start_cluster: Start) -> None:
+    node = pki.settings(pki.issue("node"))
+    own = pki.settings(pki.issue("controller", "/CN=node"))
+    cluster = start_cluster(_MUTUAL_TLS | node, brokers=1, controllers=3, only={103: own})
+    config = pki.directory / "client.properties"
+    config.write_text("security.protocol=SSL\n")
+    cli = cluster.cli.with_config(config).using(node)
+    cli.run("cluster health --wait 30s")
+    pki.issue("controller", "/CN=node", uses="serverAuth")
+    assert_unsafe(cli, "controller 103 does not use its changed TLS stores")
+    pki.issue("controller", "/CN=node")
+    cli.run("cluster health --wait 30s")
+
+    # The logins at a frozen node have no result, which must not keep the operator from stopping it.
+    cluster.pause(103)
+    cli.run("cluster health --safe-to-stop 103 --wait 30s")
+    assert "login" not in cli.run("cluster health", code=1).all
+
+
+def test_health_fails_while_the_store_of_a_client_listener_would_prevent_a_restart(
+    pki: Pki, start_cluster: Start
+) -> None:
+    cluster = start_cluster(brokers=1, controllers=1)
+    identity = pki.issue("outside")
+    listeners = f"PLAINTEXT://{cluster.bootstrap},SSL://127.0.0.1:{free_block(1)}"
+    cluster.restart_with(1, pki.settings(identity) | {
+        "listeners": listeners, "advertised.listeners": listeners,
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+    })
+    cluster.cli.run("cluster health --wait 30s")
+    identity.store.write_text("not a store")
+    assert_unsafe(cluster.cli, "broker 1 does not use its changed TLS stores")

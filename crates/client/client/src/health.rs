@@ -15,7 +15,7 @@ use std::{
 use ottla_types::{BrokerId, ImpairmentKind, LinkState};
 
 use self::links::connected;
-pub use self::links::{Link, LinkKind};
+pub use self::links::{Link, LinkKind, UncheckedLogin};
 use crate::metadata::TopicPartition;
 
 /// The most obstacles among the problems. A reason that names a file differs for each partition.
@@ -52,7 +52,9 @@ pub struct Health {
     /// The first problem of each mirror that has one. The text may quote the source cluster.
     pub mirror_problems: Vec<String>,
     /// The new logins between nodes that fail, or would after a restart, as lowercase clauses.
-    pub login_problems: Vec<String>,
+    pub login_problems: BTreeSet<String>,
+    /// The new logins between nodes that were neither accepted nor rejected.
+    pub unchecked_logins: BTreeSet<UncheckedLogin>,
     /// The brokers with a stray of kind [`ottla_types::StrayKind::PossibleLoss`].
     pub possible_losses: Vec<BrokerId>,
     /// What an operator should know, and is no problem by itself, as lowercase clauses.
@@ -267,7 +269,7 @@ impl Health {
         problems.extend(group(controllers, Problem::Controllers));
         problems.extend(self.impairments.iter().cloned().map(Problem::Impaired));
         problems.extend(self.link_problems(|id| !self.is_absent(id)));
-        problems.extend(self.failing_logins());
+        problems.extend(self.problems_with_logins(|_| true));
         let partitions = (self.partitions.iter())
             .filter(|partition| partition.status < PartitionStatus::Reassigning)
             .map(|partition| (partition.status, partition.partition.clone()));
@@ -319,12 +321,43 @@ impl Health {
         problems
     }
 
-    fn failing_logins(&self) -> impl Iterator<Item = Problem> {
-        self.login_problems
-            .iter()
-            .take(LOGINS_MAX)
-            .cloned()
-            .map(Problem::Login)
+    /// Returns whether a node has responded in the role that links of this `kind` call. If not, that
+    /// says more than its links and logins could.
+    pub(crate) fn responds(&self, kind: LinkKind, id: BrokerId) -> bool {
+        let nodes = match kind {
+            LinkKind::Replication => &self.brokers,
+            LinkKind::Quorum => &self.controllers,
+        };
+        nodes
+            .get(&id)
+            .is_some_and(|status| *status > NodeStatus::Stale)
+    }
+
+    /// Describes the logins that fail, or else those without a result between the nodes that `counts`
+    /// accepts. An absent node or a silent link is reported as such.
+    fn problems_with_logins(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(self.login_problems.iter().cloned().map(Problem::Login));
+        if problems.is_empty() {
+            for UncheckedLogin {
+                kind,
+                from,
+                to,
+                what,
+            } in &self.unchecked_logins
+            {
+                let links = self.broken_links(*kind);
+                let is_cut_off = links
+                    .iter()
+                    .any(|link| link.from == *from && link.to == *to);
+                let is_explained =
+                    is_cut_off || self.is_absent(*from) || !self.responds(*kind, *to);
+                if counts(*from) && counts(*to) && !is_explained {
+                    problems.push(Problem::Unchecked(what.clone()));
+                }
+            }
+        }
+        problems.truncate(LOGINS_MAX);
+        problems
     }
 
     fn broken_links(&self, kind: LinkKind) -> Vec<&Link> {
@@ -356,7 +389,7 @@ impl Health {
         }
         risks.extend(self.risks_to_partitions(node));
         // A failover needs new connections, and so does the node's return.
-        risks.extend(self.failing_logins());
+        risks.extend(self.problems_with_logins(|id| id != node));
         if !risks.is_empty() {
             risks.extend(self.link_problems(|id| id != node && !self.is_absent(id)));
         }

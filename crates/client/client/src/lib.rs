@@ -60,6 +60,7 @@ pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};
 pub use health::{
     Health, Impairment, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus, Problem,
+    UncheckedLogin,
 };
 pub use leaders::PartitionError;
 pub use metadata::{Metadata, Node, Partition, Topic, TopicPartition};

@@ -20,7 +20,9 @@ use tonic::{
 };
 
 use ottla_metadata::sessions::Dial;
-use ottla_security::{ClientSecurity, HTTP2_PREFACE, SecurityProtocol, Stream};
+use ottla_security::{
+    ClientSecurity, HTTP2_PREFACE, ListenerSecurity, SecurityProtocol, SettingError, Stream,
+};
 
 use crate::{connection::delegate_write, login, tcp::Paths, timeouts::Step};
 
@@ -34,21 +36,40 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Minimum time between two warnings about failed logins.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How a trial login ended, with the reason as a lowercase clause.
+pub(crate) enum LoginOutcome {
+    Accepted,
+    Rejected(String),
+    /// The node could not be reached, or was too slow.
+    Unknown(String),
+}
+
 /// Connects to one listener of other nodes with its security protocol. The default is plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     security: ClientSecurity,
+    own_listeners: Arc<[Arc<ListenerSecurity>]>,
     paths: Arc<Paths>,
     warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Connector {
+    /// Returns a plaintext connector of the node that has these listeners. A check of its logins
+    /// also covers their TLS stores.
+    pub fn of_node(own_listeners: Arc<[Arc<ListenerSecurity>]>) -> Connector {
+        Connector {
+            own_listeners,
+            ..Connector::default()
+        }
+    }
+
     /// Returns a connector with this node's certificate and SASL credentials for one listener. It
     /// shares the resolver and the timeouts of `self`.
     #[must_use]
     pub fn with_security(&self, security: ClientSecurity) -> Connector {
         Connector {
             security,
+            own_listeners: self.own_listeners.clone(),
             paths: self.paths.clone(),
             warned_at: Arc::default(),
         }
@@ -112,30 +133,38 @@ impl Connector {
         dialing.await.unwrap_or(Dial::Unknown)
     }
 
-    /// Returns the TLS and SASL settings with which it connects.
-    pub fn security(&self) -> &ClientSecurity {
-        &self.security
+    /// Returns why changed TLS stores of this connector, or of its node's listeners, are not in use.
+    pub(crate) fn rejected_stores(&self) -> Option<Arc<SettingError>> {
+        let mut listeners = self.own_listeners.iter();
+        let own = self.security.rejected_stores();
+        own.or_else(|| listeners.find_map(|listener| listener.rejected_stores()))
     }
 
-    /// Logs in at `address` on a new connection, and returns why that fails. A node that cannot be
-    /// reached within `limit` has rejected nothing, and neither has one without TLS and SASL.
-    pub async fn login_failure(&self, address: &str, limit: Duration) -> Option<String> {
+    /// Logs in at `address` on a new connection, within `limit`. Without TLS and SASL there is
+    /// nothing to reject.
+    pub(crate) async fn try_login(&self, address: &str, limit: Duration) -> LoginOutcome {
         if self.security.protocol() == SecurityProtocol::Plaintext {
-            return None;
+            return LoginOutcome::Accepted;
         }
         let deadline = Instant::now() + limit;
         if let Some(sasl) = self.security.sasl()
             && timeout(limit, sasl.start()).await.is_err()
         {
-            return Some("the token endpoint does not respond".to_owned());
+            return LoginOutcome::Rejected("the token endpoint does not respond".to_owned());
         }
-        let (endpoint, transport) = self.prepare(address, |endpoint| endpoint).ok()?;
-        // A node that is stopping also closes a connection, but it accepts no second one.
-        let attempts = async {
-            transport.rejection(endpoint.uri()).await?;
-            transport.rejection(endpoint.uri()).await
+        let (endpoint, transport) = match self.prepare(address, |endpoint| endpoint) {
+            Ok(prepared) => prepared,
+            Err(error) => return LoginOutcome::Unknown(error.to_string()),
         };
-        tokio::time::timeout_at(deadline, attempts).await.ok()?
+        let attempts = async {
+            match transport.try_login(endpoint.uri()).await {
+                // A node that is stopping also closes a connection, but it accepts no second one.
+                LoginOutcome::Rejected(_) => transport.try_login(endpoint.uri()).await,
+                outcome => outcome,
+            }
+        };
+        let outcome = tokio::time::timeout_at(deadline, attempts).await;
+        outcome.unwrap_or_else(|_| LoginOutcome::Unknown(format!("no response within {limit:?}")))
     }
 
     fn prepare(
@@ -190,21 +219,25 @@ impl Transport {
 
     /// Opens a connection up to the server's first frame. With TLS 1.3, that is when a client
     /// learns that its certificate was rejected.
-    async fn rejection(&self, uri: &Uri) -> Option<String> {
-        let reason = |error: io::Error| {
-            (error.kind() == io::ErrorKind::InvalidData).then(|| error.to_string())
-        };
+    async fn try_login(&self, uri: &Uri) -> LoginOutcome {
+        let is_rejection = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
         let mut stream = match self.open(uri).await {
             Ok((stream, _)) => stream,
-            Err(error) => return reason(error),
+            Err(error) if is_rejection(&error) => return LoginOutcome::Rejected(error.to_string()),
+            Err(error) => return LoginOutcome::Unknown(error.to_string()),
         };
         let greeting = async {
             stream.write_all(HTTP2_PREFACE).await?;
             stream.flush().await?;
             stream.read_u8().await
         };
-        let closed = "it closes the connection after the handshake (see its log)";
-        Some(reason(greeting.await.err()?).unwrap_or_else(|| closed.to_owned()))
+        match greeting.await {
+            Ok(_) => LoginOutcome::Accepted,
+            Err(error) if is_rejection(&error) => LoginOutcome::Rejected(error.to_string()),
+            Err(_) => LoginOutcome::Rejected(
+                "it closes the connection after the handshake (see its log)".to_owned(),
+            ),
+        }
     }
 
     /// Returns a new connection and the lifetime of its SASL session.

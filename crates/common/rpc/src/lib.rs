@@ -9,6 +9,7 @@ mod connection;
 pub mod convert;
 mod gate;
 mod login;
+pub mod login_check;
 mod resolver;
 mod sessions;
 pub mod stream;

@@ -150,6 +150,12 @@ impl ListenerSecurity {
         }
     }
 
+    /// The counterpart of [`crate::ClientSecurity::rejected_stores`].
+    pub fn rejected_stores(&self) -> Option<Arc<SettingError>> {
+        let (tls, _) = self.tls.as_ref()?;
+        tls.rejection()
+    }
+
     /// Applies changed TLS settings to later connections, which fail while the stores do not load.
     /// `ssl.client.auth` and the principal mapping keep their values.
     pub async fn reconfigure_tls(&self, properties: &Properties) {

@@ -16,7 +16,10 @@ use tonic::{
 
 use ottla_metadata::{ControllerAddress as Address, sessions::Dial};
 use ottla_rpc::{
-    Connector, convert,
+    Connector,
+    controller::LoginReport,
+    convert,
+    login_check::{Node, ReportCache, Target},
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
 use ottla_types::{BrokerId, Levels};
@@ -57,6 +60,7 @@ pub(crate) struct Peers {
     /// The `controller.quorum.voters` that each node last reported, with its directory id.
     voter_lists: Mutex<BTreeMap<BrokerId, (ReplicaKey, BTreeSet<BrokerId>)>>,
     connector: Connector,
+    login_report: ReportCache,
     channels: Mutex<BTreeMap<String, Channel>>,
     responses: Mutex<BTreeMap<ReplicaKey, Instant>>,
     /// The time at which the connection to each controller last broke.
@@ -85,6 +89,7 @@ impl Peers {
             membership: OnceLock::new(),
             voter_lists: Mutex::default(),
             connector,
+            login_report: ReportCache::default(),
             channels: Mutex::default(),
             responses: Mutex::default(),
             broken: Mutex::default(),
@@ -142,6 +147,19 @@ impl Peers {
     pub(crate) fn voter_list_of(&self, key: ReplicaKey) -> Option<BTreeSet<BrokerId>> {
         let (reporter, list) = self.voter_lists.lock().get(&key.node_id).cloned()?;
         (reporter == key).then_some(list)
+    }
+
+    /// Tries a new login at each of the other `voters`.
+    pub(crate) async fn check_logins(&self, voters: &BTreeSet<ReplicaKey>) -> LoginReport {
+        let others = voters.iter().filter(|key| key.node_id != self.me.node_id);
+        let targets = Vec::from_iter(others.map(|key| Target {
+            node: Node::Controller(key.node_id),
+            address: self.address(key.node_id).unwrap_or_default().to_string(),
+            connector: &self.connector,
+        }));
+        let connectors = [&self.connector];
+        let check = LoginReport::check(Node::Controller(self.me.node_id), &connectors, &targets);
+        self.login_report.get_or_check(check).await
     }
 
     /// Returns a raft client for a configured controller or a member.

@@ -22,9 +22,10 @@ use tonic::{Request, Response, Status, Streaming};
 use ottla_metadata::{CommandError, balancer};
 use ottla_rpc::{
     controller::{
-        BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest, ExecuteReply,
-        ExecuteRequest, Heartbeat, HeartbeatReply, LeaderHint, MetadataUpdate, QuorumReplica,
-        SubscribeRequest, balancer_reply, controller_server,
+        BalancerReply, BalancerRequest, CheckLoginsRequest, DescribeQuorumReply,
+        DescribeQuorumRequest, ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatReply, LeaderHint,
+        LoginReport, MetadataUpdate, QuorumReplica, SubscribeRequest, balancer_reply,
+        controller_server,
     },
     convert,
 };
@@ -228,6 +229,14 @@ impl controller_server::Controller for ControllerService {
             None => Some(balancer_reply::Result::NotActive(self.hint())),
         };
         Ok(Response::new(BalancerReply { result }))
+    }
+
+    async fn check_logins(
+        &self,
+        _: Request<CheckLoginsRequest>,
+    ) -> Result<Response<LoginReport>, Status> {
+        let voters = self.quorum.state().all_voters();
+        Ok(Response::new(self.peers.check_logins(&voters).await))
     }
 
     async fn describe_quorum(

@@ -11,6 +11,7 @@ use ottla_broker::Connectors;
 use ottla_gateway::RequestContext;
 use ottla_mirror::Mirrors;
 use ottla_remote::Remote;
+use ottla_rpc::login_check::ReportCache;
 use ottla_types::{ScramMechanism, ScramUser};
 
 use crate::loggers::Loggers;
@@ -29,13 +30,7 @@ pub struct Admin {
     /// How the broker connects to other nodes.
     pub connectors: Connectors,
     pub(crate) auto_creating: Mutex<BTreeSet<String>>,
-    pub(crate) tried_logins: tokio::sync::Mutex<Option<TriedLogins>>,
-}
-
-/// The result of the last health check of new logins at the other nodes.
-pub(crate) struct TriedLogins {
-    pub(crate) at: tokio::time::Instant,
-    pub(crate) problems: Vec<String>,
+    pub(crate) login_report: ReportCache,
 }
 
 impl Admin {
@@ -49,7 +44,7 @@ impl Admin {
             mirrors: None,
             connectors: Connectors::default(),
             auto_creating: Mutex::default(),
-            tried_logins: Default::default(),
+            login_report: ReportCache::default(),
         }
     }
 

@@ -43,7 +43,7 @@ impl Peers {
             (None, security.controller.clone())
         };
         let (properties, listeners) = (config.security_properties(), &config.listeners);
-        let plaintext = Connector::default();
+        let plaintext = Connector::of_node(security.listeners.values().cloned().collect());
         let others = listeners
             .clients
             .iter()

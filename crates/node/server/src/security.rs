@@ -17,7 +17,7 @@ pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.Sc
 /// The security of a node's listeners and of its connections to other nodes.
 #[derive(Default)]
 pub(crate) struct NodeSecurity {
-    listeners: BTreeMap<String, Arc<ListenerSecurity>>,
+    pub(crate) listeners: BTreeMap<String, Arc<ListenerSecurity>>,
     pub(crate) inter_broker: ClientSecurity,
     pub(crate) controller: ClientSecurity,
     /// `ottla.scram.initial.users`.

@@ -183,7 +183,7 @@ impl Admin {
     /// Returns false if a broker did not report its links.
     async fn read_links(&self, health: &mut Health) -> bool {
         let mut brokers = Vec::from_iter(health.brokers.keys().copied());
-        brokers.retain(|id| reports::responds(health, LinkKind::Replication, *id));
+        brokers.retain(|id| health.responds(LinkKind::Replication, *id));
         let fittest = brokers.iter().copied().max_by_key(|id| health.brokers[id]);
         let calls = brokers.iter().map(|id| async move {
             let request =
@@ -206,7 +206,7 @@ impl Admin {
         links.retain(|link| {
             [link.from, link.to]
                 .iter()
-                .all(|id| reports::responds(health, link.kind, *id))
+                .all(|id| health.responds(link.kind, *id))
         });
         links.sort_by_key(|link| (link.kind, link.from, link.to));
         health.links = links;

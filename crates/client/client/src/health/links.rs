@@ -46,6 +46,19 @@ impl Link {
     }
 }
 
+/// A new login between two nodes that was neither accepted nor rejected.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UncheckedLogin {
+    /// The listener of `to`.
+    pub kind: LinkKind,
+    /// The node that tried to log in.
+    pub from: BrokerId,
+    /// The node that did not respond.
+    pub to: BrokerId,
+    /// Continues the words "could not check".
+    pub what: String,
+}
+
 /// Returns some of `nodes` that all reach each other. `broken` are the links that are not up.
 ///
 /// It drops the node with the most broken links until none is left. That may find fewer than the most,

@@ -200,3 +200,19 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
     (health.links).push(link(LinkKind::Replication, 1, 2, LinkState::Silent));
     assert_eq!(risks(&health, 1), "");
 }
+
+#[test]
+fn a_login_without_a_response_is_unchecked_unless_that_node_is_down_or_to_be_stopped() {
+    let mut health = cluster(&[]);
+    health.unchecked_logins.insert(UncheckedLogin {
+        kind: LinkKind::Replication,
+        from: BrokerId(1),
+        to: BrokerId(3),
+        what: "a login".to_owned(),
+    });
+    assert_eq!(text(health.problems()), "could not check a login");
+    assert_eq!(risks(&health, 2), "could not check a login");
+    assert_eq!(risks(&health, 3), "");
+    health.brokers.insert(BrokerId(3), Down);
+    assert_eq!(text(health.problems()), "broker 3 is down");
+}

@@ -9,7 +9,9 @@ use ottla_metadata::{Impairment, detector::Reading};
 use ottla_types::BrokerId;
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
-    describe_health_response::{BrokerFlag, BrokerImpairment, ImpairedDirectory, MeasuredLink},
+    describe_health_response::{
+        BrokerFlag, BrokerImpairment, ImpairedDirectory, MeasuredLink, UncheckedLogin,
+    },
 };
 
 use crate::Admin;
@@ -29,8 +31,20 @@ pub(crate) async fn describe(
     if !sees_cluster || request.confirm_timeout_ms <= 0 {
         return Ok(state.await);
     }
-    let (response, problems) = tokio::join!(state, super::logins::problems(cx));
-    Ok(response.with_login_problems(problems.into_iter().map(Into::into).collect()))
+    let logins = Admin::of(cx)
+        .login_report
+        .get_or_check(super::logins::check(cx));
+    let (response, logins) = tokio::join!(state, logins);
+    let unchecked = logins.unchecked.into_iter().map(|login| {
+        UncheckedLogin::default()
+            .with_from(login.from_node_id)
+            .with_to(login.to_node_id)
+            .with_is_to_controller(login.is_to_controller)
+            .with_what(login.what.into())
+    });
+    Ok(response
+        .with_login_problems(logins.failures.into_iter().map(Into::into).collect())
+        .with_unchecked_logins(unchecked.collect()))
 }
 
 async fn describe_state(

@@ -1,71 +1,79 @@
-//! Tries new logins at the other nodes for DescribeHealth. Open connections outlive an expired
-//! certificate or a changed password, so they do not show that the next one would fail.
-
-use std::time::Duration;
+//! Checks the logins of this broker and of the dedicated controllers for DescribeHealth.
 
 use futures::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use ottla_gateway::RequestContext;
+use ottla_rpc::{
+    controller::LoginReport,
+    login_check::{Node, Target},
+};
 
 use super::describe_quorum::controllers;
-use crate::{Admin, state::TriedLogins};
+use crate::Admin;
 
-/// The time for all logins together. A client waits 3 s for the response.
-const LIMIT: Duration = Duration::from_millis(1_500);
-/// How long a result is reused, so that callers cannot flood the other nodes with logins.
-const REUSE: Duration = Duration::from_secs(1);
+/// The time for the whole check. A client waits 3 s for the response.
+const LIMIT: Duration = Duration::from_millis(2_250);
+/// How long the active controller gets to name the voters that this broker's configuration lacks.
+const ADDRESSES_TIMEOUT_MS: i32 = 500;
 
-/// Returns a lowercase clause for each login that fails now, or would fail after a restart.
-pub(super) async fn problems(cx: &RequestContext) -> Vec<String> {
-    let mut last = Admin::of(cx).tried_logins.lock().await;
-    if let Some(tried) = last.as_ref().filter(|tried| tried.at.elapsed() < REUSE) {
-        return tried.problems.clone();
-    }
-    let problems = try_all(cx).await;
-    *last = Some(TriedLogins {
-        at: Instant::now(),
-        problems: problems.clone(),
-    });
-    problems
-}
-
-async fn try_all(cx: &RequestContext) -> Vec<String> {
+pub(super) async fn check(cx: &RequestContext) -> LoginReport {
+    let deadline = Instant::now() + LIMIT;
     let connectors = &Admin::of(cx).connectors;
-    let own_id = cx.broker().broker_id();
-    let mut targets = Vec::new();
-    for (id, address) in controllers(cx, None) {
-        targets.push((
-            format!("controller {id}"),
-            address.to_string(),
-            &connectors.controller,
-        ));
-    }
-    for (id, broker) in cx.image().brokers.iter() {
-        if *id != own_id && !broker.fenced {
-            let address = broker.replication_address.clone();
-            targets.push((
-                format!("broker {id}"),
-                address,
-                connectors.for_broker(broker),
-            ));
+    let image = cx.image();
+    let own = Node::Broker(cx.node_id());
+    let mut report = LoginReport::default();
+    let mut targets = controller_targets(cx, &mut report).await;
+    for (id, broker) in image.brokers.iter() {
+        if *id != cx.node_id() && !broker.fenced {
+            targets.push(Target {
+                node: Node::Broker(*id),
+                address: broker.replication_address.clone(),
+                connector: connectors.for_broker(broker),
+            });
         }
     }
-    let mut logins = Vec::new();
-    for (node, address, connector) in targets {
-        logins.push(async move {
-            let reason = connector.login_failure(&address, LIMIT).await?;
-            Some(format!(
-                "a new login of broker {own_id} at {node} fails: {reason}"
-            ))
-        });
+    let mut requests = Vec::new();
+    for target in &targets {
+        // The broker of a combined node has the credentials of its controller, and tries them.
+        if let Node::Controller(id) = target.node
+            && image.broker(id).is_none()
+        {
+            requests.push(LoginReport::request(own, target, deadline));
+        }
     }
-    let mut problems = Vec::from_iter(join_all(logins).await.into_iter().flatten());
-    let rejection = [&connectors.inter_broker, &connectors.controller]
-        .into_iter()
-        .find_map(|connector| connector.security().rejected_stores());
-    problems.extend(rejection.map(|error| {
-        format!("broker {own_id} does not use its changed TLS stores, and must not restart with them: {error}")
-    }));
-    problems
+    let own_connectors = [&connectors.inter_broker, &connectors.controller];
+    let own_logins = LoginReport::check(own, &own_connectors, &targets);
+    let (own_report, others) = tokio::join!(own_logins, join_all(requests));
+    for part in others.into_iter().chain([own_report]) {
+        report.failures.extend(part.failures);
+        report.unchecked.extend(part.unchecked);
+    }
+    report
+}
+
+/// Returns the controllers' listeners. A voter without a known address goes into `report`.
+async fn controller_targets<'a>(
+    cx: &'a RequestContext,
+    report: &mut LoginReport,
+) -> Vec<Target<'a>> {
+    let connector = &Admin::of(cx).connectors.controller;
+    let mut addresses = controllers(cx, None);
+    let mut unknown = Vec::from_iter(cx.image().quorum.voters.keys().copied());
+    unknown.retain(|id| *id != cx.node_id() && !addresses.contains_key(id));
+    if !unknown.is_empty() {
+        let quorum = cx.describe_quorum(cx.deadline(ADDRESSES_TIMEOUT_MS)).await;
+        addresses = controllers(cx, quorum.ok().as_ref());
+        unknown.retain(|id| !addresses.contains_key(id));
+    }
+    for node in unknown.into_iter().map(Node::Controller) {
+        let what = format!("the logins at {node}: its address is unknown");
+        report.add_unchecked(Node::Broker(cx.node_id()), node, what);
+    }
+    let targets = addresses.into_iter().map(|(id, address)| Target {
+        node: Node::Controller(id),
+        address: address.to_string(),
+        connector,
+    });
+    targets.collect()
 }

@@ -249,6 +249,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "gateway",
             "metadata",
             "records",
+            "rpc",
             "security",
             "types",
             "wire",

@@ -19,9 +19,9 @@ use ottla_metadata::{
     detector::Vitals,
 };
 use ottla_rpc::controller::{
-    Applied, BalancerReply, BalancerRequest, DescribeQuorumReply, DescribeQuorumRequest,
-    ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatAccepted, HeartbeatReply, MetadataUpdate,
-    SubscribeRequest, balancer_reply,
+    Applied, BalancerReply, BalancerRequest, CheckLoginsRequest, DescribeQuorumReply,
+    DescribeQuorumRequest, ExecuteReply, ExecuteRequest, Heartbeat, HeartbeatAccepted,
+    HeartbeatReply, LoginReport, MetadataUpdate, SubscribeRequest, balancer_reply,
     controller_server::{Controller, ControllerServer},
     execute_reply, heartbeat_reply,
 };
@@ -359,6 +359,13 @@ impl Controller for FakeController {
         }
         let result = Some(balancer_reply::Result::Status(status.into()));
         Ok(Response::new(BalancerReply { result }))
+    }
+
+    async fn check_logins(
+        &self,
+        _: Request<CheckLoginsRequest>,
+    ) -> Result<Response<LoginReport>, Status> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
     async fn describe_quorum(

@@ -3,7 +3,7 @@
 use ottla_types::{BrokerId, LinkState};
 use ottla_wire::messages::{DescribeHealthResponse, describe_health_response::MeasuredLink};
 
-use crate::health::{Health, Impairment, Link, LinkKind, NodeStatus};
+use crate::health::{Health, Impairment, Link, LinkKind, NodeStatus, UncheckedLogin};
 use crate::metadata::TopicPartition;
 
 /// Adds a broker's impairments, its failing replicas and logins, and its possible losses.
@@ -29,18 +29,30 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
     health
         .login_problems
         .extend(own.login_problems.iter().map(ToString::to_string));
+    for row in &own.unchecked_logins {
+        health.unchecked_logins.insert(UncheckedLogin {
+            kind: link_kind(row.is_to_controller),
+            from: BrokerId(row.from),
+            to: BrokerId(row.to),
+            what: row.what.to_string(),
+        });
+    }
     if own.possible_losses > 0 {
         health.possible_losses.push(broker);
     }
 }
 
+fn link_kind(is_to_controller: bool) -> LinkKind {
+    if is_to_controller {
+        LinkKind::Quorum
+    } else {
+        LinkKind::Replication
+    }
+}
+
 pub(super) fn link(row: &MeasuredLink) -> Link {
     Link {
-        kind: if row.is_quorum {
-            LinkKind::Quorum
-        } else {
-            LinkKind::Replication
-        },
+        kind: link_kind(row.is_quorum),
         from: BrokerId(row.from),
         to: BrokerId(row.to),
         address: row.address.to_string(),
@@ -48,15 +60,6 @@ pub(super) fn link(row: &MeasuredLink) -> Link {
         round_trip_ms: row.round_trip_ms.try_into().ok(),
         waiting_ms: row.waiting_ms.try_into().unwrap_or(0),
     }
-}
-
-/// Returns whether a node has responded in this role. If not, that says more than its links could.
-pub(super) fn responds(health: &Health, kind: LinkKind, id: BrokerId) -> bool {
-    let nodes = match kind {
-        LinkKind::Replication => &health.brokers,
-        LinkKind::Quorum => &health.controllers,
-    };
-    (nodes.get(&id)).is_some_and(|status| *status > NodeStatus::Stale)
 }
 
 /// Adds the brokers that must be there, because their nodes vote and have both roles.
