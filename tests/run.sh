@@ -3,6 +3,7 @@
 #
 # The quick tier has the unit tests and scenarios, the demo and a sample of every end-to-end suite. CI adds the step `lint`.
 # It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
+# Its steps that only compute run beside the end-to-end tests, in the CPU time that those leave.
 # OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
 # --resume skips the steps, and the modules of end-to-end tests, that passed in the last run of that tier.
@@ -92,7 +93,7 @@ step_costs() {
 step_sim-fresh() {
     local tree
     tree=$(git rev-parse HEAD:crates) || tree=0
-    "$built/ottla-sim" hunt 20 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
+    "$built/ottla-sim" hunt 90 --from $((16#${tree:0:7} + 1)) --seeds 500 --keep-going --demand-coverage
 }
 
 # Each planted bug must fail a scenario, and in a seed search violate the guarantee that docs/internals/mutants.md names.
@@ -102,7 +103,10 @@ step_sim-mutants() {
 }
 
 step_e2e() {
-    tests/python.sh -m pytest tests -n 3 ${full:+--full} --progress="$progress/e2e.tests"
+    # The tests mostly wait, but the nodes of the quick profile need much more CPU time.
+    local workers=5
+    [ "$OTTLA_PROFILE" != quick ] || workers=3
+    tests/python.sh -m pytest tests -n "$workers" ${full:+--full} --progress="$progress/e2e.tests"
 }
 
 step_deny() {
@@ -120,22 +124,26 @@ step_deny() {
     fi
 }
 
-# step NAME LIMIT_MINUTES
+# step NAME: runs a step for at most two hours, and adds its line to the summary.
 step() {
     local name=$1 began=$SECONDS result=ok
     if [ -e "$progress/$name.passed" ] && [ "$name" != build ]; then
-        summary+=("$(printf '%-11s passed before this run was resumed' "$name")")
+        printf '%-11s passed before this run was resumed\n' "$name" >>"$logs/summary"
         return
     fi
+    case $name in
+        build | costs | sim-* | e2e) local -x OTTLA_PROFILE=${built##*/} ;;
+    esac
+    rm -f "$progress/$name.passed"
     printf '\n======== %s\n' "$name"
     # `timeout` needs a program, so the step runs in a second instance of this script.
-    timeout --foreground --kill-after=120 "$2m" bash tests/run.sh --step "$name" 2>&1 | tee "$logs/$name"
+    timeout --foreground --kill-after=120 2h bash tests/run.sh --step "$name" 2>&1 | tee "$logs/$name"
     case $? in
         0) touch "$progress/$name.passed" ;;
-        124) result='TIMED OUT' failed+=("$name") ;;
-        *) result=FAILED failed+=("$name") ;;
+        124) result='TIMED OUT' ;;
+        *) result=FAILED ;;
     esac
-    summary+=("$(printf '%-11s %-9s %5s s' "$name" "$result" $((SECONDS - began)))")
+    printf '%-11s %-9s %5s s\n' "$name" "$result" $((SECONDS - began)) >>"$logs/summary"
     [ "$result" = ok ]
 }
 
@@ -146,12 +154,20 @@ is_selected() {
     [ ${#selected[@]} -eq 0 ] && { [ -n "$full" ] || [ "$1" != lint ]; }
 }
 
-if [ "${1:-}" = --step ]; then
-    "step_$2"
-    exit
-fi
+case ${1:-} in
+    --step)
+        "step_$2"
+        exit
+        ;;
+    --low-priority)
+        # Linux may share the CPU between sessions first, whatever their processes' nice values: see sched(7).
+        echo 19 2>/dev/null >/proc/self/autogroup
+        for name in "${@:2}"; do step "$name"; done
+        exit
+        ;;
+esac
 
-full='' resumes='' summary=() failed=() is_built=''
+full='' resumes='' background_group='' foreground=() background=() failed=()
 [ "${1:-}" != --full ] || { full=yes && shift; }
 [ "${1:-}" != --resume ] || { resumes=yes && shift; }
 selected=("$@")
@@ -160,36 +176,48 @@ packages=(python3 python3-venv kcat valgrind ${full:+prometheus chromium chromiu
 [ "$(id --user)" != 0 ] || packages+=(iproute2 iptables debootstrap ${full:+btrfs-progs xfsprogs})
 prepare_build "${packages[@]}" && tests/python.sh --version || exit
 logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
+trap '[ -z "$background_group" ] || kill -- "-$background_group"; rm -rf "$logs"' EXIT
 programs_profile=${OTTLA_PROFILE:-${full:+release}}
 export full logs OTTLA_PROFILE=${OTTLA_PROFILE:-quick} progress=$CARGO_TARGET_DIR/progress${full:+-full}
+export built=$CARGO_TARGET_DIR/${programs_profile:-quick}
 mkdir -p "$progress"
 for file in "$progress"/*; do
     if [ -z "$resumes" ] && is_selected "${file##*/}"; then rm -f "$file"; fi
 done
 
-for name in lint unit ${full:+lint-more one-build deny}; do
-    if is_selected "$name"; then step "$name" 60; fi
-done
-OTTLA_PROFILE=${programs_profile:-quick}
-export built=$CARGO_TARGET_DIR/$OTTLA_PROFILE
-for name in costs ${full:+sim-fresh sim-mutants} e2e; do
+for name in lint unit costs ${full:+deny sim-fresh sim-mutants lint-more one-build} e2e; do
     is_selected "$name" || continue
-    [ -n "$is_built" ] || step build 60 || break
-    is_built=yes
-    step "$name" 90
+    if [[ $name =~ ^(costs|sim-|e2e) && " ${foreground[*]} " != *' build '* ]]; then foreground+=(build); fi
+    if [[ $name =~ ^(sim-|lint-more|one-build|deny) ]] && is_selected e2e; then
+        background+=("$name")
+    else
+        foreground+=("$name")
+    fi
 done
-if [ ${#summary[@]} -eq 0 ]; then
+if [ ${#foreground[@]} -eq 0 ]; then
     echo "no step begins with '$*'. Steps: lint unit costs e2e; with --full also lint-more one-build deny sim-fresh sim-mutants" >&2
     exit 2
 fi
 
-for name in "${failed[@]}"; do
-    printf '\n======== %s failed; repeat it with: bash tests/run.sh %s\n' "$name" "${full:+--full }$name"
-    tail --lines=30 "$logs/$name"
+for name in "${foreground[@]}"; do
+    if [ "$name" = e2e ] && [ ${#background[@]} -gt 0 ]; then
+        printf '\n======== in the background, with logs in %s: %s\n' "$logs" "${background[*]}"
+        setsid nice --adjustment=19 bash tests/run.sh --low-priority "${background[@]}" >/dev/null &
+        background_group=$!
+    fi
+    step "$name" || [ "$name" != build ] || break
 done
-[ ${#failed[@]} -eq 0 ] || printf '\nTo go on after a fix: bash tests/run.sh %s\n' "${full:+--full }--resume"
+wait
+background_group=''
+
+for name in "${foreground[@]}" "${background[@]}"; do
+    [ ! -e "$progress/$name.passed" ] || continue
+    failed+=("$name")
+    printf '\n======== %s failed; repeat it with: bash tests/run.sh %s\n' "$name" "${full:+--full }$name"
+    tail --lines=30 "$logs/$name" 2>/dev/null || echo "it did not run"
+done
+[ ${#failed[@]} -eq 0 ] || printf '\nTo go on after a fix: bash tests/run.sh %s\n' "${full:+--full }--resume${1:+ $*}"
 printf '\n======== Summary after %s s\n' "$SECONDS"
-printf '%s\n' "${summary[@]}"
+cat "$logs/summary"
 grep --text --no-filename --extended-regexp '^!! SKIPPED|tests? run:|[0-9]+ passed.* in [0-9.]+s( \(| =)' "$logs"/*
 [ ${#failed[@]} -eq 0 ]
