@@ -334,30 +334,29 @@ impl Health {
     }
 
     /// Describes the logins that fail, or else those without a result between the nodes that `counts`
-    /// accepts. An absent node or a silent link is reported as such.
+    /// accepts.
     fn problems_with_logins(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.login_problems.iter().cloned().map(Problem::Login));
         if problems.is_empty() {
-            for UncheckedLogin {
-                kind,
-                from,
-                to,
-                what,
-            } in &self.unchecked_logins
-            {
-                let links = self.broken_links(*kind);
-                let is_cut_off = links
-                    .iter()
-                    .any(|link| link.from == *from && link.to == *to);
-                let is_explained =
-                    is_cut_off || self.is_absent(*from) || !self.responds(*kind, *to);
-                if counts(*from) && counts(*to) && !is_explained {
-                    problems.push(Problem::Unchecked(what.clone()));
+            for login in &self.unchecked_logins {
+                if counts(login.from) && counts(login.to) && !self.explains(login) {
+                    problems.push(Problem::Unchecked(login.what.clone()));
                 }
             }
         }
         problems.truncate(LOGINS_MAX);
         problems
+    }
+
+    /// Returns whether the state of a node or link, which is reported itself, explains the missing result.
+    fn explains(&self, login: &UncheckedLogin) -> bool {
+        let UncheckedLogin { kind, from, to, .. } = *login;
+        let links = self.broken_links(kind);
+        let is_cut_off = links.iter().any(|link| link.from == from && link.to == to);
+        // Such a controller may never have started.
+        let is_outside_quorum =
+            kind == LinkKind::Quorum && self.controllers.get(&to) == Some(&NodeStatus::NotVoter);
+        is_cut_off || is_outside_quorum || self.is_absent(from) || !self.responds(kind, to)
     }
 
     fn broken_links(&self, kind: LinkKind) -> Vec<&Link> {
