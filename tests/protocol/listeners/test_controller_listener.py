@@ -155,13 +155,15 @@ def test_a_controller_without_a_leader_has_no_clients(start_cluster: Callable[..
 
 
 def test_a_controller_deletes_all_of_a_brokers_tls_configs_or_none(
-    start_cluster: Callable[..., OttlaProcesses],
+    start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
 ) -> None:
-    cluster = start_cluster(brokers=1, controllers=1)
+    cluster = start_cluster({"ottla.request.allowed.directories": str(tmp_path)}, brokers=1, controllers=1)
     keys = [f"listener.name.other.ssl.keystore.{name}" for name in ("type", "location")]
+    (tmp_path / "store").touch()
+    values = dict(zip(keys, ["PEM", str(tmp_path / "store")], strict=True))
 
     def alter(address: Address, names: list[str], operation: int) -> set[int]:
-        configs = [dict(Name=name, ConfigOperation=operation, Value="PEM") for name in names]
+        configs = [dict(Name=name, ConfigOperation=operation, Value=values[name]) for name in names]
         resource = dict(ResourceType=4, ResourceName="1", Configs=configs)
         return errors(raw.call(address, "IncrementalAlterConfigs", 1, Resources=[resource]))
 
