@@ -103,10 +103,8 @@ step_sim-mutants() {
 }
 
 step_e2e() {
-    # The tests mostly wait, but the nodes of the quick profile need much more CPU time.
-    local workers=5
-    [ "$OTTLA_PROFILE" != quick ] || workers=3
-    tests/python.sh -m pytest tests -n "$workers" ${full:+--full} --progress="$progress/e2e.tests"
+    # With five workers on two cores, the nodes of all clusters starve the JVMs and the clients.
+    tests/python.sh -m pytest tests -n 3 ${full:+--full} --progress="$progress/e2e.tests"
 }
 
 step_deny() {

@@ -31,6 +31,7 @@ def test_every_flight_arrives_once_and_in_order(binary: Path, workspace: Path) -
 
 
 @pytest.mark.full
+@pytest.mark.alone  # It keeps two cores busy, and its containers would get the CPU before other tests.
 @pytest.mark.targets("compose")
 @pytest.mark.timeout(1200)
 def test_a_secured_cluster_rotates_certificates_under_load(run_program: Callable[..., None], target: str) -> None:

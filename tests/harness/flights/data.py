@@ -3,7 +3,6 @@
 import csv
 import importlib.util
 import io
-import json
 import zipfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,9 +23,14 @@ def load(count: int = FLIGHTS) -> list[Flight]:
     """Returns the first `count` flights as JSON values that include the row number, keyed by tail number."""
     flights = []
     with zipfile.ZipFile(_data_file("flights.csv.zip")) as files, files.open("flights.csv") as raw:
-        for number, row in enumerate(csv.DictReader(io.TextIOWrapper(raw, "utf-8"))):
-            tail = row["tailnum"]
-            value = json.dumps({"row": number, **row}, separators=(",", ":"))
+        rows = csv.reader(io.TextIOWrapper(raw, "utf-8"))
+        names = next(rows)
+        tail_column = names.index("tailnum")
+        # No field needs escaping, and `json.dumps` would take most of the time.
+        template = '{"row":%d' + "".join(f',"{name}":"%s"' for name in names) + "}"
+        for number, row in enumerate(rows):
+            tail = row[tail_column]
+            value = template % (number, *row)
             flights.append(Flight(tail.encode() if tail not in ("", "NA") else None, value.encode()))
             if len(flights) == count < FLIGHTS:
                 return flights

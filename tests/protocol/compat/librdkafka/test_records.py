@@ -12,11 +12,12 @@ import pytest
 from confluent_kafka import Consumer, IsolationLevel, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
-from harness import kafka, topics
+from harness import topics
 from harness.assertions import contains, equal
 from harness.local import LocalCluster
 from harness.names import unique
 from protocol.compat.cases import World
+from protocol.compat.tools.__init__ import tool
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
@@ -27,12 +28,6 @@ _DUMPED = {"uncompressed": "none", "gzip": "gzip", "snappy": "snappy", "lz4": "l
 
 def _admin(world: World) -> AdminClient:
     return AdminClient({"bootstrap.servers": world.bootstrap})
-
-
-def _tool(world: World, name: str, *arguments: str) -> str:
-    if world.kafka_home is None:
-        pytest.skip("KAFKA_HOME is not set")
-    return kafka.tool(world.kafka_home, f"kafka-{name}.sh", "--bootstrap-server", world.bootstrap, *arguments)
 
 
 def _produce(world: World, topic: str, values: list[bytes], **config: Any) -> list[Message]:
@@ -148,10 +143,10 @@ def test_the_kafka_tool_deletes_records(world: World) -> None:
     with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
         json.dump(asked, file)
         file.flush()
-        done = _tool(world, "delete-records", "--offset-json-file", file.name)
+        done = tool(world, "delete-records", "--offset-json-file", file.name)
     contains(done, [f"partition: {topic}-0\tlow_watermark: 7"], "kafka-delete-records")
     for when, expected in (("earliest", 7), ("latest", 10), ("max-timestamp", 9)):
-        shown = _tool(world, "get-offsets", "--topic", topic, "--time", when)
+        shown = tool(world, "get-offsets", "--topic", topic, "--time", when)
         equal(shown.strip(), f"{topic}:0:{expected}", f"kafka-get-offsets --time {when}")
 
 
@@ -176,14 +171,14 @@ def test_producers_are_described(world: World) -> None:
     topic = unique("who")
     topics.create(world.bootstrap, topic, 1)
     _produce(world, topic, [b"v%d" % n for n in range(5)], **{"enable.idempotence": True})
-    described = _tool(world, "transactions", "describe-producers", "--topic", topic, "--partition", "0")
+    described = tool(world, "transactions", "describe-producers", "--topic", topic, "--partition", "0")
     rows = [line.split() for line in described.strip().splitlines()]
     equal(rows[0][:3], ["ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch"], "columns")
     equal(rows[1][1:4] + rows[1][5:], ["0", "-1", "4", "None"], "the one producer")
     # The producer state must survive the deletion of the producer's records.
     _delete(world, topic, -1)
     for broker in world.cluster.broker_ids:
-        again = _tool(
+        again = tool(
             world, "transactions", "describe-producers", "--topic", topic, "--partition", "0",
             "--broker-id", str(broker),
         )
@@ -281,7 +276,9 @@ def _dump(world: World, node: int, topic: str) -> str:
         pytest.skip("the data directories are inside containers")
     segments = sorted((world.cluster.data_dir(node) / f"{topic}-0").glob("*.log"))
     files = ",".join(map(str, segments))
-    return kafka.tool(world.kafka_home, "kafka-dump-log.sh", "--deep-iteration", "--files", files)
+    done = world.jvm.tool("kafka-dump-log", "--deep-iteration", "--files", files)
+    assert done.exit == 0, done.err
+    return done.out
 
 
 def test_a_batch_that_is_too_large_after_recompression_is_rejected(world: World) -> None:
