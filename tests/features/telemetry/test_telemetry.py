@@ -1,7 +1,6 @@
 """What clients push appears in `/metrics` and in the console, within limits, and only for those who may see it."""
 
 import gzip
-import os
 import struct
 import subprocess
 from pathlib import Path
@@ -152,16 +151,11 @@ def test_kafkas_tool_subscribes_to_a_java_producer(shared_cluster: OttlaProcesse
     tool("--alter --name java --metrics org.apache.kafka.producer. --interval 200 --match client_id=console-.*")
     assert "interval.ms=200" in tool("--describe --name java")
     command = [home / "bin/kafka-console-producer.sh", *server, "--topic", "typed"]
-    environment = os.environ | kafka.QUICK_JVM
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, env=environment) as producer:
-
-        def counts_a_record() -> bool:
-            # The client pushes each change once, and a count starts anew if it turns to another connection.
-            producer.stdin.write(b"one\n")
-            producer.stdin.flush()
-            return any(values(shared_cluster, "kafka_client_producer_record_send_total", client_id="console-producer"))
-
-        until("a record in the metrics", 60, counts_a_record, 0.5)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as producer:
+        producer.stdin.write(b"one\n")
+        producer.stdin.flush()
+        name, labels = "kafka_client_producer_record_send_total", dict(client_id="console-producer")
+        until("the record in the metrics", 60, lambda: values(shared_cluster, name, **labels) == [1], 0.2)
     tool("--delete --name java")
     assert "java" not in tool("--list").split()
 

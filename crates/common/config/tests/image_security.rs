@@ -189,6 +189,8 @@ fn a_variable_cannot_weaken_the_file_beside_which_bitnami_ignores_it() {
             "{name}: {seen}"
         );
     }
+    let seen = beside_file("KAFKA_CFG_SSL_CLIENT_AUTH", "none");
+    assert!(seen.contains("server.properties line 3"), "{seen}");
     let seen = beside_file("KAFKA_CFG_SSL_CLIENT_AUTH", "required");
     assert!(!seen.starts_with("error"), "{seen}");
 }

@@ -17,7 +17,7 @@ from harness.assertions import contains, equal
 from harness.local import LocalCluster
 from harness.names import unique
 from protocol.compat.cases import World
-from protocol.compat.tools.__init__ import tool
+from protocol.compat.tools import tool
 
 pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 
