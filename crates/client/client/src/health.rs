@@ -387,8 +387,11 @@ impl Health {
             risks.push(Problem::WouldLoseQuorum { remaining, voters });
         }
         risks.extend(self.risks_to_partitions(node));
-        // A failover needs new connections, and so does the node's return.
-        risks.extend(self.problems_with_logins(|id| id != node));
+        // A failover needs new connections, and so does the node's return. An impaired node may never
+        // finish a login, and stopping it is the remedy.
+        let roles = [self.brokers.get(&node), self.controllers.get(&node)];
+        let is_up = roles.into_iter().flatten().min() == Some(&NodeStatus::Up);
+        risks.extend(self.problems_with_logins(|id| id != node || is_up));
         if !risks.is_empty() {
             risks.extend(self.link_problems(|id| id != node && !self.is_absent(id)));
         }

@@ -202,7 +202,7 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
 }
 
 #[test]
-fn a_login_without_a_response_is_unchecked_unless_that_node_is_down_or_to_be_stopped() {
+fn a_login_without_a_response_forbids_stopping_any_node_but_an_impaired_party_to_it() {
     let mut health = cluster(&[]);
     health.unchecked_logins.insert(UncheckedLogin {
         kind: LinkKind::Replication,
@@ -212,6 +212,9 @@ fn a_login_without_a_response_is_unchecked_unless_that_node_is_down_or_to_be_sto
     });
     assert_eq!(text(health.problems()), "could not check a login");
     assert_eq!(risks(&health, 2), "could not check a login");
+    assert_eq!(risks(&health, 3), "could not check a login");
+    let blocked = Impaired(ImpairmentKind::Blocked);
+    health.brokers.insert(BrokerId(3), blocked);
     assert_eq!(risks(&health, 3), "");
     health.brokers.insert(BrokerId(3), Down);
     assert_eq!(text(health.problems()), "broker 3 is down");
