@@ -105,13 +105,18 @@ impl LoginReport {
     }
 
     /// Asks a controller for its report. Without one by `deadline`, its logins are unchecked.
-    pub async fn request(own: Node, controller: &Target<'_>, deadline: Instant) -> Self {
+    pub async fn request(
+        own: Node,
+        cluster_id: String,
+        controller: &Target<'_>,
+        deadline: Instant,
+    ) -> Self {
         let connector = controller.connector;
         let mut report = LoginReport::default();
         let call = async {
             let channel = connector.connect(&controller.address, |endpoint| endpoint);
             let mut client = ControllerClient::new(channel.await.ok()?);
-            Some(client.check_logins(CheckLoginsRequest {}).await)
+            Some(client.check_logins(CheckLoginsRequest { cluster_id }).await)
         };
         match timeout_at(deadline, call).await.ok().flatten() {
             Some(Ok(reply)) => return reply.into_inner(),

@@ -233,8 +233,9 @@ impl controller_server::Controller for ControllerService {
 
     async fn check_logins(
         &self,
-        _: Request<CheckLoginsRequest>,
+        request: Request<CheckLoginsRequest>,
     ) -> Result<Response<LoginReport>, Status> {
+        self.check_cluster(&request.get_ref().cluster_id)?;
         let voters = self.quorum.state().all_voters();
         Ok(Response::new(self.peers.check_logins(&voters).await))
     }

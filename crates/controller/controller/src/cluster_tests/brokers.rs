@@ -10,8 +10,8 @@ use uuid::Uuid;
 use ottla_metadata::{AlterConfigOp, Command, Image, Outcome, Record, Registration};
 use ottla_rpc::{
     controller::{
-        ExecuteRequest, Heartbeat, HeartbeatReply, MetadataUpdate, SubscribeRequest,
-        heartbeat_reply,
+        CheckLoginsRequest, ExecuteRequest, Heartbeat, HeartbeatReply, MetadataUpdate,
+        SubscribeRequest, heartbeat_reply,
     },
     convert,
 };
@@ -498,6 +498,11 @@ async fn another_cluster_id_is_rejected_and_so_is_another_formation() {
         let status = net.client(active).subscribe(request).await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::FailedPrecondition);
     }
-    assert_eq!(net.handle(active).metrics().refused_requests, 2);
+    let request = CheckLoginsRequest {
+        cluster_id: "other".to_owned(),
+    };
+    let status = net.client(active).check_logins(request).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::FailedPrecondition);
+    assert_eq!(net.handle(active).metrics().refused_requests, 3);
     net.stop_all().await;
 }

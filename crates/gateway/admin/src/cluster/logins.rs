@@ -39,7 +39,8 @@ pub(super) async fn check(cx: &RequestContext) -> LoginReport {
         if let Node::Controller(id) = target.node
             && image.broker(id).is_none()
         {
-            requests.push(LoginReport::request(own, target, deadline));
+            let cluster_id = image.cluster_id.clone().unwrap_or_default();
+            requests.push(LoginReport::request(own, cluster_id, target, deadline));
         }
     }
     let own_connectors = [&connectors.inter_broker, &connectors.controller];
