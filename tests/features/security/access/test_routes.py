@@ -57,8 +57,13 @@ KAFKA = [
     )),
     *(Row(api, {T: Op.DELETE if api == "PurgeTopic" else Op.CREATE}, {}) for api in BY_DELETED_ID),
 ]
-#: Admission is per connection, so one check covers all services.
-GRPC = {"Controller", "Peer", "Raft", "Replication"}
+#: Admission is per connection, so one check covers all of these methods: only nodes may call them.
+GRPC = {
+    "Controller": "Execute Session Subscribe DescribeQuorum Balancer CheckLogins",
+    "Peer": "Exchange",
+    "Raft": "Identify PreVote Vote AppendEntries InstallSnapshot Watch TransferLeader Ping",
+    "Replication": "Replicate",
+}
 IDENTITIES = (b'"Node"', b'{"User":{"name":"admin","address":"127.0.0.1"}}')
 
 #: HTTP routes by the callers that they serve. The query of a POST is also its form.
@@ -220,7 +225,8 @@ def test_every_route_in_the_sources_has_a_row() -> None:
         return "".join(path.read_text() for pattern in patterns for path in ROOT.glob(pattern))
 
     assert set(re.findall(r"message (\w+)Request ", read("crates/common/wire/admin.in"))) <= {row.api for row in KAFKA}
-    assert set(re.findall(r"(?m)^service (\w+)", read("proto/**/*.proto"))) == GRPC
+    services = re.findall(r"(?ms)^service (\w+)(.*?)^}", read("proto/**/*.proto"))
+    assert {name: " ".join(re.findall(r"\brpc (\w+)", body)) for name, body in services} == GRPC
     found, routers = set(), read("crates/node/server/src/**/*.rs", "crates/web/*/src/**/*.rs")
     assert not re.search(r"\.(nest|nest_service|route_service)\(", routers), "these routes cannot be discovered"
     for call in routers.split(".route(")[1:]:
