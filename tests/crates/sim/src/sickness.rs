@@ -189,6 +189,7 @@ mod tests {
                 Scenario::default()
                     .with(Feature::Combined)
                     .with(Feature::LoneFault)
+                    .tune(|params| params.session_timeout = 2_500 * MS)
                     .run(|cluster| {
                         cluster.run_for(3 * SECOND);
                         cluster.inject(fault);
