@@ -8,12 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from harness import topics
 from harness.clients.java import Jvm
 from harness.clients.program import Program
 from harness.cluster import Cluster
 from harness.kafka import KafkaNodes
-from harness.waiting import until
 from protocol.compat import api_versions
 from protocol.compat.java_checks import SOURCES
 
@@ -58,11 +56,6 @@ class World:
         if isinstance(self._jvm, AssertionError):
             raise self._jvm
         return self._jvm
-
-    def wait_groups_loaded(self) -> None:
-        """Waits until ListGroups works. It fails while a broker loads any partition of a new offsets topic."""
-        admin = topics.admin(self.bootstrap)
-        until("loaded coordinators", 30, lambda: not admin.list_consumer_groups(request_timeout=10).result().errors)
 
     def need(self, *apis: str) -> None:
         """Skips the test unless the cluster serves all of these APIs."""

@@ -77,6 +77,7 @@ async def test_configs_are_replaced_by_the_legacy_call(world: World) -> None:
         equal(("2000123" in found, "86400123" in found), (True, False), "only the new value is set")
 
 
+@pytest.mark.usefixtures("loaded_coordinators")
 async def test_groups_are_listed_described_and_deleted(world: World) -> None:
     topic, group = unique("aioadmin"), unique("g")
     topics.create(world.bootstrap, topic, 1)
@@ -87,7 +88,6 @@ async def test_groups_are_listed_described_and_deleted(world: World) -> None:
             await client.commit()
             found = str(await admin.describe_consumer_groups([group]))
             equal("Stable" in found and topic in found, True, f"the group: {found}")
-            await asyncio.to_thread(world.wait_groups_loaded)
             equal((group, "consumer") in await admin.list_consumer_groups(), True, "the group is listed")
         offsets = await admin.list_consumer_group_offsets(group)
         equal(offsets[TopicPartition(topic, 0)].offset, 5, "the committed offset")

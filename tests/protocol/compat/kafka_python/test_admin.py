@@ -85,6 +85,7 @@ def test_configs_are_replaced_by_the_legacy_call(servers: str) -> None:
         equal("86400123" in str(admin.describe_configs([resource])), False, "an omitted key is kept")
 
 
+@pytest.mark.usefixtures("loaded_coordinators")
 def test_groups_are_listed_described_and_deleted(servers: str) -> None:
     topic, group = new_topic(servers, 1), fresh("g")
     send(servers, topic, [b"x"] * 5)

@@ -94,6 +94,7 @@ def test_group_offsets_are_altered_reset_and_deleted(servers: str) -> None:
 
 
 @pytest.mark.versions(3)
+@pytest.mark.usefixtures("loaded_coordinators")
 def test_members_are_removed_and_groups_filtered(servers: str) -> None:
     from kafka.admin import MemberToRemove
 
@@ -102,7 +103,6 @@ def test_members_are_removed_and_groups_filtered(servers: str) -> None:
     with admin_client(servers) as admin:
         with consumer(servers, topic, group_id=group, group_instance_id="one") as client:
             read(client, 1)
-            until("loaded coordinators", 30, lambda: _once_loaded(admin.list_groups))
             equal(group in str(admin.list_groups(states_filter=["Stable"])), True, "in state Stable")
             equal(group in str(admin.list_groups(types_filter=["classic"])), True, "of type classic")
             equal(group in str(admin.list_groups(states_filter=["Empty"])), False, "in state Empty")

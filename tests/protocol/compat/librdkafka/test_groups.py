@@ -33,6 +33,7 @@ def test_a_group_resumes_where_it_committed(world: World) -> None:
     second.close()
 
 
+@pytest.mark.usefixtures("loaded_coordinators")
 def test_two_members_share_the_partitions(world: World) -> None:
     topic, group = unique("share"), unique("g")
     topics.create(world.bootstrap, topic, 4)
@@ -43,7 +44,6 @@ def test_two_members_share_the_partitions(world: World) -> None:
     all_assigned = sorted(p.partition for member in members for p in member.assignment())
     equal(all_assigned, [0, 1, 2, 3], "assigned partitions")
     admin = topics.admin(world.bootstrap)
-    world.wait_groups_loaded()
     listed = {g.group_id for g in admin.list_consumer_groups(request_timeout=10).result().valid}
     equal(group in listed, True, "the group is listed")
     described = admin.describe_consumer_groups([group], request_timeout=10)[group].result()
