@@ -37,7 +37,8 @@ def test_offline_partitions_and_a_dead_controller_are_named(start_cluster: Calla
     site = Site(cluster.nodes[1].http)
     site.post("topics/+new", name="single", partitions=2, replicas=1)
     cluster.kill(2, 103)
-    site.wait("", "Broker 2 is down, controller 103 is unreachable and 1 partition is offline.")
+    reason = "the election waits for the log of broker 2, because no other is known to be complete"
+    site.wait("", f"Broker 2 is down, controller 103 is unreachable, 1 partition is offline and {reason}.")
     page = site.get("topics", show="unhealthy").follow("single")
     assert "Broker 2 is unavailable" in page.text
     rows = zip(page.column("Status"), page.column("End offset"), strict=True)
