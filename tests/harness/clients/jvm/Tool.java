@@ -11,6 +11,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicReference;
 import org.apache.kafka.common.utils.Exit;
 
@@ -28,16 +29,19 @@ final class Tool {
         long began = System.nanoTime();
         ByteArrayOutputStream stdout = new ByteArrayOutputStream(), stderr = new ByteArrayOutputStream();
         AtomicReference<Integer> code = new AtomicReference<>();
+        List<Runnable> hooks = new CopyOnWriteArrayList<>();
         Exit.Procedure ends = (status, message) -> {
             if (message != null) {
                 System.err.println(message);
             }
-            code.compareAndSet(null, status);
+            if (code.compareAndSet(null, status)) {
+                // A tool may catch and print ExitCalled. After a real exit, only its shutdown hooks could print.
+                hooks.addAll(0, List.of(restorer(stdout), restorer(stderr)));
+            }
             throw new ExitCalled();
         };
         Exit.setExitProcedure(ends);
         Exit.setHaltProcedure(ends);
-        List<Runnable> hooks = new ArrayList<>();
         Exit.setShutdownHookAdder((name, hook) -> hooks.add(hook));
         System.setIn(new ByteArrayInputStream(stdin.getBytes(StandardCharsets.UTF_8)));
         System.setOut(new PrintStream(stdout, true, StandardCharsets.UTF_8));
@@ -63,6 +67,15 @@ final class Tool {
         int exit = code.get() == null ? 0 : code.get();
         double seconds = (System.nanoTime() - began) / 1e9;
         return new Output(exit, text(stdout), text(stderr), seconds);
+    }
+
+    /** Returns an action that removes whatever is written to the stream from now on. */
+    private static Runnable restorer(ByteArrayOutputStream stream) {
+        byte[] written = stream.toByteArray();
+        return () -> {
+            stream.reset();
+            stream.writeBytes(written);
+        };
     }
 
     private static String text(ByteArrayOutputStream stream) {
