@@ -150,6 +150,8 @@ def test_kafkas_tool_subscribes_to_a_java_producer(shared_cluster: OttlaProcesse
 
     tool("--alter --name java --metrics org.apache.kafka.producer. --interval 200 --match client_id=console-.*")
     assert "interval.ms=200" in tool("--describe --name java")
+    # The client counts every attempt to send, and the first one to a topic that it creates may be rejected.
+    topics.create(shared_cluster.bootstrap, "typed", partitions=1)
     command = [home / "bin/kafka-console-producer.sh", *server, "--topic", "typed"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as producer:
         producer.stdin.write(b"one\n")
