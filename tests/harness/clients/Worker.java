@@ -7,6 +7,7 @@ import java.util.Scanner;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 /** A share consumer of BOOTSTRAP GROUP TOPIC that serves the requests of `_Librdkafka.call` in workers.py. */
@@ -30,11 +31,16 @@ public class Worker {
                 for (int index = 0; index < records.size(); index++) {
                     consumer.acknowledge(records.get(index), AcknowledgeType.forId((byte) acks.get(index).asInt()));
                 }
-                consumer.commitSync(Duration.ofSeconds(10)).forEach((id, error) -> {
-                    if (error.isEmpty()) {
-                        result.add(id.partition());
-                    }
-                });
+                try {
+                    consumer.commitSync(Duration.ofSeconds(10)).forEach((id, error) -> {
+                        if (error.isEmpty()) {
+                            result.add(id.partition());
+                        }
+                    });
+                } catch (TimeoutException error) {
+                    // Kafka 4.3.1's client throws this if a leader is silent, so every partition's outcome is unknown.
+                    System.err.println(error);
+                }
             }
             System.out.println(json.writeValueAsString(Map.of("result", result)));
         }
