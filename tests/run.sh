@@ -2,7 +2,7 @@
 # Runs the tests, on Linux with rustup's Rust: bash tests/run.sh [--full] [--resume] [STEP...]
 #
 # The quick tier has the unit tests and scenarios, the demo and a sample of every end-to-end suite. CI adds the step `lint`.
-# It reuses the demo's build. --full runs everything, and the steps from `build` on with the release profile.
+# It reuses the demo's build. --full runs everything, with the release profile for all but the lints and unit tests.
 # Its steps that only compute run beside the end-to-end tests, in the CPU time that those leave.
 # OTTLA_PROFILE names one profile for all steps.
 # STEP selects the steps whose name begins with it. A failed step does not stop the others.
@@ -17,6 +17,9 @@ export CARGO_TERM_COLOR=never
 
 # in_profile COMMAND ARGUMENT...: steps share a profile, so that they reuse each other's build.
 in_profile() { cargo "$1" --locked --profile "$OTTLA_PROFILE" "${@:2}"; }
+
+# Cargo does not rebuild for another wrapper, so every step that compiles the unit tests must use this one.
+use_test_compiler() { export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPER=$PWD/tests/rustc.sh; }
 
 step_lint() {
     cargo fmt --all --check &&
@@ -35,7 +38,7 @@ step_lint-more() {
 step_unit() {
     # The quick tier runs a sample of the random cases.
     [ -n "$full" ] || export FUZZ_ROUNDS=500 PROPTEST_CASES=64
-    export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPER=$PWD/tests/rustc.sh
+    use_test_compiler
     # More than the cores, because the cluster tests mostly wait.
     export RUST_TEST_THREADS=$((2 * $(nproc)))
     if cargo nextest --version >/dev/null 2>&1; then
@@ -59,6 +62,7 @@ step_unit() {
 # Building one package must reuse the dependencies of the workspace build: see crates/common/workspace-hack.
 step_one-build() {
     local manifest
+    use_test_compiler
     dependencies() {
         in_profile build --quiet --message-format json "$@" | grep '"package_id":"registry' |
             grep --only-matching '[^/"]*\.rlib' | sort --unique
@@ -183,10 +187,13 @@ for file in "$progress"/*; do
     if [ -z "$resumes" ] && is_selected "${file##*/}"; then rm -f "$file"; fi
 done
 
-for name in lint unit costs ${full:+deny sim-fresh sim-mutants lint-more one-build} e2e; do
+steps=(lint unit costs e2e)
+# `one-build` compiles the unit tests in the background. They have timeouts, so they run at normal priority.
+[ -z "$full" ] || steps=(one-build lint lint-more deny sim-fresh sim-mutants costs e2e unit)
+for name in "${steps[@]}"; do
     is_selected "$name" || continue
     if [[ $name =~ ^(costs|sim-|e2e) && " ${foreground[*]} " != *' build '* ]]; then foreground+=(build); fi
-    if [[ $name =~ ^(sim-|lint-more|one-build|deny) ]] && is_selected e2e; then
+    if [[ -n $full && $name =~ ^(sim-|lint|one-build|deny) ]] && is_selected e2e; then
         background+=("$name")
     else
         foreground+=("$name")
