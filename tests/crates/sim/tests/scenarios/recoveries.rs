@@ -52,6 +52,8 @@ fn a_mirror_imports_the_offsets_of_a_topic_that_is_selected_later() {
     recovery(Recovery::PlannedPromotion)
         .with(Recovery::SelectTopic)
         .tune(|params| params.delay = (5 * MS, 15 * MS))
+        // An offset is held back only in the runs where it is copied before its records.
+        .repeat(4)
         .catches(Mutant::HeldOffsetsForgotten)
         .run_recoveries();
 }
