@@ -53,6 +53,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     def is_selected(item: pytest.Item) -> bool:
         tier = next((mark.name for mark in item.iter_markers() if mark.name in tiers), "quick")
+        if item.get_closest_marker("long"):  # Pytest lists a parameter's markers after those of its function.
+            tier = "long"
         return tiers[tier] and config.option.target in (None, target_of(item))
 
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
