@@ -22,7 +22,12 @@ impl Checker<'_> {
         // never observed here.
         let all_seen = after.partition_epoch <= before.partition_epoch + 1;
         let too_few = all_seen && before.isr.max(after.isr) < self.params.min_isr;
-        if same_leadership && too_few && after.high_watermark > before.high_watermark {
+        // After a restart, retention can lift an old high watermark over records that are committed already.
+        let deleted_below = after.log_start.min(self.checks.committed.end(id));
+        if same_leadership
+            && too_few
+            && after.high_watermark > before.high_watermark.max(deleted_below)
+        {
             let (from, to, isr) = (before.high_watermark, after.high_watermark, after.isr);
             let broker = node + 1;
             let message = format!("broker {broker} {id} commits {from}..{to} with {isr} in sync");

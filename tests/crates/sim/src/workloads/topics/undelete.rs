@@ -76,21 +76,22 @@ impl World {
         }
     }
 
-    /// Returns whether a partition was deleted before any broker had created its log. An undelete cannot
-    /// tell that from a loss.
+    /// Returns whether a partition was deleted before any electable replica had created its log. An undelete
+    /// cannot tell that from a loss.
     fn never_had_log(&self, deletion: Deletion, logs: &[IntactLogs]) -> bool {
         let (topic, topic_id) = (
             self.controllers.image().retained(deletion),
             deletion.topic_id,
         );
-        let mut partitions = topic.iter().flat_map(|topic| topic.partitions.keys());
-        partitions.any(|&partition| {
+        let mut partitions = topic.iter().flat_map(|topic| topic.partitions.iter());
+        partitions.any(|(&partition, record)| {
             self.checks.committed.end(PartitionId {
                 topic_id,
                 partition,
             }) == 0
                 && logs
                     .iter()
+                    .filter(|logs| record.is_complete_on(logs.broker_id))
                     .all(|logs| !logs.partitions.contains(&partition))
         })
     }
