@@ -58,6 +58,15 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
+/// Running totals of the work in one log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IoCounts {
+    /// The syncs, renames and removals, and the directories that were created.
+    pub operations: u64,
+    /// The bytes that syncs have written with [`File::write_back`].
+    pub written_back_bytes: u64,
+}
+
 /// See [`Files::file_system_sync`].
 pub(crate) type FileSystemSync = Box<dyn Fn() -> io::Result<()>>;
 
@@ -102,6 +111,11 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn file_system_sync(&self, path: &Path) -> Option<FileSystemSync> {
         let _ = path;
         None
+    }
+
+    /// Returns zeros, unless this is the file cache.
+    fn io_counts(&self) -> IoCounts {
+        IoCounts::default()
     }
 
     /// Returns whether one job may spread its calls over threads. A simulated disk needs a fixed order.
@@ -152,9 +166,27 @@ pub trait File: fmt::Debug + Send + Sync {
     /// # Errors
     /// After an error, any unsynced write may have been lost.
     fn sync(&self) -> io::Result<()>;
+    /// Like [`File::sync`], but slower, so that other syncs need not wait for all of this one's data.
+    ///
+    /// # Errors
+    /// The same.
+    fn sync_in_steps(&self) -> io::Result<()> {
+        self.sync()
+    }
     /// Starts writing the file's dirty pages to the disk, so that the next sync has less to do. This
     /// makes nothing durable, and leaves write errors for that sync to report.
     fn start_writeback(&self) {}
+    /// Writes the dirty pages of a byte range to the disk, and waits for them. This makes nothing durable.
+    ///
+    /// # Errors
+    /// As for [`File::sync`], which will not report the same error again.
+    fn write_back(&self, _range: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+    /// Returns whether a byte range can be read without waiting for the disk. It starts no I/O.
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        true
+    }
     /// Tells the page cache how a byte range will be used, like `posix_fadvise`.
     fn advise(&self, _range: Range<u64>, _advice: Advice) {}
     /// Returns the modification time in milliseconds since the Unix epoch.

@@ -67,7 +67,7 @@ pub use epoch_cache::{EpochCache, EpochEntry};
 pub use error::{
     AppendError, CleanError, DiskError, ForeignFile, LogDirError, LogError, MetaError, ReadError,
 };
-pub use files::{Access, DiskSpace, Entry, File, Files, Lock, OsFiles, RemovedFile};
+pub use files::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;
 pub use log::{
     Appended, Commit, CommitDone, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery,

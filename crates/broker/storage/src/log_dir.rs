@@ -116,6 +116,10 @@ impl LogDir {
         LogDir::open_one_of(1, path, node_id, files)
     }
 
+    pub fn io_counts(&self) -> crate::IoCounts {
+        self.state.files.io_counts()
+    }
+
     /// Like [`LogDir::open`], for one of `count` directories that share the limit on open files.
     ///
     /// # Errors

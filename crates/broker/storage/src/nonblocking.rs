@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use crate::error::ReadError;
+
 thread_local! {
     static MAY_WAIT: Cell<bool> = const { Cell::new(true) };
 }
@@ -9,16 +11,22 @@ thread_local! {
 /// Runs `read` in non-blocking mode, for network threads. A log file read that needs disk I/O fails
 /// with [`WouldBlock`](std::io::ErrorKind::WouldBlock).
 pub fn without_waiting<T>(read: impl FnOnce() -> T) -> T {
-    /// Restores blocking mode on drop, even if `read` panics.
-    struct ResetGuard;
+    /// Restores the mode on drop, even if `read` panics.
+    struct ResetGuard(bool);
     impl Drop for ResetGuard {
         fn drop(&mut self) {
-            MAY_WAIT.set(true);
+            MAY_WAIT.set(self.0);
         }
     }
-    let _guard = ResetGuard;
-    MAY_WAIT.set(false);
+    let _guard = ResetGuard(MAY_WAIT.replace(false));
     read()
+}
+
+impl ReadError {
+    /// Returns whether a read [`without_waiting`] has failed only because it needs the disk.
+    pub fn needs_disk(&self) -> bool {
+        matches!(self, ReadError::Io(error) if error.kind() == std::io::ErrorKind::WouldBlock)
+    }
 }
 
 /// Returns whether reads on this thread may block on disk I/O.
@@ -41,10 +49,8 @@ mod tests {
         file.write_at(&[IoSlice::new(&[7; 8192])], 0).unwrap();
         let mut byte = [0];
         let mut read = || without_waiting(|| file.read_at(&mut byte, 0));
-        // File systems without `RWF_NOWAIT` always return `WouldBlock`.
-        if let Err(error) = read() {
-            assert_eq!(error.kind(), ErrorKind::WouldBlock);
-        }
+        assert!(file.is_cached(5..8192));
+        assert_eq!(read().unwrap(), 1);
         file.sync().unwrap();
         let real = std::fs::File::open(&path).unwrap();
         rustix::fs::fadvise(&real, 0, None, rustix::fs::Advice::DontNeed).unwrap();

@@ -24,10 +24,12 @@ use crate::cleaner_marks::CleanerCheckpoint;
 use crate::dir_state::DirState;
 use crate::error::ReadError;
 use crate::files::{File, is_removed, is_unreadable, read_full_at};
+use crate::nonblocking::may_wait;
 use crate::scan::{Corruption, HeaderScan, LocatedBatch, ScanError};
 use crate::segment::Segment;
 
 mod aborted;
+mod cold;
 mod damage;
 mod marks;
 mod pinned;
@@ -46,6 +48,8 @@ use damage::CorruptBatch;
 
 /// Maximum number of attempts for a read that is invalidated by concurrent truncation.
 const ATTEMPTS: usize = 4;
+/// Up to this size, trying a read is cheaper than asking whether it is cached.
+const SMALL_READ_BYTES: usize = 16 << 10;
 
 /// An immutable list of a log's segments, oldest first. Never empty.
 #[derive(Debug)]
@@ -127,6 +131,13 @@ impl LogSlice {
         self.len == 0
     }
 
+    /// Returns whether these bytes of the slice are in the page cache, without starting any I/O.
+    pub fn is_cached(&self, bytes: Range<usize>) -> bool {
+        let position = |at: usize| self.position + at.min(self.len) as u64;
+        self.file
+            .is_cached(position(bytes.start)..position(bytes.end))
+    }
+
     /// Returns the file descriptor for `sendfile`, or `None` for an in-memory file. Hold it for one
     /// call only: it does not count against the file cache's capacity.
     ///
@@ -156,6 +167,10 @@ impl LogSlice {
     /// # Errors
     /// The file cannot be read or was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
+        // A failed attempt would make the kernel read all of it, out of turn.
+        if self.len > SMALL_READ_BYTES && !may_wait() && !self.is_cached(0..self.len) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         let mut bytes = vec![0; self.len];
         self.read_at(0, &mut bytes)?;
         Ok(Bytes::from(bytes))

@@ -33,6 +33,8 @@ pub struct Faults {
     pub fail_writes: bool,
     /// Some files cannot be read.
     pub fail_reads: Option<FailedReads>,
+    /// The files below this path are not in the page cache.
+    pub uncached: Option<PathBuf>,
     /// Every rename fails with `ENOSPC`.
     pub fail_renames: bool,
     /// Without space left, renames, removals, truncations and overwrites fail with `ENOSPC` too, as

@@ -13,13 +13,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{Access, DiskSpace, Entry, File, Files, Lock};
+use super::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock};
 use crate::nonblocking::may_wait;
 
 mod handle;
@@ -46,6 +47,8 @@ struct Cache {
     /// The error of the first sync that failed.
     sync_error: OnceLock<String>,
     logged_full: Once,
+    operations: AtomicU64,
+    written_back_bytes: AtomicU64,
 }
 
 /// The handles that have a descriptor, and the one at which the next eviction starts.
@@ -64,11 +67,17 @@ impl CachedFiles {
             clock: Mutex::default(),
             sync_error: OnceLock::new(),
             logged_full: Once::new(),
+            operations: AtomicU64::new(0),
+            written_back_bytes: AtomicU64::new(0),
         }))
     }
 }
 
 impl Cache {
+    fn count_operation(&self) {
+        self.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn open_count(&self) -> usize {
         self.clock.lock().open.len()
     }
@@ -129,21 +138,25 @@ impl Files for CachedFiles {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let Cache { paths, files, .. } = &*self.0;
+        self.0.count_operation();
         paths.rename(from, to, || files.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let Cache { paths, files, .. } = &*self.0;
+        self.0.count_operation();
         paths.remove(path, || files.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let Cache { paths, files, .. } = &*self.0;
+        self.0.count_operation();
         // Even a removal that fails may have removed some of the files.
         paths.remove(path, || Ok(files.remove_dir_all(path)))?
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.count_operation();
         self.0.files.create_dir(path)
     }
 
@@ -152,7 +165,15 @@ impl Files for CachedFiles {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.count_operation();
         self.0.files.sync_dir(path)
+    }
+
+    fn io_counts(&self) -> IoCounts {
+        IoCounts {
+            operations: self.0.operations.load(Ordering::Relaxed),
+            written_back_bytes: self.0.written_back_bytes.load(Ordering::Relaxed),
+        }
     }
 
     fn file_system_sync(&self, path: &Path) -> Option<super::FileSystemSync> {

@@ -172,12 +172,15 @@ impl File for OsFile {
         if may_wait() {
             return self.0.read_at(buffer, position);
         }
-        let (slices, flags) = (&mut [IoSliceMut::new(buffer)], ReadWriteFlags::NOWAIT);
-        preadv2(&self.0, slices, position, flags).map_err(|error| match error {
-            // Without `RWF_NOWAIT` support, assume that the read would block.
-            Errno::OPNOTSUPP => io::ErrorKind::WouldBlock.into(),
-            error => error.into(),
-        })
+        let slices = &mut [IoSliceMut::new(buffer)];
+        match preadv2(&self.0, slices, position, ReadWriteFlags::NOWAIT) {
+            // Some file systems lack `RWF_NOWAIT`, such as overlayfs in a container.
+            Err(Errno::OPNOTSUPP) if self.is_cached(position..position + buffer.len() as u64) => {
+                self.0.read_at(buffer, position)
+            }
+            Err(Errno::OPNOTSUPP) => Err(io::ErrorKind::WouldBlock.into()),
+            result => Ok(result?),
+        }
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
@@ -213,6 +216,53 @@ impl File for OsFile {
         // The flags that wait must not be added: they would consume the error of a failed write.
         // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
         unsafe { libc::sync_file_range(self.0.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
+    #[allow(unsafe_code, reason = "neither std nor rustix has sync_file_range")]
+    fn write_back(&self, range: Range<u64>) -> io::Result<()> {
+        let start = range.start.cast_signed();
+        let bytes = (range.end - range.start).cast_signed();
+        let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
+        if unsafe { libc::sync_file_range(self.0.as_raw_fd(), start, bytes, flags) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        match Errno::from_io_error(&error) {
+            // A sandbox has refused the call. Writeback itself fails only with `EIO` or `ENOSPC`.
+            Some(Errno::NOSYS | Errno::PERM) => Ok(()),
+            _ => Err(error),
+        }
+    }
+
+    /// A read with `RWF_NOWAIT` would not do: it starts the read-ahead of the pages that it misses.
+    #[allow(unsafe_code, reason = "neither std nor rustix has mincore")]
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        let page_bytes = rustix::param::page_size();
+        let start = range.start - range.start % page_bytes as u64;
+        let Ok(bytes) = usize::try_from(range.end - start) else {
+            return false;
+        };
+        let mut pages = vec![0_u8; bytes.div_ceil(page_bytes)];
+        // SAFETY: the kernel chooses an unused address, which nothing dereferences, and `pages` has the
+        // one byte for each page that `mincore` writes.
+        let result = unsafe {
+            let mapping = libc::mmap(
+                std::ptr::null_mut(),
+                bytes,
+                libc::PROT_NONE,
+                libc::MAP_PRIVATE,
+                self.0.as_raw_fd(),
+                start.cast_signed(),
+            );
+            if mapping == libc::MAP_FAILED {
+                return range.is_empty();
+            }
+            let result = libc::mincore(mapping, bytes, pages.as_mut_ptr());
+            libc::munmap(mapping, bytes);
+            result
+        };
+        result == 0 && pages.iter().all(|page| page & 1 == 1)
     }
 
     fn advise(&self, range: Range<u64>, advice: Advice) {

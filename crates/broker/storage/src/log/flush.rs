@@ -44,6 +44,8 @@ pub struct FlushJob {
     snapshot_state: Option<(PendingEpochs, Arc<Shared>)>,
     snapshots: Vec<PendingSnapshot>,
     is_awaited: bool,
+    /// Whether it uses [`File::sync_in_steps`].
+    is_stepwise: bool,
 }
 
 /// The result of a [`FlushJob`], to be passed to [`Log::on_flushed`].
@@ -83,6 +85,11 @@ impl FlushJob {
     /// Returns whether acknowledgements wait for this flush, as in flush mode `ack`.
     pub fn is_awaited(&self) -> bool {
         self.is_awaited
+    }
+
+    /// Lets other syncs pass this flush at the disk, as if no acknowledgement waited for it.
+    pub fn write_in_steps(&mut self) {
+        self.is_stepwise = true;
     }
 
     /// Returns the log generation in which this job was created.
@@ -126,8 +133,12 @@ impl FlushJob {
     fn sync(&self, on_progress: &dyn Fn()) -> Result<(), DiskError> {
         // After one fsync has failed, a later successful fsync proves nothing (S-6).
         self.state.ensure_online()?;
+        let sync = |file: &dyn File| match self.is_stepwise {
+            true => file.sync_in_steps(),
+            false => file.sync(),
+        };
         for segment in &self.sealed {
-            sync_sealed(&self.state, &self.dir, segment)?;
+            sync_sealed(&self.state, &self.dir, segment, sync)?;
             on_progress();
         }
         // Compaction may replace a sealed segment after this flush, so its link must be gone.
@@ -140,7 +151,7 @@ impl FlushJob {
                 .sync_both(|| self.state.sync_if_present(link), || self.sync_entries()),
             None => self.sync_entries(),
         };
-        let sync_file = |file: &dyn File| self.state.check_sync("sync", &self.dir, file.sync());
+        let sync_file = |file: &dyn File| self.state.check_sync("sync", &self.dir, sync(file));
         match (
             self.sync_dir || !self.retired_links.is_empty(),
             &self.active,
@@ -180,9 +191,14 @@ impl FlushJob {
 }
 
 /// Fsyncs a sealed segment and its indexes.
-fn sync_sealed(state: &DirState, dir: &Path, segment: &Segment) -> Result<(), DiskError> {
+fn sync_sealed(
+    state: &DirState,
+    dir: &Path,
+    segment: &Segment,
+    sync: impl Fn(&dyn File) -> io::Result<()>,
+) -> Result<(), DiskError> {
     let path = dir.join(names::segment_file(segment.base_offset, names::LOG));
-    state.check_sync("sync", &path, segment.file.sync())?;
+    state.check_sync("sync", &path, sync(&*segment.file))?;
     state.sync_indexes(dir, segment.base_offset)
 }
 
@@ -283,6 +299,7 @@ impl Log {
             snapshot_state,
             snapshots,
             is_awaited: self.config.counts_flushed_only(),
+            is_stepwise: !self.config.counts_flushed_only(),
         })
     }
 
@@ -364,7 +381,9 @@ impl Log {
         self.derived.swap.complete(self.dir.state())?;
         self.segments.active_mut().sync_all()?;
         for segment in self.flushed.unsynced() {
-            sync_sealed(self.dir.state(), self.dir.path(), segment)?;
+            sync_sealed(self.dir.state(), self.dir.path(), segment, |file| {
+                file.sync()
+            })?;
         }
         self.journaling.remove_links(&self.dir)?;
         self.ensure_producer_state()?;

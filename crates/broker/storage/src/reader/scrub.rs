@@ -6,8 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustix::fs::Advice;
-
 use ottla_records::{BadBatch, StreamCheck};
 use ottla_types::Offset;
 
@@ -71,9 +69,6 @@ impl LogReader {
             if let Some(segment) = segment.filter(|_| slice.is_newest) {
                 (segment.evicted_end).fetch_max(segment.size_bytes(), Ordering::Release);
             }
-            // On Linux this doubles the read-ahead, which keeps the disk busy between two fetches.
-            let range = slice.position..slice.position + slice.len as u64;
-            slice.file.advise(range, Advice::Sequential);
             let mut check = StreamCheck::new(slice.first_offset.get());
             let (mut buffer, mut found) = (vec![0; CHECK_CHUNK.min(slice.len)], Vec::new());
             let mut at = 0;

@@ -229,6 +229,9 @@ impl Files for MemFiles {
 impl File for MemFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.inner.lock().faults.of_read(&self.path)?;
+        if !crate::nonblocking::may_wait() && !self.is_cached(position..position) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         let bytes = self.bytes.lock();
         let start = usize::try_from(position)
             .unwrap_or(usize::MAX)
@@ -318,6 +321,11 @@ impl File for MemFile {
         }
         bytes.sync();
         Ok(())
+    }
+
+    fn is_cached(&self, _: std::ops::Range<u64>) -> bool {
+        let faults = &self.inner.lock().faults;
+        (faults.uncached.as_ref()).is_none_or(|path| !self.path.starts_with(path))
     }
 
     /// Returns the maximum time, so that in-memory files never expire by modification time.

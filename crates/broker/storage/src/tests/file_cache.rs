@@ -159,3 +159,18 @@ fn p28_a_segment_that_another_process_removed_is_damage() {
     assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
     assert!(rig.log.damage().is_some());
 }
+
+#[test]
+fn x20_only_a_large_sync_writes_in_steps() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = CachedFiles::new(Arc::new(crate::OsFiles), 1);
+    let file = files
+        .open(&directory.path().join("log"), Access::Create)
+        .unwrap();
+    for (mebibytes, written_back) in [(5, 0), (41, 40)] {
+        crate::files::write_bytes_at(&*file, &vec![7; mebibytes << 20], file.size().unwrap())
+            .unwrap();
+        file.sync().unwrap();
+        assert_eq!(files.io_counts().written_back_bytes >> 20, written_back);
+    }
+}

@@ -185,6 +185,10 @@ impl File for TrackedFile {
         self.log.lock().forget_before(covered)
     }
 
+    fn is_cached(&self, range: std::ops::Range<u64>) -> bool {
+        self.file.is_cached(range)
+    }
+
     fn modified_ms(&self) -> io::Result<i64> {
         self.file.modified_ms()
     }

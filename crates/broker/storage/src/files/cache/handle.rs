@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
@@ -15,6 +15,11 @@ use crate::nonblocking::may_wait;
 
 /// Maximum number of cached descriptors that one reopen evicts when the process has none left.
 const EVICTIONS_MAX: usize = 4;
+
+/// Any sync of more bytes writes them in steps first. Otherwise all of them would be queued at the
+/// disk together, ahead of every commit.
+const LARGE_SYNC_BYTES: u64 = 40 << 20;
+const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Handle {
@@ -28,6 +33,8 @@ pub(super) struct Handle {
     recently_used: AtomicBool,
     /// Whether the file was modified since the last fsync began. Never true while it is closed.
     dirty: AtomicBool,
+    /// The bytes written since the last fsync or writeback began.
+    dirty_bytes: AtomicU64,
     /// Whether the file was fsynced at least once. Until then it may hold unsynced writes of an
     /// earlier process.
     synced: AtomicBool,
@@ -54,6 +61,7 @@ impl Handle {
             file: RwLock::new(file),
             recently_used: AtomicBool::new(true),
             dirty: AtomicBool::new(false),
+            dirty_bytes: AtomicU64::new(0),
             synced: AtomicBool::new(false),
             syncing: Mutex::new(()),
         });
@@ -78,7 +86,7 @@ impl Handle {
                 return false;
             }
             // The next sync of any file reports an error.
-            let _ = self.sync_open(&**file);
+            let _ = self.sync_open(&**file, LARGE_SYNC_BYTES);
         }
         *slot = None;
         self.cache.clock.lock().open.remove(&self.id);
@@ -137,17 +145,52 @@ impl Handle {
         })
     }
 
-    fn sync_open(&self, file: &dyn File) -> io::Result<()> {
+    /// Syncs the file, in steps if more than `at_once_bytes_max` are dirty.
+    fn sync_with_limit(&self, at_once_bytes_max: u64) -> io::Result<()> {
+        match self.with(true, |file| self.sync_open(file, at_once_bytes_max)) {
+            // Both errors mean that the file was evicted, and eviction has already synced its
+            // writes.
+            Err(error) if is_removed(&error) => {}
+            Err(error) if is_too_many_files(&error) && self.synced.load(Ordering::Acquire) => {}
+            result => result?,
+        }
+        match self.cache.sync_error.get() {
+            Some(error) => Err(io::Error::other(format!("an earlier sync failed: {error}"))),
+            None => Ok(()),
+        }
+    }
+
+    fn sync_open(&self, file: &dyn File, at_once_bytes_max: u64) -> io::Result<()> {
         let _syncing = self.syncing.lock();
         // Use an acquiring swap, so that the write that set the dirty flag happens before the
         // fsync.
         if !self.dirty.swap(false, Ordering::AcqRel) && self.synced.load(Ordering::Acquire) {
             return Ok(());
         }
-        file.sync().inspect_err(|error| {
+        self.cache.count_operation();
+        let synced = self
+            .write_back_if_over(file, at_once_bytes_max)
+            .and_then(|()| file.sync());
+        synced.inspect_err(|error| {
             self.cache.sync_error.get_or_init(|| error.to_string());
         })?;
         self.synced.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Takes the dirty bytes to be at the end, because large files are only appended to.
+    fn write_back_if_over(&self, file: &dyn File, bytes_max: u64) -> io::Result<()> {
+        let dirty_bytes = self.dirty_bytes.swap(0, Ordering::Relaxed);
+        if dirty_bytes <= bytes_max {
+            return Ok(());
+        }
+        let end = file.size()?;
+        let mut position = end.saturating_sub(dirty_bytes);
+        while position + WRITE_BACK_STEP_BYTES < end {
+            file.write_back(position..position + WRITE_BACK_STEP_BYTES)?;
+            position += WRITE_BACK_STEP_BYTES;
+            (self.cache.written_back_bytes).fetch_add(WRITE_BACK_STEP_BYTES, Ordering::Relaxed);
+        }
         Ok(())
     }
 }
@@ -178,7 +221,10 @@ impl File for Handle {
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
-        self.modify(|file| file.write_at(slices, position))
+        let written = self.modify(|file| file.write_at(slices, position))?;
+        self.dirty_bytes
+            .fetch_add(written as u64, Ordering::Relaxed);
+        Ok(written)
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -197,24 +243,23 @@ impl File for Handle {
     }
 
     fn sync(&self) -> io::Result<()> {
-        match self.with(true, |file| self.sync_open(file)) {
-            // Both errors mean that the file was evicted, and eviction has already synced its
-            // writes.
-            Err(error) if is_removed(&error) => {}
-            Err(error) if is_too_many_files(&error) && self.synced.load(Ordering::Acquire) => {}
-            result => result?,
-        }
-        match self.cache.sync_error.get() {
-            Some(error) => Err(io::Error::other(format!("an earlier sync failed: {error}"))),
-            None => Ok(()),
-        }
+        self.sync_with_limit(LARGE_SYNC_BYTES)
+    }
+
+    fn sync_in_steps(&self) -> io::Result<()> {
+        self.sync_with_limit(WRITE_BACK_STEP_BYTES)
     }
 
     fn start_writeback(&self) {
         // An evicted file has no dirty pages.
         if let Some(file) = &*self.file.read() {
+            self.dirty_bytes.store(0, Ordering::Relaxed);
             file.start_writeback();
         }
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        matches!(self.file.try_read().as_deref(), Some(Some(file)) if file.is_cached(range))
     }
 
     fn advise(&self, range: Range<u64>, advice: Advice) {
