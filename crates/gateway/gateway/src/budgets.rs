@@ -22,6 +22,10 @@ pub(crate) struct Budgets {
     pub(crate) decompressions: Budget,
     /// Produce requests whose records are validated against schemas on a blocking thread.
     pub(crate) schema_checks: Budget,
+    /// TLS handshakes that are computing on a blocking thread.
+    pub(crate) handshakes: Budget,
+    /// Parts of responses that are read again, because they have left the page cache.
+    pub(crate) rereads: Budget,
     /// Regular expressions that are evaluated on a blocking thread.
     pub(crate) patterns: Budget,
     /// Listings that are being built. Each can have millions of rows.
@@ -52,6 +56,8 @@ impl Budgets {
             large_requests: slots("large_requests", blocking_jobs_max()),
             decompressions: slots("decompressions", blocking_jobs_max()),
             schema_checks: slots("schema_checks", blocking_jobs_max()),
+            handshakes: slots("tls_handshakes", threads.div_ceil(2)),
+            rereads: slots("response_rereads", 3),
             patterns: slots("patterns", 1),
             listings: slots("listing_slots", 1),
             offset_fetches: slots("offset_fetches", 3),
@@ -69,6 +75,8 @@ impl Budgets {
             &self.large_requests,
             &self.decompressions,
             &self.schema_checks,
+            &self.handshakes,
+            &self.rereads,
             &self.patterns,
             &self.listings,
             &self.offset_fetches,

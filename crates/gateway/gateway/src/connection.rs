@@ -68,6 +68,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) drain_limit: Duration,
     /// The turns of busy connections on the network threads.
     pub(crate) turns: Budget,
+    /// The disk reads of responses that have left the page cache.
+    pub(crate) rereads: Budget,
 }
 
 #[derive(Debug, thiserror::Error)]

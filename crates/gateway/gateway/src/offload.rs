@@ -1,5 +1,5 @@
-//! Keeps requests with many elements off the network threads, where decoding or answering one
-//! would delay every tenant.
+//! Keeps TLS handshakes and requests with many elements off the network threads, where they would
+//! delay every tenant.
 
 use std::{
     sync::Arc,
@@ -54,7 +54,7 @@ impl Offload {
     }
 
     /// Holds a slot only while `work` is polled, not while it waits. `None` if it panicked.
-    async fn run<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
+    pub(crate) async fn run<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
         let woken = Arc::new(Woken(Notify::new()));
         let mut slot = self.slots.acquire(&self.tenant, 1).await;
         let mut started = Started {

@@ -1,23 +1,30 @@
 //! A connection's send queue. Writes memory chunks with `writev` and file ranges with `sendfile`.
 
-mod tls;
+mod window;
 
 use std::{
     collections::VecDeque,
     io::{self, IoSlice},
+    ops::Range,
     os::fd::{AsFd, BorrowedFd},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Buf as _;
-use tokio::io::Interest;
+use tokio::{io::Interest, time::Instant};
 
 use ottla_broker::LogSlice;
 use ottla_security::Stream;
 use ottla_wire::Chunk;
 
+pub(crate) use window::Rereads;
+
 /// Maximum number of chunks passed to one `writev` call.
 const SLICES_MAX: usize = 64;
+
+/// Maximum bytes passed to one `sendfile` call.
+const SENDFILE_BYTES_MAX: usize = 1 << 20;
 
 /// The memory of a queued chunk besides its content: its slot, and the slack of a small buffer.
 const CHUNK_BYTES: usize = 256;
@@ -27,6 +34,11 @@ pub(crate) trait FileSlice: Clone + Send + 'static {
     /// Fills `buffer`, starting `skip` bytes into the range.
     fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()>;
 
+    /// Returns whether `send_to` would find these bytes of the range in the page cache.
+    fn is_cached(&self, _bytes: Range<usize>) -> bool {
+        true
+    }
+
     /// Sends up to `bytes` bytes, starting `skip` bytes into the range. Returns the number sent.
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize>;
 }
@@ -34,28 +46,46 @@ pub(crate) trait FileSlice: Clone + Send + 'static {
 /// Buffer size for copying from a log file that has no descriptor for `sendfile`.
 const COPY_BYTES: usize = 64 * 1024;
 
+/// For how long a cached range is sent without another look at the page cache.
+const STAYS_CACHED: Duration = Duration::from_millis(100);
+
 /// A range of a log segment file to send in a Fetch response.
 #[derive(Clone, Debug)]
-pub struct File(pub(crate) LogSlice);
+pub struct File {
+    slice: LogSlice,
+    cached_at: Instant,
+}
+
+impl File {
+    /// Takes a range that the broker has just found in the page cache.
+    pub(crate) fn new(slice: LogSlice) -> File {
+        let cached_at = Instant::now();
+        File { slice, cached_at }
+    }
+}
 
 impl FileSlice for File {
+    fn is_cached(&self, bytes: Range<usize>) -> bool {
+        self.cached_at.elapsed() < STAYS_CACHED || self.slice.is_cached(bytes)
+    }
+
     fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()> {
-        if self.0.read_at(skip, buffer)? < buffer.len() {
+        if self.slice.read_at(skip, buffer)? < buffer.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(())
     }
 
     fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
-        let Some(file) = self.0.descriptor()? else {
+        let Some(file) = self.slice.descriptor()? else {
             let mut buffer = vec![0; bytes.min(COPY_BYTES)];
-            let read = self.0.read_at(skip, &mut buffer)?;
+            let read = self.slice.read_at(skip, &mut buffer)?;
             return Ok(rustix::io::write(
                 socket,
                 buffer.get(..read).unwrap_or_default(),
             )?);
         };
-        let mut position = self.0.position + u64::try_from(skip).unwrap_or(u64::MAX);
+        let mut position = self.slice.position + u64::try_from(skip).unwrap_or(u64::MAX);
         Ok(rustix::fs::sendfile(
             socket,
             file,
@@ -66,7 +96,6 @@ impl FileSlice for File {
 }
 
 /// The queue of response chunks that have not been written to the socket yet.
-#[derive(Debug)]
 pub(crate) struct Outbox<F> {
     chunks: VecDeque<Chunk<F>>,
     /// Bytes already sent of the chunk at the front of the queue.
@@ -74,8 +103,8 @@ pub(crate) struct Outbox<F> {
     bytes: usize,
     /// The size of the memory chunks. A chunk is freed only once all of it is sent.
     buffered_bytes: usize,
-    window: tls::Window,
-    /// Whether the TLS stream may still hold unsent ciphertext.
+    window: window::Window,
+    /// Whether the window has yet to be freed, and a TLS stream may still hold unsent ciphertext.
     needs_flush: bool,
 }
 
@@ -86,7 +115,7 @@ impl<F: FileSlice> Outbox<F> {
             skip: 0,
             bytes: 0,
             buffered_bytes: 0,
-            window: tls::Window::default(),
+            window: window::Window::default(),
             needs_flush: false,
         }
     }
@@ -127,21 +156,25 @@ impl<F: FileSlice> Outbox<F> {
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut Stream,
+        rereads: Rereads<'_>,
     ) -> Poll<io::Result<usize>> {
         let stream = match stream {
-            Stream::Plain(socket) => &*socket,
-            Stream::Tls(tls) => return self.poll_write_tls(cx, tls),
+            Stream::Plain(socket) => socket,
+            Stream::Tls(tls) => return self.poll_write_copied(cx, tls, rereads),
         };
         loop {
             ready!(stream.poll_write_ready(cx))?;
             let written = match self.chunks.front() {
-                None => return Poll::Ready(Ok(0)),
+                None => return self.poll_write_copied(cx, stream, rereads),
                 Some(Chunk::Bytes(_)) => self.with_leading_bytes(|slices| match slices {
                     [one] => stream.try_write(one),
                     _ => stream.try_write_vectored(slices),
                 }),
                 Some(Chunk::File { slice, bytes }) => {
-                    let left = bytes.saturating_sub(self.skip);
+                    let left = bytes.saturating_sub(self.skip).min(SENDFILE_BYTES_MAX);
+                    if self.window.is_in_use() || !slice.is_cached(self.skip..self.skip + left) {
+                        return self.poll_write_copied(cx, stream, rereads);
+                    }
                     let send = || slice.send_to(stream.as_fd(), self.skip, left);
                     stream.try_io(Interest::WRITABLE, send)
                 }
@@ -216,6 +249,7 @@ mod tests {
         net::{TcpListener, TcpStream},
     };
 
+    use ottla_budget::{Budget, Tenant};
     use ottla_security::{
         CertificateAuthority, ClientSecurity, ListenerSecurity, Properties, SecurityProtocol,
     };
@@ -234,10 +268,26 @@ mod tests {
             io::Read::read_exact(&mut &self.0[skip..], buffer)
         }
 
+        fn is_cached(&self, bytes: Range<usize>) -> bool {
+            self.0[0].is_multiple_of(2) || bytes.start == 0
+        }
+
         fn send_to(&self, socket: BorrowedFd<'_>, skip: usize, bytes: usize) -> io::Result<usize> {
+            assert!(
+                self.is_cached(skip..skip + bytes),
+                "sendfile would wait for the disk"
+            );
             let end = (skip + bytes.min(1000)).min(self.0.len());
             Ok(rustix::io::write(socket, &self.0[skip..end])?)
         }
+    }
+
+    async fn write(outbox: &mut Outbox<Pages>, stream: &mut Stream) -> io::Result<usize> {
+        let rereads = Rereads {
+            slots: &Budget::new("rereads", 1),
+            tenant: Some(&Tenant::named("reader")),
+        };
+        poll_fn(|cx| outbox.poll_write(cx, stream, rereads)).await
     }
 
     async fn pair(protocol: SecurityProtocol) -> (Stream, Stream) {
@@ -291,9 +341,7 @@ mod tests {
         };
         let writer = async {
             while !outbox.is_empty() {
-                poll_fn(|cx| outbox.poll_write(cx, &mut server))
-                    .await
-                    .unwrap();
+                write(&mut outbox, &mut server).await.unwrap();
             }
             outbox.bytes() + outbox.memory_bytes()
         };
@@ -310,12 +358,8 @@ mod tests {
             bytes: 10,
             slice: Pages(vec![1; 4]),
         });
-        poll_fn(|cx| outbox.poll_write(cx, &mut server))
-            .await
-            .unwrap();
-        let error = poll_fn(|cx| outbox.poll_write(cx, &mut server))
-            .await
-            .unwrap_err();
+        write(&mut outbox, &mut server).await.unwrap();
+        let error = write(&mut outbox, &mut server).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

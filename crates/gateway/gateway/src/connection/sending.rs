@@ -69,7 +69,11 @@ impl<S: Service> Connection<S> {
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> bool {
         let mut progress = false;
         while !(self.outbox.is_empty() || progress && self.is_slice_over()) {
-            match self.outbox.poll_write(cx, &mut self.stream) {
+            let rereads = crate::outbox::Rereads {
+                slots: &self.settings.rereads,
+                tenant: self.service.tenant(),
+            };
+            match self.outbox.poll_write(cx, &mut self.stream, rereads) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(written)) => {
                     self.progress.bytes_written += written;

@@ -106,6 +106,7 @@ fn settings() -> ConnectionSettings {
         idle_limit: Some(Duration::from_secs(600)),
         stall_limit: Duration::from_secs(60),
         drain_limit: Duration::from_secs(2),
+        rereads: Budget::new("rereads", 1),
         turns: Budget::new("turns", 2),
     }
 }

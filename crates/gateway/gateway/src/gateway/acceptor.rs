@@ -15,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
+use ottla_budget::Tenant;
 use ottla_config::{ConnectionLimits, ListenerLimits};
 use ottla_security::{
     AuthError, ListenerSecurity, Principal, SecurityProtocol, Stream, audit_login,
@@ -26,6 +27,7 @@ use crate::{
     context::Shared,
     handlers::Handlers,
     limits::{ConnectionRate, ConnectionSlot},
+    offload::Offload,
     peer::Peer,
     shared_port::{self, OverLimit, Protocol},
     telemetry::Client,
@@ -331,7 +333,7 @@ impl Acceptor {
         socket: TcpStream,
         address: SocketAddr,
     ) -> Result<((Stream, Principal), Protocol), Closed> {
-        let (mut stream, principal) = self.security.accept(socket).await.inspect_err(|error| {
+        let (mut stream, principal) = self.secure(socket, address).await.inspect_err(|error| {
             // A health check that only opens and closes the port is not a failed login.
             if error.kind() == std::io::ErrorKind::InvalidData {
                 self.report_tls_login(address, Err(&AuthError::new(error.to_string())));
@@ -347,6 +349,29 @@ impl Acceptor {
         };
         let detected = tokio::time::timeout(timeout, shared_port::detect(&mut stream)).await;
         Ok(((stream, principal), detected.map_err(|_| Closed::Idle)??))
+    }
+
+    /// A handshake takes a millisecond of CPU time, and a thousand clients can reconnect together.
+    async fn secure(
+        &self,
+        socket: TcpStream,
+        address: SocketAddr,
+    ) -> std::io::Result<(Stream, Principal)> {
+        let security = Arc::clone(&self.security);
+        let accept = async move { security.accept(socket).await };
+        if !matches!(
+            self.security.protocol(),
+            SecurityProtocol::Ssl | SecurityProtocol::SaslSsl
+        ) {
+            return accept.await;
+        }
+        let offload = Offload {
+            slots: self.shared.budgets.handshakes.clone(),
+            tenant: Tenant::address(address.ip()),
+            tasks: self.shared.tasks.clone(),
+        };
+        let accepted = offload.run(Box::pin(accept)).await;
+        accepted.unwrap_or_else(|| Err(std::io::Error::other("the TLS handshake panicked")))
     }
 
     fn report_tls_login(&self, address: SocketAddr, result: Result<&Principal, &AuthError>) {
@@ -394,5 +419,6 @@ fn settings(shared: &Shared) -> ConnectionSettings {
         stall_limit: config.stall_limit,
         drain_limit: config.drain_limit,
         turns: shared.budgets.network_turns.clone(),
+        rereads: shared.budgets.rereads.clone(),
     }
 }

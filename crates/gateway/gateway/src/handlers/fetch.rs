@@ -402,7 +402,7 @@ pub(super) fn wire_records(records: FetchedRecords) -> Records<File> {
         FetchedRecords::Memory(bytes) => Records::Memory(bytes),
         FetchedRecords::File(slice) => Records::File {
             bytes: slice.len,
-            slice: File(slice),
+            slice: File::new(slice),
         },
     }
 }

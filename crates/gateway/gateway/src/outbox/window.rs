@@ -1,4 +1,5 @@
-//! Sends response chunks through TLS, where `sendfile` cannot be used.
+//! Sends response chunks where `sendfile` cannot be used: through TLS, and if a file range has left the
+//! page cache while its client was slow.
 //!
 //! File ranges pass through one bounded window, however large the response is. The window is filled
 //! inline from the page cache, and on a blocking thread if that would wait for the disk.
@@ -9,10 +10,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use tokio::{io::AsyncWrite as _, task::JoinHandle};
+use futures::future::BoxFuture;
+use tokio::io::AsyncWrite;
 
 use ottla_broker::without_waiting;
-use ottla_security::TlsStream;
+use ottla_budget::{Budget, Tenant};
 use ottla_wire::Chunk;
 
 use super::{FileSlice, Outbox};
@@ -20,17 +22,30 @@ use super::{FileSlice, Outbox};
 /// Maximum bytes of a file range in memory: twelve full TLS records.
 const WINDOW_BYTES: usize = 192 * 1024;
 
+/// The slots for windows that must be read from the disk, and whom they are charged to.
+#[derive(Clone, Copy)]
+pub(crate) struct Rereads<'a> {
+    pub(crate) slots: &'a Budget,
+    /// `None` before the login, when no response has a file range.
+    pub(crate) tenant: Option<&'a Tenant>,
+}
+
 /// The part of the first file range that is currently in memory.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Window {
     bytes: Vec<u8>,
     sent: usize,
-    loading: Option<JoinHandle<io::Result<Vec<u8>>>>,
+    loading: Option<BoxFuture<'static, io::Result<Vec<u8>>>>,
 }
 
 impl Window {
     pub(super) fn memory_bytes(&self) -> usize {
         (self.loading.as_ref()).map_or(self.bytes.capacity(), |_| WINDOW_BYTES)
+    }
+
+    /// Returns whether bytes are being loaded, or have yet to be sent.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.sent < self.bytes.len() || self.loading.is_some()
     }
 
     /// Returns the next bytes of `slice`, of which `skip` bytes are sent and `left` remain.
@@ -40,31 +55,44 @@ impl Window {
         slice: &impl FileSlice,
         skip: usize,
         left: usize,
+        rereads: Rereads<'_>,
     ) -> Poll<io::Result<&[u8]>> {
-        if self.sent == self.bytes.len() && self.loading.is_none() {
+        if !self.is_in_use() {
             self.sent = 0;
             self.bytes.resize(left.min(WINDOW_BYTES), 0);
             if without_waiting(|| slice.read_exact_at(skip, &mut self.bytes)).is_err() {
                 let (slice, mut bytes) = (slice.clone(), std::mem::take(&mut self.bytes));
-                let read = move || slice.read_exact_at(skip, &mut bytes).map(|()| bytes);
-                self.loading = Some(tokio::task::spawn_blocking(read));
+                let slots = rereads.slots.clone();
+                let tenant = rereads
+                    .tenant
+                    .ok_or(io::ErrorKind::PermissionDenied)?
+                    .clone();
+                self.loading = Some(Box::pin(async move {
+                    let slot = slots.acquire(&tenant, 1).await;
+                    let read = move || {
+                        let _slot = slot;
+                        slice.read_exact_at(skip, &mut bytes).map(|()| bytes)
+                    };
+                    tokio::task::spawn_blocking(read).await?
+                }));
             }
         }
         if let Some(loading) = &mut self.loading {
             let loaded = ready!(Pin::new(loading).poll(cx));
             self.loading = None;
-            self.bytes = loaded??;
+            self.bytes = loaded?;
         }
         Poll::Ready(Ok(&self.bytes[self.sent..]))
     }
 }
 
 impl<F: FileSlice> Outbox<F> {
-    /// Encrypts and writes the next bytes, or flushes if the queue is empty.
-    pub(super) fn poll_write_tls(
+    /// Writes the next bytes, or flushes if the queue is empty.
+    pub(super) fn poll_write_copied(
         &mut self,
         cx: &mut Context<'_>,
-        stream: &mut TlsStream,
+        stream: &mut (impl AsyncWrite + Unpin),
+        rereads: Rereads<'_>,
     ) -> Poll<io::Result<usize>> {
         let stream = Pin::new(stream);
         let written = match self.chunks.front() {
@@ -77,11 +105,13 @@ impl<F: FileSlice> Outbox<F> {
                 ready!(self.with_leading_bytes(|slices| stream.poll_write_vectored(cx, slices)))?
             }
             Some(Chunk::File { slice, bytes }) => {
-                let window =
-                    ready!(
-                        self.window
-                            .poll_fill(cx, slice, self.skip, bytes - self.skip)
-                    )?;
+                let window = ready!(self.window.poll_fill(
+                    cx,
+                    slice,
+                    self.skip,
+                    bytes - self.skip,
+                    rereads
+                ))?;
                 let written = ready!(stream.poll_write(cx, window))?;
                 self.window.sent += written;
                 written
