@@ -269,6 +269,8 @@ pub struct FetchRequest {
     pub deadline: Instant,
     pub isolation: Isolation,
     pub reader: Reader,
+    /// In whose turn the disk is read; `None` for the broker's own reads.
+    pub tenant: Option<ottla_budget::Tenant>,
 }
 
 /// The whole record batches fetched from one partition.

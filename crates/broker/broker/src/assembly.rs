@@ -15,6 +15,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use ottla_budget::Budget;
 use ottla_storage::LogDirError;
 use ottla_tasks::{Task, TaskGroup};
 use ottla_types::PartitionId;
@@ -67,6 +68,7 @@ pub(crate) struct Platform {
     /// For each log directory.
     pub(crate) disk_pools: Vec<DiskPools>,
     pub(crate) io_pool: Arc<WorkerPool>,
+    pub(crate) cache_pool: Arc<WorkerPool>,
     pub(crate) cleaner_pool: Arc<WorkerPool>,
     /// The runtime for connections to leaders; `None` if the simulator provides the network.
     pub(crate) runtime: Option<Handle>,
@@ -108,7 +110,7 @@ impl Parts {
                 pools,
                 router,
                 flush_threads,
-                &config.server.storage,
+                &config,
             ))
         });
         let disks: Arc<Disks> = Arc::new(disks.collect());
@@ -159,6 +161,8 @@ impl Parts {
             registry: Arc::default(),
             replica_errors: Arc::default(),
             io_pool: platform.io_pool,
+            cache_pool: platform.cache_pool,
+            held_batches: Budget::new("held_batch_bytes", config.admission_bytes_max),
             cleaner: Arc::new(cleaner),
             lookup_permits: Arc::new(Semaphore::new(
                 (config.server.threads.io_threads / 2).max(1),
@@ -208,6 +212,8 @@ impl Parts {
                 metrics: Arc::clone(&shared.metrics),
                 mailbox: Arc::clone(shared.router.mailbox(number)),
                 cleaner: Arc::clone(&shared.cleaner),
+                cache_pool: Arc::clone(&shared.cache_pool),
+                held_batches: shared.held_batches.clone(),
                 disk_choice: Arc::clone(&shared.disk_choice),
                 peers: self.peers.clone(),
                 link: shared.link.clone(),
@@ -271,6 +277,7 @@ impl Parts {
                 tasks.push(Task::vital("shard_probe", probe));
             }
         }
+        tasks.push(Task::vital("load_meter", vitals::watch_load(shared())));
         let pings = vitals::watch_links(shared(), Arc::clone(&self.peers.fetchers));
         tasks.push(Task::vital("peer_pings", pings));
         for disk in self.disks.iter() {

@@ -61,6 +61,8 @@ pub struct BrokerConfig {
     pub admission_entries_max: usize,
     /// Flow-control window of the stream on which a lagging follower catches up.
     pub catch_up_window_bytes: usize,
+    /// The bytes that a log may always have in flight towards a disk, however slow that is.
+    pub flush_window_bytes_min: usize,
     pub scrub_buffer_bytes: usize,
     /// For tests, which need smaller segments than the configs allow.
     pub tune_log: Option<TuneLog>,
@@ -99,6 +101,7 @@ impl BrokerConfig {
             admission_entries_max: (admission_bytes_max / ENTRY_BYTES_MIN)
                 .max(ADMISSION_ENTRIES_MIN),
             catch_up_window_bytes: 8 << 20,
+            flush_window_bytes_min: 512 << 10,
             scrub_buffer_bytes: 1 << 20,
             tune_log: None,
             cleaner: None,

@@ -3,6 +3,7 @@
 mod budget;
 mod flushes;
 mod high_watermarks;
+mod large_flushes;
 mod log_starts;
 mod reserves;
 mod trash;
@@ -15,15 +16,19 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_config::StorageConfig;
-use ottla_metadata::detector::{Gauge, Reading};
+use ottla_metadata::detector::{DiskLoad, Gauge, Reading};
 use ottla_storage::{DiskSpace, LogDir, LogReader, OpenedDir};
 use ottla_types::{MonotonicMs, StrayKind};
 
-use crate::{mailbox::Router, metrics::MetricsSnapshot, worker_pool::WorkerPool};
+use crate::{
+    config::BrokerConfig,
+    mailbox::Router,
+    metrics::{Counter, MetricsSnapshot},
+    worker_pool::WorkerPool,
+};
 pub(crate) use {
-    budget::Budget, flushes::Flushes, high_watermarks::MovedHighWatermarks, log_starts::LogStarts,
-    reserves::Reserves, trash::Trash,
+    budget::Budget, flushes::Flushes, high_watermarks::MovedHighWatermarks,
+    large_flushes::LargeFlushes, log_starts::LogStarts, reserves::Reserves, trash::Trash,
 };
 
 /// The time from one probe of a disk or of the shards to the next.
@@ -42,14 +47,24 @@ pub(crate) struct Disk {
     pub(crate) opened: OpenedDir,
     /// The reader of every unwritten log.
     pub(crate) empty_reader: LogReader,
-    /// Thread pool for fsync, and for creating and closing logs.
+    /// Thread pool for fsync, and for closing logs.
     pub(crate) flush_pool: Arc<WorkerPool>,
-    /// Thread pool for syncs of the journal, so that they wait behind no other work.
+    pub(crate) large_flushes: Arc<LargeFlushes>,
+    /// Thread pool for creating, restoring and removing the directories of logs.
+    pub(crate) directory_pool: Arc<WorkerPool>,
+    /// Thread pool for the syncs and the maintenance of the journal, so that they wait behind no other work.
     pub(crate) journal_pool: Arc<WorkerPool>,
     /// One thread for the flushes that no acknowledgement waits for.
     pub(crate) deferred_pool: Arc<WorkerPool>,
     pub(crate) budget: Arc<Budget>,
-    /// Thread pool for replication reads, deletions and checkpoints. A single disk uses the broker's.
+    /// Thread pool for fetches and replication reads that miss the page cache. A single disk uses the
+    /// broker's I/O pool.
+    pub(crate) read_pool: Arc<WorkerPool>,
+    /// The bytes that those reads have returned.
+    pub(crate) read_bytes: Arc<Counter>,
+    /// The bytes of appends that flushes and commits have taken in flush mode `ack`.
+    pub(crate) flushed_bytes: Counter,
+    /// Thread pool for deletions and checkpoints.
     pub(crate) io_pool: Arc<WorkerPool>,
     /// One thread, so that the probe measures the disk and not a tenant's backlog of flushes.
     pub(crate) probe_pool: Arc<WorkerPool>,
@@ -60,6 +75,7 @@ pub(crate) struct Disk {
     pub(crate) flushes: Arc<Flushes>,
     /// The durations of [`LogDir::probe`].
     pub(crate) gauge: Mutex<Gauge>,
+    pub(crate) load: Mutex<DiskLoad>,
     pub(crate) trash: Arc<Trash>,
     pub(crate) log_starts: Arc<LogStarts>,
     /// Set after a log has published a view, and cleared before the views are checkpointed.
@@ -81,6 +97,8 @@ pub(crate) struct DiskPools {
     pub(crate) flush: Arc<WorkerPool>,
     pub(crate) journal: Arc<WorkerPool>,
     pub(crate) deferred: Arc<WorkerPool>,
+    pub(crate) directory: Arc<WorkerPool>,
+    pub(crate) read: Arc<WorkerPool>,
     pub(crate) io: Arc<WorkerPool>,
     pub(crate) probe: Arc<WorkerPool>,
 }
@@ -92,6 +110,8 @@ impl DiskPools {
         DiskPools {
             journal: Arc::clone(&flush),
             deferred: Arc::clone(&flush),
+            directory: Arc::clone(&flush),
+            read: Arc::clone(&io),
             flush,
             io,
             probe,
@@ -107,26 +127,35 @@ impl Disk {
         pools: DiskPools,
         router: Arc<Router>,
         flush_threads: usize,
-        config: &StorageConfig,
+        config: &BrokerConfig,
     ) -> Disk {
         let log_dir = Arc::new(log_dir);
         Disk {
             log_starts: Arc::new(LogStarts::new(&log_dir, Arc::clone(&pools.io), router)),
             empty_reader: log_dir.empty_reader(),
-            reserves: Reserves::new(config, log_dir.volume_bytes()),
+            reserves: Reserves::new(&config.server.storage, log_dir.volume_bytes()),
             moved_high_watermarks: MovedHighWatermarks::default(),
             number,
             log_dir,
             opened,
+            large_flushes: Arc::new(LargeFlushes::new(
+                Arc::clone(&pools.flush),
+                config.flush_window_bytes_min,
+            )),
             flush_pool: pools.flush,
             journal_pool: pools.journal,
             deferred_pool: pools.deferred,
             budget: Arc::default(),
+            directory_pool: pools.directory,
+            read_pool: pools.read,
+            flushed_bytes: Counter::default(),
+            read_bytes: Arc::default(),
             io_pool: pools.io,
             probe_pool: pools.probe,
             space: Space::default(),
             flushes: Arc::new(Flushes::new(flush_threads.max(1))),
             gauge: Mutex::new(Gauge::new(PROBE_INTERVAL_MS)),
+            load: Mutex::default(),
             trash: Arc::default(),
             has_new_views: AtomicBool::new(false),
             journal_work: Notify::new(),
@@ -147,7 +176,8 @@ impl Disk {
     /// Returns the disk's latency. A flush counts only while it hangs: its duration depends on its size.
     pub(crate) fn reading(&self, now: MonotonicMs) -> Reading {
         let mut reading = self.gauge.lock().read(now);
-        reading.waiting_ms = reading.waiting_ms.max(self.flushes.longest_ms(now));
+        let waiting_ms = reading.waiting_ms.max(self.flushes.longest_ms(now));
+        reading.waiting_ms = self.large_flushes.unexplained_ms(waiting_ms, now);
         reading
     }
 
@@ -253,6 +283,10 @@ impl Space {
         let limit = !self.inverted_limits[Writer::Producer as usize].load(Ordering::Relaxed);
         let room = limit.saturating_sub(self.appended_bytes.load(Ordering::Relaxed));
         room > produce_free_bytes_min / 4
+    }
+
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn on_appended(&self, bytes: usize) {

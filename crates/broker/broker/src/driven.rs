@@ -85,6 +85,7 @@ impl DrivenBroker {
         let platform = Platform {
             clock: Clock::Driven(clock),
             disk_pools: config.log_dirs.iter().map(pools).collect(),
+            cache_pool: Arc::clone(&io_pool),
             cleaner_pool: Arc::clone(&io_pool),
             io_pool,
             runtime: None,

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use ottla_budget::Budget;
 use ottla_link::Link;
 
 use crate::{
     cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk_choice::DiskChoice,
     mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
     replica_stream::FollowerStreams, role_log::RoleLog, throttle::ReplicationThrottle,
+    worker_pool::WorkerPool,
 };
 
 pub(crate) struct Env {
@@ -17,6 +19,9 @@ pub(crate) struct Env {
     /// The shard's own mailbox, where background jobs post their results.
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) cleaner: Arc<Cleaner>,
+    /// These two are shared by all shards: see `Shared` in `handle.rs`.
+    pub(crate) cache_pool: Arc<WorkerPool>,
+    pub(crate) held_batches: Budget,
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,
     pub(crate) link: Link,

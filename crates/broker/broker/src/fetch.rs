@@ -12,7 +12,6 @@ pub(crate) mod ranges;
 mod reading;
 mod redirect;
 mod remote;
-mod residency;
 
 use std::{
     pin::pin,
@@ -39,7 +38,7 @@ use crate::{
     view::{PartitionHandle, View, Waiter},
 };
 
-use reading::{Read, ReadLimits, ReadMode};
+use reading::{Delivery, DiskAccess, Read, ReadLimits};
 use remote::Downloads;
 
 /// The result of checking one fetched partition against its published view.
@@ -253,12 +252,14 @@ impl BrokerHandle {
                 ReadPlan::Readable { .. } | ReadPlan::Remote { chunk: Some(_), .. }
             )
         });
-        let Read { results, has_more } = if readable {
+        let Read {
+            results, has_more, ..
+        } = if readable {
             self.read(request, handles, plans).await
         } else {
             Read {
                 results: plans.into_iter().map(ReadPlan::without_records).collect(),
-                has_more: false,
+                ..Read::default()
             }
         };
         let bytes: usize = results
@@ -277,25 +278,6 @@ impl BrokerHandle {
                 .collect(),
             done,
         )
-    }
-
-    /// Reads the partitions that have data, in request order, within the request's byte limit.
-    async fn read(
-        &self,
-        request: &FetchRequest,
-        handles: &[Option<Arc<PartitionHandle>>],
-        plans: Vec<ReadPlan>,
-    ) -> Read {
-        let limits = ReadLimits::new(request);
-        let mode = if matches!(request.reader, Reader::LocalReplica) {
-            ReadMode::Copied
-        } else if let Some(read) = reading::read_inline(&plans, &limits) {
-            return read;
-        } else {
-            ReadMode::Ranges
-        };
-        self.read_on_pool(request, handles, plans, limits, mode)
-            .await
     }
 }
 
@@ -357,9 +339,11 @@ pub(crate) fn fetch_now(
         partitions: vec![(partition.offset, partition.max_bytes)],
         max_bytes: request.max_bytes,
         isolation: request.isolation,
+        delivery: Delivery::Copied,
     };
-    let read = reading::read_all(&plans, &limits, ReadMode::Copied);
-    let result = read.and_then(|mut read| read.results.pop());
+    let result = reading::read_all(&plans, &limits, &mut DiskAccess::Unlimited)
+        .results
+        .pop();
     let result = result.unwrap_or(Err(FetchError::ShuttingDown));
     let local = shared.config.broker_id;
     result.map_err(|error| redirect::consumer_error(&handle.view.load(), local, error))

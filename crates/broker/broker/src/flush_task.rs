@@ -4,6 +4,7 @@ use std::{cell::Cell, sync::Arc, thread::Thread};
 
 use parking_lot::Mutex;
 
+use ottla_budget::Tenant;
 use ottla_storage::FlushJob;
 use ottla_types::PartitionId;
 
@@ -17,6 +18,8 @@ use crate::{
 /// A flush, with what it needs to run and to report.
 pub(crate) struct FlushTask {
     id: PartitionId,
+    /// In whose turn it runs.
+    tenant: Option<Tenant>,
     job: FlushJob,
     flushes: Arc<Flushes>,
     clock: Clock,
@@ -34,9 +37,16 @@ enum Stage {
 }
 
 impl FlushTask {
-    pub(crate) fn new(env: &Env, disk: &Disk, id: PartitionId, job: FlushJob) -> FlushTask {
+    pub(crate) fn new(
+        env: &Env,
+        disk: &Disk,
+        id: PartitionId,
+        tenant: Option<Tenant>,
+        job: FlushJob,
+    ) -> FlushTask {
         FlushTask {
             id,
+            tenant,
             job,
             flushes: Arc::clone(&disk.flushes),
             clock: env.clock.clone(),
@@ -44,14 +54,20 @@ impl FlushTask {
         }
     }
 
-    /// Runs the flush as soon as the flush pool has a thread.
-    pub(crate) fn submit(self, disk: &Disk) {
+    /// Runs the flush, for which `bytes` of appends wait, in its tenant's next turn.
+    pub(crate) fn submit(mut self, disk: &Disk, bytes: usize) {
         if self.job.is_awaited() {
             disk.budget.on_commit(self.clock.micros());
             // The first small append has the journal's files created.
             disk.wake_journal();
         }
-        disk.flush_pool.submit(|| self.run(|| None));
+        let clock = self.clock.clone();
+        let tenant = self.tenant.take();
+        if disk.large_flushes.is_oversized(bytes) {
+            self.job.write_in_steps();
+        }
+        disk.large_flushes
+            .submit(&clock, tenant.as_ref(), bytes, || self.run(|| None));
     }
 
     /// Runs the flush after the disk's other deferred ones, within the disk's budget.
@@ -78,6 +94,7 @@ impl FlushTask {
             flushes,
             clock,
             shard,
+            ..
         } = self;
         let (step_begun, micros) = (Cell::new(clock.micros()), Cell::new(0));
         let busy_micros = || micros.get() + clock.micros().saturating_sub(step_begun.get());
@@ -108,7 +125,7 @@ impl DeferredFlush {
         let stage = std::mem::replace(&mut *self.0.lock(), Stage::Hurried);
         drop(self);
         match stage {
-            Stage::Queued(task) => task.submit(disk),
+            Stage::Queued(task) => task.submit(disk, 0),
             Stage::Yielding(thread) => thread.unpark(),
             Stage::Hurried => {}
         }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 use parking_lot::Mutex;
 
-use ottla_metadata::detector::{DiskReading, Gauge, Vitals};
+use ottla_metadata::detector::{DiskReading, Gauge, NodeLoad, Vitals};
 use ottla_types::{BrokerId, MonotonicMs};
 
 use crate::disk::{Disks, PROBE_INTERVAL_MS};
@@ -17,6 +17,7 @@ pub(crate) struct Gauges {
     pub(crate) shards: Vec<Mutex<Gauge>>,
     /// One for each broker that is being pinged.
     pub(crate) links: Mutex<BTreeMap<BrokerId, Gauge>>,
+    pub(crate) load: Mutex<NodeLoad>,
     /// The index of the last image in which the broker or one of its disks was demoted, or zero.
     pub(crate) demoted_at: AtomicU64,
 }
@@ -26,6 +27,7 @@ impl Gauges {
         Gauges {
             shards: Vec::from_iter((0..shards).map(|_| Mutex::new(Gauge::new(PROBE_INTERVAL_MS)))),
             links: Mutex::default(),
+            load: Mutex::default(),
             demoted_at: AtomicU64::new(0),
         }
     }
@@ -36,6 +38,7 @@ impl Gauges {
             directory_id: disk.opened.directory_id,
             path: disk.log_dir.path().display().to_string(),
             reading: disk.reading(now),
+            load: *disk.load.lock(),
         });
         let shards = self.shards.iter().map(|gauge| gauge.lock().read(now));
         let slowest = shards.max_by_key(|reading| (reading.waiting_ms, reading.typical_ms()));
@@ -43,6 +46,7 @@ impl Gauges {
             disks: disks.collect(),
             shards: slowest.unwrap_or_default(),
             links: BTreeMap::new(),
+            load: *self.load.lock(),
         };
         for (peer, gauge) in self.links.lock().iter() {
             vitals.links.insert(*peer, gauge.read(now));

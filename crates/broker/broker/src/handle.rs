@@ -55,6 +55,10 @@ pub(crate) struct Shared {
     pub(crate) router: Arc<Router>,
     pub(crate) bypass: Arc<Bypass>,
     pub(crate) io_pool: Arc<WorkerPool>,
+    /// Thread pool for reads from the page cache. Its jobs never wait for a disk.
+    pub(crate) cache_pool: Arc<WorkerPool>,
+    /// The bytes of produced batches that wait for a flush of their log, by the topic's creator.
+    pub(crate) held_batches: ottla_budget::Budget,
     pub(crate) cleaner: Arc<Cleaner>,
     /// Limits concurrent timestamp lookups, so that they cannot occupy all I/O threads and starve
     /// fetches.

@@ -3,9 +3,9 @@
 //! # Invariant
 //! Nothing here waits for a disk or a shard.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
-use ottla_metadata::{Impairment, PartitionRecord, detector::Reading};
+use ottla_metadata::{Impairment, PartitionRecord, Saturation, detector::Reading};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{handle::BrokerHandle, replica_errors::ReplicaError};
@@ -62,6 +62,16 @@ impl BrokerHandle {
         let own = own.filter(|own| Some(own.epoch) == self.broker_epoch());
         let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
         (self.vitals()).impairments(own.map_or(&[], |own| &own.demotions), session_ms)
+    }
+
+    /// Returns the resources that this broker's own load makes slow. A demotion overrules that.
+    pub fn saturations(&self) -> Vec<Saturation> {
+        let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
+        let settings = self
+            .image()
+            .detector_settings(Duration::from_millis(session_ms));
+        let settings = settings.filter(|_| self.impairments().is_empty());
+        settings.map_or_else(Vec::new, |settings| self.vitals().saturations(settings))
     }
 
     /// Returns the index of the last image in which this broker or one of its disks was demoted, or zero.

@@ -64,7 +64,7 @@ pub(crate) async fn maintain(
     while !disk.log_dir.failed() {
         let (log_dir, now) = (Arc::clone(&disk.log_dir), clock.now());
         match disk
-            .io_pool
+            .journal_pool
             .run(move || log_dir.maintain_journal(now))
             .await
         {

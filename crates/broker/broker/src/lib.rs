@@ -31,6 +31,7 @@ mod disk_choice;
 mod disk_faults;
 pub mod driven;
 mod env;
+mod fair_queue;
 mod fetch;
 mod flush_task;
 mod gauges;
@@ -70,6 +71,7 @@ mod used_counters;
 mod view;
 mod vitals;
 mod whole_log;
+mod window;
 mod worker_pool;
 
 pub use api::{

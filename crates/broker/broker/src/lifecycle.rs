@@ -48,19 +48,24 @@ impl Broker {
     /// See [`StartError`]. Later failures are logged and show in [`BrokerHandle::state`].
     pub async fn start(config: BrokerConfig) -> Result<Broker, StartError> {
         let threads = &config.server.threads;
-        let new_io_pool = || WorkerPool::start("io", threads.io_threads).map(Arc::new);
-        let io_pool = new_io_pool()?;
+        let new_read_pool =
+            || WorkerPool::start_with_spare("read", threads.io_threads).map(Arc::new);
+        let io_pool = new_read_pool()?;
+        // One more for the journal's maintenance.
         let journal_threads =
-            (crate::shard::SYNCS_MAX * config.shard_count()).min(threads.flush_threads);
+            (crate::shard::SYNCS_MAX * config.shard_count()).min(threads.flush_threads) + 1;
+        let directory_threads = threads.flush_threads.div_ceil(2);
         let pools = |_| {
             Ok(DiskPools {
                 flush: Arc::new(WorkerPool::start("flush", threads.flush_threads)?),
                 journal: Arc::new(WorkerPool::start("journal", journal_threads)?),
                 deferred: Arc::new(WorkerPool::start("deferred", 1)?),
+                directory: Arc::new(WorkerPool::start("directory", directory_threads)?),
+                io: Arc::new(WorkerPool::start("io", threads.io_threads)?),
                 // A disk that hangs must not take the threads of the others (P-60).
-                io: match config.log_dirs.len() {
+                read: match config.log_dirs.len() {
                     1 => Arc::clone(&io_pool),
-                    _ => new_io_pool()?,
+                    _ => new_read_pool()?,
                 },
                 probe: Arc::new(WorkerPool::start("probe", 1)?),
             })
@@ -73,6 +78,7 @@ impl Broker {
                 .map(pools)
                 .collect::<io::Result<_>>()?,
             io_pool,
+            cache_pool: Arc::new(WorkerPool::start_with_spare("cache", threads.io_threads)?),
             cleaner_pool: Arc::new(WorkerPool::start_in_background("cleaner", 1)?),
             runtime: Some(tokio::runtime::Handle::current()),
         };
@@ -157,10 +163,13 @@ impl Broker {
             for shard in shards {
                 let _ = shard.join();
             }
+            parts.shared.cache_pool.close();
             for disk in parts.disks.iter() {
                 disk.journal_pool.close();
                 disk.deferred_pool.close();
                 disk.flush_pool.close();
+                disk.directory_pool.close();
+                disk.read_pool.close();
                 disk.io_pool.close();
                 disk.probe_pool.close();
             }

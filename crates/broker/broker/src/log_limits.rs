@@ -85,9 +85,9 @@ impl<'a> LogLimits<'a> {
 }
 
 impl BrokerHandle {
-    /// Returns the memory of producer state, whose refusals are evictions, and the segments, whose
-    /// refusals count the checks that found a log over its limit.
-    pub fn log_usage(&self) -> [Usage; 2] {
+    /// Returns the memory of producer state, whose refusals are evictions; the segments, whose
+    /// refusals count the checks that found a log over its limit; and the batches that wait for a flush.
+    pub fn log_usage(&self) -> [Usage; 3] {
         let (image, shared) = (self.image(), &self.shared);
         let usage = |resource, count, unit, capacity, refusals| {
             let owners = counts_by_owner(&shared.registry, &image, count);
@@ -114,6 +114,7 @@ impl BrokerHandle {
                 evicted,
             ),
             usage("segments", SEGMENTS, 1, SEGMENTS_MAX, held),
+            shared.held_batches.usage(),
         ]
     }
 }

@@ -157,7 +157,7 @@ impl Partition {
             metadata: Metadata::default(),
             log_start: LogStart::new(log.as_deref()),
             log: LocalLog::new(handle, disk, log),
-            flush: FlushState::default(),
+            flush: FlushState::new(env),
             retention: Retention::new(),
             damage: DamageState::new(damaged),
             cleaning: Cleaning::new(),
@@ -259,6 +259,9 @@ impl Partition {
         }
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         self.leading.advance_throttled(cx);
+        if self.has_queued() {
+            self.append_queued(env, now);
+        }
         if self.flush.is_overdue(now.at, &self.settings) {
             self.flush.start(env, &mut self.log);
         }

@@ -1,9 +1,9 @@
 //! A shard: an event loop that exclusively owns a set of partitions.
 //!
 //! Each round drains the whole mailbox, so that many small appends share one write and one flush.
-//! Partition state needs no locks. Reads and flushes run on thread pools, and the shard blocks only
-//! for its mailbox, for writes and, with a single disk, for creating or removing a few logs. With
-//! several disks, a shard writes to only one of them (`handover.rs`).
+//! Partition state needs no locks. Reads, flushes and changes of directories run on thread pools, and
+//! the shard blocks only for its mailbox and for writes. With several disks, a shard writes to only one
+//! of them (`handover.rs`).
 
 mod assignment;
 mod cleaning;
@@ -13,6 +13,8 @@ mod disks;
 mod end;
 mod handover;
 mod journals;
+#[cfg(test)]
+mod load_tests;
 mod new_segments;
 mod opening;
 mod overlap;
@@ -116,7 +118,7 @@ impl Shard {
             slots: Slots::default(),
             touched: BTreeSet::new(),
             journals: journals::Journals::new(disks.len()),
-            directories: directories::Directories::new(disks.len()),
+            directories: directories::Directories::default(),
             disks,
             parked: Vec::new(),
             image: Arc::clone(&settings.image),
@@ -161,7 +163,6 @@ impl Shard {
     }
 
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
-        self.directories.begin_round();
         self.postpone_frames(now, &mut batch.inputs);
         if self.member != Member::Home {
             // If this round hangs, the other disks need the credit (P-60).
@@ -343,7 +344,7 @@ impl Shard {
                     let _ = reply.send(p.log().producers());
                 }
             }
-            Input::DirectoriesChanged { disk } => self.on_directories_changed(now, disk),
+            Input::DirectoriesChanged { first } => self.on_directories_changed(now, first),
             Input::CleanAdmitted(id) => self.on_clean_admitted(now, id),
             Input::CleanStep(running, step) => self.on_clean_step(now, running, step),
             Input::SpaceChanged => self.with_all(|p, env| p.on_tick(env, now)),

@@ -3,6 +3,7 @@
 
 mod disks;
 mod links;
+mod load;
 mod shards;
 
-pub(crate) use {disks::watch_disk, links::watch_links, shards::watch_shard};
+pub(crate) use {disks::watch_disk, links::watch_links, load::watch_load, shards::watch_shard};

@@ -1,14 +1,13 @@
 //! Thread pools for blocking disk work such as fsync and file reads.
 //!
 //! The job queue is unbounded and submitting never blocks, because submitters limit themselves: one
-//! flush per log, one read per follower session and one job per fetch.
+//! flush per log, one read per follower session and one job per fetch. Tenants share the threads equally.
 //!
 //! A panic in a job started with [`WorkerPool::run`] is caught and returned as `None`, so that data
 //! which crashes a reader cannot take down one broker after another. A panic in any other job
 //! aborts the process, because no caller would notice the unfinished work.
 
 use std::{
-    collections::VecDeque,
     panic::resume_unwind,
     sync::{
         Arc,
@@ -17,16 +16,19 @@ use std::{
     thread::JoinHandle,
 };
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use ottla_budget::Tenant;
 use ottla_tasks::catch_panic;
+
+use crate::fair_queue::FairQueue;
 
 /// Blocking work for a thread of a worker pool.
 pub type Job = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queue {
-    jobs: VecDeque<Job>,
+    jobs: FairQueue<Job>,
     closed: bool,
     /// Whether jobs run inline on the submitting thread.
     inline: bool,
@@ -48,6 +50,13 @@ pub(crate) struct WorkerPool {
 impl WorkerPool {
     pub(crate) fn start(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
         WorkerPool::start_with(name, threads, || {})
+    }
+
+    /// Starts one thread more than a tenant may use, for jobs that a tenant can make long.
+    pub(crate) fn start_with_spare(name: &str, threads: usize) -> std::io::Result<WorkerPool> {
+        let pool = WorkerPool::start(name, threads + 1)?;
+        pool.inner.queue.lock().jobs.running_max = threads.max(1);
+        Ok(pool)
     }
 
     /// Starts a pool whose threads have a lower CPU priority than request threads.
@@ -87,35 +96,44 @@ impl WorkerPool {
         }
     }
 
-    /// Removes and returns the oldest queued job.
+    /// Removes and returns the next job.
     pub(crate) fn take(&self) -> Option<Job> {
-        self.inner.queue.lock().jobs.pop_front()
+        let jobs = &mut self.inner.queue.lock().jobs;
+        let (tenant, job) = jobs.begin()?;
+        jobs.end(tenant.as_ref());
+        Some(job)
     }
 
     /// Returns whether a job waits for a thread.
     pub(crate) fn has_backlog(&self) -> bool {
-        !self.inner.queue.lock().jobs.is_empty()
+        self.inner.queue.lock().jobs.has_waiting()
     }
 
     pub(crate) fn run_inline(&self) {
         self.inner.queue.lock().inline = true;
     }
 
-    /// Queues a job, or drops it if the pool is closed.
+    /// Queues a job of the broker's own, or drops it if the pool is closed.
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
-        self.inner.submit(job);
+        self.inner.submit(None, job);
+    }
+
+    /// Like [`WorkerPool::submit`], in the turn of `tenant`.
+    pub(crate) fn submit_for(&self, tenant: Option<&Tenant>, job: impl FnOnce() + Send + 'static) {
+        self.inner.submit(tenant, job);
     }
 
     /// Calls `work` for all items in parallel, as `for_each` does, and returns the results in order.
     pub(crate) fn map<T: Send + 'static, R: Send + 'static>(
         &self,
+        tenant: Option<&Tenant>,
         items: Vec<T>,
         work: impl Fn(T) -> R + Send + Sync + 'static,
     ) -> Vec<R> {
         let items = Vec::from_iter(items.into_iter().map(|item| Mutex::new(Some(item))));
         let results = Arc::<[_]>::from_iter(items.iter().map(|_| Mutex::new(None)));
         let slots = Arc::clone(&results);
-        self.for_each(items.len(), move |at| {
+        self.for_each(tenant, items.len(), move |at| {
             *slots[at].lock() = items[at].lock().take().map(&work);
         });
         Vec::from_iter(results.iter().filter_map(|result| result.lock().take()))
@@ -123,9 +141,15 @@ impl WorkerPool {
 
     /// Runs `work` for each index in `0..count` on the calling thread and the pool in parallel, and
     /// waits for all. Pool threads yield to other queued jobs after each item.
-    fn for_each(&self, count: usize, work: impl Fn(usize) + Send + Sync + 'static) {
+    fn for_each(
+        &self,
+        tenant: Option<&Tenant>,
+        count: usize,
+        work: impl Fn(usize) + Send + Sync + 'static,
+    ) {
         let helpers = self.threads.lock().len().min(count.saturating_sub(1));
         let shared = Arc::new(ForEach {
+            tenant: tenant.cloned(),
             work,
             count,
             next: AtomicUsize::new(0),
@@ -147,9 +171,23 @@ impl WorkerPool {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        self.run_for(None, job).await
+    }
+
+    /// Like [`WorkerPool::run`], in the turn of `tenant`. A tenant's job does not begin after this
+    /// future is dropped, so that closed connections leave no work behind.
+    pub(crate) async fn run_for<T: Send + 'static>(
+        &self,
+        tenant: Option<&Tenant>,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let (send, receive) = tokio::sync::oneshot::channel();
         let catches_panics = self.catches_panics;
-        self.submit(move || {
+        let may_skip = tenant.is_some();
+        self.submit_for(tenant, move || {
+            if may_skip && send.is_closed() {
+                return;
+            }
             // Unwind-safe: the job's own state is dropped, and shared state is immutable or behind
             // non-poisoning locks.
             match catch_panic(job) {
@@ -182,6 +220,7 @@ impl Drop for WorkerPool {
 
 /// State of one [`WorkerPool::for_each`] call, shared by the threads that work on it.
 struct ForEach<W> {
+    tenant: Option<Tenant>,
     work: W,
     count: usize,
     next: AtomicUsize,
@@ -226,13 +265,13 @@ impl Inner {
         })
     }
 
-    fn submit(&self, job: impl FnOnce() + Send + 'static) {
+    fn submit(&self, tenant: Option<&Tenant>, job: impl FnOnce() + Send + 'static) {
         let mut queue = self.queue.lock();
         if queue.inline && !queue.closed {
             drop(queue);
             job();
         } else if !queue.closed {
-            queue.jobs.push_back(Box::new(job));
+            queue.jobs.push(tenant, Box::new(job));
             drop(queue);
             self.wake.notify_one();
         }
@@ -245,7 +284,7 @@ impl Inner {
         shared: &Arc<ForEach<W>>,
     ) {
         let (inner, shared) = (Arc::clone(self), Arc::clone(shared));
-        self.submit(move || {
+        self.submit(shared.tenant.clone().as_ref(), move || {
             if shared.run_next() {
                 inner.submit_helper(&shared);
             }
@@ -253,19 +292,16 @@ impl Inner {
     }
 
     fn run(&self) {
+        let mut queue = self.queue.lock();
         loop {
-            let mut queue = self.queue.lock();
-            let job = loop {
-                if let Some(job) = queue.jobs.pop_front() {
-                    break job;
+            match queue.jobs.begin() {
+                Some((tenant, job)) => {
+                    MutexGuard::unlocked(&mut queue, job);
+                    queue.jobs.end(tenant.as_ref());
                 }
-                if queue.closed {
-                    return;
-                }
-                self.wake.wait(&mut queue);
-            };
-            drop(queue);
-            job();
+                None if queue.closed => return,
+                None => self.wake.wait(&mut queue),
+            }
         }
     }
 }
@@ -307,7 +343,7 @@ mod tests {
             for count in [0, 1, 100] {
                 let done = Arc::new(Mutex::new(Vec::new()));
                 let all = Arc::clone(&done);
-                pool.for_each(count, move |number| all.lock().push(number));
+                pool.for_each(None, count, move |number| all.lock().push(number));
                 let mut done = std::mem::take(&mut *done.lock());
                 done.sort_unstable();
                 assert_eq!(done, (0..count).collect::<Vec<_>>());

@@ -87,6 +87,7 @@ impl TailRead {
             deadline: Instant::now() + Duration::from_millis(self.wait_ms),
             isolation: Isolation::ReadUncommitted,
             reader: Reader::LocalReplica,
+            tenant: None,
         }
     }
 

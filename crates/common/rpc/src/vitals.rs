@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::detector::{DiskReading, Reading, Recent, Vitals};
+use ottla_metadata::detector::{DiskLoad, DiskReading, NodeLoad, Reading, Recent, Vitals, Work};
 use ottla_types::BrokerId;
 
 use crate::{
@@ -16,11 +16,16 @@ impl From<Vitals> for proto::Vitals {
             directory_id: convert::uuid_bytes(disk.directory_id),
             path: disk.path,
             reading: Some(disk.reading.into()),
+            transferred_bytes: Some(disk.load.bytes.into()),
+            operations: Some(disk.load.operations.into()),
         };
         proto::Vitals {
             disks: measured.disks.into_iter().map(disk).collect(),
             shards: Some(measured.shards.into()),
             links: measured.links.into_iter().map(link).collect(),
+            network_bytes: Some(measured.load.network_bytes.into()),
+            cpu_ms_per_s: measured.load.cpu_ms_per_s,
+            runnable_ms_per_s: measured.load.runnable_ms_per_s,
         }
     }
 }
@@ -31,6 +36,11 @@ impl TryFrom<proto::Vitals> for Vitals {
     fn try_from(message: proto::Vitals) -> Result<Self, Malformed> {
         let mut measured = Vitals {
             shards: convert::required(message.shards, "shards")?.into(),
+            load: NodeLoad {
+                network_bytes: work(message.network_bytes),
+                cpu_ms_per_s: message.cpu_ms_per_s,
+                runnable_ms_per_s: message.runnable_ms_per_s,
+            },
             ..Vitals::default()
         };
         for disk in message.disks {
@@ -38,6 +48,10 @@ impl TryFrom<proto::Vitals> for Vitals {
                 directory_id: convert::uuid(&disk.directory_id, "directory_id")?,
                 path: disk.path,
                 reading: convert::required(disk.reading, "reading")?.into(),
+                load: DiskLoad {
+                    bytes: work(disk.transferred_bytes),
+                    operations: work(disk.operations),
+                },
             });
         }
         measured.links = readings(message.links)?;
@@ -96,4 +110,21 @@ impl From<proto::Reading> for Reading {
         });
         Reading { recent, waiting_ms }
     }
+}
+
+impl From<Work> for vitals::Work {
+    fn from(work: Work) -> Self {
+        vitals::Work {
+            per_s: work.per_s,
+            baseline_per_s: work.baseline_per_s,
+        }
+    }
+}
+
+/// A broker of 0.3.0 reports none.
+fn work(message: Option<vitals::Work>) -> Work {
+    message.map_or_else(Work::default, |work| Work {
+        per_s: work.per_s,
+        baseline_per_s: work.baseline_per_s,
+    })
 }

@@ -135,6 +135,18 @@ named_enum!(
 );
 
 named_enum!(
+    /// What a broker's own load can use up.
+    SaturatedResource {
+        /// The bandwidth or the operations of a log directory.
+        Disk = "disk",
+        /// Its cores, or the CPU quota of its container.
+        Cpu = "cpu",
+        /// The bandwidth of its network interface.
+        Network = "network",
+    }
+);
+
+named_enum!(
     /// Whether one node's pings reach another, from worst to best.
     LinkState {
         /// A ping has had no response for a session timeout.

@@ -25,7 +25,7 @@ mod transaction;
 
 pub use admin::{
     BrokerCondition, BrokerFlag, DemotionCause, ImpairmentKind, LinkState, MirrorAction,
-    MirrorStage, MoveState, PromotionMode,
+    MirrorStage, MoveState, PromotionMode, SaturatedResource,
 };
 pub use causes::with_causes;
 pub use epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};

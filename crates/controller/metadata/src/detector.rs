@@ -5,13 +5,15 @@
 //! controller compares them. This is a pure state machine: events carry their time.
 //!
 //! # Invariants
-//! * A subject is demoted only in comparison with others that do better (P-24).
+//! * A subject is demoted only in comparison with others that do better (P-24), and not for being
+//!   slow under more load than they have.
 //! * It returns after a healthy period, which doubles with each relapse, or as soon as it is healthy
 //!   if the cluster needs it.
 
 mod comparison;
 mod diagnosis;
 mod gauge;
+mod load;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +30,7 @@ use crate::{Demotion, Image};
 pub use comparison::{Finding, Standing, Thresholds};
 pub(crate) use diagnosis::Report;
 pub use gauge::{DiskReading, Gauge, Reading, Recent, Vitals};
+pub use load::{DiskLoad, NodeLoad, Work};
 
 /// The healthy period after a first demotion.
 pub const HEALTHY_PERIOD_MIN: Duration = Duration::from_secs(5);

@@ -3,11 +3,11 @@
 //! The detector demotes only in comparison with other brokers. A hang is reported here regardless,
 //! so also on a single broker, and if all brokers have it.
 
-use ottla_types::{ImpairmentKind, LinkState};
+use ottla_types::{ImpairmentKind, LinkState, SaturatedResource};
 
 use crate::{
     Demotion,
-    detector::{Reading, Vitals},
+    detector::{DetectorSettings, DiskLoad, NodeLoad, Reading, Vitals},
 };
 
 /// A ping is late once it has taken this much longer than twice the usual time.
@@ -21,7 +21,49 @@ pub struct Impairment {
     pub evidence: String,
 }
 
+/// A resource that a broker uses to its limit. That slows its clients, but is no fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Saturation {
+    pub resource: SaturatedResource,
+    /// What was measured, as a lowercase clause.
+    pub evidence: String,
+}
+
 impl Vitals {
+    /// Returns the resources that are both slow and in heavy use.
+    pub fn saturations(&self, settings: DetectorSettings) -> Vec<Saturation> {
+        let mut found = Vec::new();
+        let mut add = |resource, evidence| found.push(Saturation { resource, evidence });
+        let median_ms = |reading: &Reading| reading.recent.map_or(0, |recent| recent.median_ms);
+        for disk in &self.disks {
+            let sync_ms = median_ms(&disk.reading);
+            if sync_ms >= settings.disks.floor_ms && disk.load.exceeds(DiskLoad::default()) {
+                let evidence = format!(
+                    "a sync of {} takes {sync_ms} ms, at {} MiB/s and {} operations/s",
+                    disk.path,
+                    disk.load.bytes.per_s >> 20,
+                    disk.load.operations.per_s
+                );
+                add(SaturatedResource::Disk, evidence);
+            }
+        }
+        let ping_ms = self.links.values().map(median_ms).min().unwrap_or(0);
+        if self.load.cpu_exceeds(NodeLoad::default()) {
+            let percent = self.load.cpu_ms_per_s / 10;
+            let evidence =
+                format!("it needs more CPU time than the {percent} % of a core that it gets");
+            add(SaturatedResource::Cpu, evidence);
+        } else if ping_ms >= settings.links.floor_ms
+            && self.load.network_exceeds(NodeLoad::default())
+        {
+            let mebibytes = self.load.network_bytes.per_s >> 20;
+            let evidence =
+                format!("a ping to another broker takes {ping_ms} ms, at {mebibytes} MiB/s");
+            add(SaturatedResource::Network, evidence);
+        }
+        found
+    }
+
     /// Returns what is wrong with the broker that has these vitals and demotions, worst first.
     pub fn impairments(&self, demotions: &[Demotion], session_ms: u64) -> Vec<Impairment> {
         let mut found = Vec::new();
@@ -97,6 +139,7 @@ mod tests {
                 directory_id: Uuid::max(),
                 path: "/data".to_owned(),
                 reading: reading(Some(1), waiting_ms),
+                load: DiskLoad::default(),
             }],
             shards: reading(Some(0), waiting_ms),
             ..Vitals::default()

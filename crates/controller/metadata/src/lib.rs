@@ -66,7 +66,7 @@ pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};
-pub use impairment::Impairment;
+pub use impairment::{Impairment, Saturation};
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
 pub use mirror::{

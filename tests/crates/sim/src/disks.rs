@@ -32,14 +32,19 @@ pub struct Disk {
 
 impl Disk {
     pub(crate) fn empty(number: usize, rng: &mut Rng) -> Disk {
-        Disk {
+        let seed = rng.draw();
+        let mut disk = Disk {
             path: PathBuf::from(format!("/disk{number}")),
-            files: MemFiles::with_seed(rng.draw()),
+            files: MemFiles::with_seed(seed),
             faults: Faults::default(),
             fills_at_roll: false,
             failed_at: None,
             calls_before_detection: Cell::new(None),
-        }
+        };
+        // On every fourth disk, all reads miss the page cache.
+        let uncached = seed.is_multiple_of(4).then(|| disk.path.clone());
+        disk.change_faults(|faults| faults.uncached = uncached);
+        disk
     }
 
     pub(crate) fn change_faults(&mut self, change: impl FnOnce(&mut Faults)) {

@@ -380,6 +380,7 @@ fn config(id: BrokerId, disks: &[Disk], params: &Params) -> BrokerConfig {
     config.server.storage.log_retention_check_interval_ms =
         params.bucket.map_or(700, |bucket| bucket.maintenance_ms);
     config.server.replication.replication_window_bytes = params.window_bytes;
+    config.flush_window_bytes_min = params.window_bytes / 32;
     config.catch_up_window_bytes = params.window_bytes;
     config.server.storage.produce_free_bytes_min = 40_000;
     config.server.storage.replication_free_bytes_min = 20_000;

@@ -1,7 +1,7 @@
 //! The share of a disk's time that background work may take while acknowledgements wait for that disk.
 //!
 //! Syncs after a roll, deletions and compaction all draw on it (ADR 61). Each stops doing so once it is
-//! overdue, so the budget spreads bursts and builds up no backlog.
+//! overdue, so the budget spreads bursts and builds up no backlog. The directories of large topics draw on it too.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -30,9 +30,14 @@ impl Budget {
             .store(now + ACTIVE_MICROS, Ordering::Relaxed);
     }
 
+    /// Returns whether more commits are expected.
+    pub(crate) fn is_limited(&self, now: u64) -> bool {
+        now < self.limited_until.load(Ordering::Relaxed)
+    }
+
     /// Charges a step that ran from `begun` to `now`, and returns the pause before the next one.
     pub(crate) fn charge(&self, begun: u64, now: u64) -> Duration {
-        if now >= self.limited_until.load(Ordering::Relaxed) {
+        if !self.is_limited(now) {
             return Duration::ZERO;
         }
         let spend =

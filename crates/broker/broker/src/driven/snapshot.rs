@@ -101,6 +101,7 @@ impl DrivenBroker {
             deadline: self.parts.shared.clock.instant(),
             isolation,
             reader: Reader::Consumer { rack: None },
+            tenant: None,
         };
         fetch_now(&self.handle(), &request, partition)
     }

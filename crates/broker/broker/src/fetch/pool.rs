@@ -1,95 +1,140 @@
-//! Runs the reads of a fetch on an I/O pool, and stops waiting for a disk that hangs (P-60, P-66).
+//! Chooses the threads that read for a fetch (ADR 66).
+//!
+//! # Invariants
+//! * A fetch whose records are all cached never enters the queue of a disk.
+//! * Any other gets one slice at one disk, and stops waiting if that disk hangs (P-60, P-66).
 
-use std::sync::Arc;
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
+};
 
 use ottla_types::PartitionId;
 
 use super::{
     ReadPlan,
-    reading::{self, Read, ReadLimits, ReadMode},
+    reading::{DiskAccess, Read, ReadLimits, is_inline, read_all},
 };
 use crate::{
     api::{FetchError, FetchRequest, NotServed, Reader, ReplicaRole},
-    disk::Disk,
     handle::BrokerHandle,
     view::PartitionHandle,
 };
 
+/// What the jobs of one read share.
+struct Planned {
+    plans: Vec<ReadPlan>,
+    limits: ReadLimits,
+}
+
+impl Planned {
+    fn read(&self, disk: &mut DiskAccess) -> Read {
+        read_all(&self.plans, &self.limits, disk)
+    }
+
+    /// Returns the result for a job that the pool has not run.
+    fn abandoned(&self) -> Read {
+        Read {
+            results: vec![Err(FetchError::ShuttingDown); self.plans.len()],
+            ..Read::default()
+        }
+    }
+
+    /// Picks the partition that a slice begins with, pseudo-randomly. A client whose limits let all
+    /// partitions fit into a response has no reason to rotate them itself.
+    fn first_of_slice(&self) -> usize {
+        let readable = (0..self.plans.len()).filter(|at| self.plans[*at].reader().is_some());
+        let readable = Vec::from_iter(readable);
+        let mut hasher = DefaultHasher::new();
+        self.limits.partitions.hash(&mut hasher);
+        readable[usize::try_from(hasher.finish() % readable.len() as u64).unwrap_or(0)]
+    }
+}
+
 impl BrokerHandle {
-    /// Reads the partitions that have data. Returns no records if it gives up waiting.
-    pub(super) async fn read_on_pool(
+    /// Reads the partitions that have data, within the request's byte limit.
+    pub(super) async fn read(
         &self,
         request: &FetchRequest,
         handles: &[Option<Arc<PartitionHandle>>],
-        mut plans: Vec<ReadPlan>,
-        limits: ReadLimits,
-        mode: ReadMode,
+        plans: Vec<ReadPlan>,
     ) -> Read {
-        let shared = &self.shared;
-        let has_several = shared.config.log_dirs.len() > 1;
-        let disk = has_several.then(|| self.choose_disk(handles, &mut plans));
-        let disk = disk.flatten();
-        let pool = disk.as_ref().map_or(&shared.io_pool, |disk| &disk.io_pool);
-        let plans = Arc::new(plans);
+        let limits = ReadLimits::new(request);
+        let planned = Planned { plans, limits };
+        if is_inline(&planned.plans, &planned.limits) {
+            let read = planned.read(&mut DiskAccess::Forbidden);
+            if read.cold.is_empty() {
+                return read;
+            }
+        }
+        let planned = Arc::new(planned);
+        let own = Arc::clone(&planned);
+        let job = move || own.read(&mut DiskAccess::Forbidden);
+        match self
+            .shared
+            .cache_pool
+            .run_for(request.tenant.as_ref(), job)
+            .await
+        {
+            Some(cached) if cached.cold.is_empty() => cached,
+            Some(cached) => Box::pin(self.read_slice(request, handles, planned, cached)).await,
+            None => planned.abandoned(),
+        }
+    }
+
+    /// Repeats a read with one slice of a disk. Returns the `cached` records if it gives up waiting.
+    async fn read_slice(
+        &self,
+        request: &FetchRequest,
+        handles: &[Option<Arc<PartitionHandle>>],
+        planned: Arc<Planned>,
+        mut cached: Read,
+    ) -> Read {
+        let disks = self.shared.disks();
+        let disk_of = |at: usize| disks.get(handles[at].as_ref()?.disk());
+        let first = planned.first_of_slice();
+        // A disk whose writes hang may still read, so it is tried if there is nothing else to return.
+        let has_records =
+            (cached.results.iter().flatten()).any(|fetched| !fetched.records.is_empty());
+        let chosen = (cached.cold.iter())
+            .filter_map(|at| Some((*at, disk_of(*at)?)))
+            .filter(|(_, disk)| {
+                !disk.space.stalled() || !(has_records || disk.read_pool.has_backlog())
+            })
+            .min_by_key(|(at, disk)| (disk.space.stalled(), *at < first));
+        let Some((_, disk)) = chosen else {
+            return cached;
+        };
+        let mut partitions = std::mem::take(&mut cached.cold);
+        partitions.retain(|at| disk_of(*at).is_some_and(|other| other.number == disk.number));
+        let mut access = DiskAccess::slice(self.shared.clock.clone(), first, partitions);
+        let own = Arc::clone(&planned);
+        let read_bytes = Arc::clone(&disk.read_bytes);
+        let read = disk.read_pool.run_for(request.tenant.as_ref(), move || {
+            let read = own.read(&mut access);
+            read_bytes.add_len(access.bytes());
+            read
+        });
         let errors = || {
             let ids = request.partitions.iter().map(|partition| partition.id);
-            (ids.zip(plans.iter())).map(|(id, plan)| self.sends_back(request, id, plan))
+            (ids.zip(&planned.plans)).map(|(id, plan)| self.sends_back(request, id, plan))
         };
         let give_up = || {
-            let is_stalled = match &disk {
-                Some(disk) => disk.space.stalled(),
-                None => has_several && shared.any_disk(|disk| disk.space.stalled()),
-            };
+            let is_stalled = disks.len() > 1 && disk.space.stalled();
             match is_stalled || errors().any(|error| error.is_some()) {
                 true => Err(()),
                 false => Ok(()),
             }
         };
-        let own = Arc::clone(&plans);
-        let read = pool.run(move || reading::read_all(&own, &limits, mode));
-        let results = match shared.bypass.wait(read, give_up).await {
-            Ok(Some(Some(read))) => return read,
-            Ok(_) => Vec::from_iter(plans.iter().map(|_| Err(FetchError::ShuttingDown))),
-            Err(()) => Vec::from_iter(errors().zip(plans.iter()).map(|(error, plan)| {
-                error.map_or_else(|| plan.clone().without_records(), |error| Err(error.into()))
-            })),
-        };
-        Read {
-            results,
-            has_more: false,
+        if let Ok(read) = self.shared.bypass.wait(read, give_up).await {
+            return read.unwrap_or_else(|| planned.abandoned());
         }
-    }
-
-    /// Returns the disk whose own pool should read, if one has all the records. While a disk is
-    /// stalled, the shared pool may be stuck on it, so the other disks' records wait for the next fetch.
-    fn choose_disk(
-        &self,
-        handles: &[Option<Arc<PartitionHandle>>],
-        plans: &mut [ReadPlan],
-    ) -> Option<Arc<Disk>> {
-        let disks = self.shared.disks();
-        let disk_of = |handle: &Option<Arc<PartitionHandle>>, plan: &ReadPlan| match plan {
-            ReadPlan::Readable { .. } => disks.get(handle.as_ref()?.disk()),
-            ReadPlan::Done(_) | ReadPlan::Empty(_) | ReadPlan::Remote { .. } => None,
-        };
-        let mut read = (handles.iter().zip(&*plans)).filter_map(|(at, plan)| disk_of(at, plan));
-        if !disks.iter().any(|disk| disk.space.stalled()) {
-            let first = read.next()?;
-            return read
-                .all(|disk| disk.number == first.number)
-                .then(|| Arc::clone(first));
-        }
-        let chosen = read
-            .filter(|disk| !disk.space.stalled() || !disk.io_pool.has_backlog())
-            .min_by_key(|disk| disk.space.stalled());
-        for (handle, plan) in handles.iter().zip(plans) {
-            if disk_of(handle, plan).map(|disk| disk.number) != chosen.map(|disk| disk.number)
-                && let ReadPlan::Readable { response, .. } = plan
-            {
-                *plan = ReadPlan::Empty(response.clone());
+        for (result, error) in cached.results.iter_mut().zip(errors()) {
+            if let Some(error) = error {
+                *result = Err(error.into());
             }
         }
-        chosen.cloned()
+        cached
     }
 
     /// Returns the error for a consumer whose read has been overtaken by the metadata.

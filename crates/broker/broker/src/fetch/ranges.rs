@@ -2,13 +2,14 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use ottla_budget::Tenant;
 use ottla_records::{BatchHeader, batches};
 use ottla_storage::without_waiting;
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
 use super::{
     ReadPlan,
-    reading::{ReadLimits, ReadMode, read_all},
+    reading::{Delivery, DiskAccess, ReadLimits, read_all},
     remote,
 };
 use crate::{
@@ -71,8 +72,8 @@ impl BrokerHandle {
     }
 
     /// Reads the batches that overlap the non-empty `offsets`, for a consumer. The read ends early at
-    /// a segment boundary or at `max_bytes`, but includes the first batch. It may be empty if the
-    /// log has changed since the snapshot, or the bucket is slow.
+    /// a segment boundary, at `max_bytes` or with the turn of `tenant` at the disk, but includes the first
+    /// batch. It may be empty if the log has changed since the snapshot, or the bucket is slow.
     ///
     /// # Errors
     /// The offsets have left the log, or cannot be read.
@@ -81,6 +82,7 @@ impl BrokerHandle {
         log: LeaderLog,
         offsets: Range<Offset>,
         max_bytes: usize,
+        tenant: Option<&Tenant>,
     ) -> Result<RangeRead, FetchError> {
         if offsets.start < log.view.log_start_offset {
             let mut fetched = log.view.without_records();
@@ -99,17 +101,39 @@ impl BrokerHandle {
             }
             return with_headers(fetched);
         }
-        let is_tail = offsets.end >= log.readable.end;
-        let inline =
-            is_tail.then(|| without_waiting(|| log.read(&offsets, max_bytes, ReadMode::Inline)));
-        let read = match inline.flatten() {
-            None => self
-                .on_io_pool(move || log.read(&offsets, max_bytes, ReadMode::Ranges))
-                .await
-                .flatten(),
-            read => read,
+        let cached = move |log: &LeaderLog, offsets: &Range<Offset>| {
+            without_waiting(|| log.read(offsets, max_bytes, &mut DiskAccess::Forbidden))
         };
-        read.unwrap_or(Err(FetchError::ShuttingDown))
+        let is_tail = offsets.end >= log.readable.end
+            && (log.view.reader.as_ref()).is_some_and(|reader| reader.is_newest(offsets.start));
+        let read = if is_tail {
+            cached(&log, &offsets)
+        } else {
+            let log = log.clone();
+            let offsets = offsets.clone();
+            let job = move || cached(&log, &offsets);
+            self.shared.cache_pool.run_for(tenant, job).await.flatten()
+        };
+        if let Some(Ok(read)) = read {
+            return Ok(read);
+        }
+        let handle = self
+            .shared
+            .registry
+            .get(log.id)
+            .ok_or_else(|| self.not_hosted(log.id))?;
+        let disk = self
+            .shared
+            .disks()
+            .get(handle.disk())
+            .cloned()
+            .ok_or(FetchError::ShuttingDown)?;
+        let mut access = DiskAccess::slice(self.clock().clone(), 0, vec![0]);
+        let job = move || log.read(&offsets, max_bytes, &mut access);
+        let read = disk.read_pool.run_for(tenant, job).await.flatten();
+        let read = read.unwrap_or(Err(FetchError::ShuttingDown))?;
+        disk.read_bytes.add_len(read.0.records.len());
+        Ok(read)
     }
 
     /// Counts the records of a [`BrokerHandle::read_range`] that a consumer receives.
@@ -141,22 +165,25 @@ impl BrokerHandle {
 }
 
 impl LeaderLog {
+    /// Returns `None` if the read needs the disk and may not wait for it.
     fn read(
         &self,
         offsets: &Range<Offset>,
         max_bytes: usize,
-        mode: ReadMode,
+        disk: &mut DiskAccess,
     ) -> Option<Result<RangeRead, FetchError>> {
         let mut upper = self.readable.end;
-        if offsets.end < upper
-            && let Ok(last) =
-                self.view
-                    .reader
-                    .as_ref()?
-                    .locate(offsets.end.plus(-1), upper, 0, true)
-            && !last.is_empty()
-        {
-            upper = last.next_offset;
+        if offsets.end < upper {
+            match self
+                .view
+                .reader
+                .as_ref()?
+                .locate(offsets.end.plus(-1), upper, 0, true)
+            {
+                Ok(last) if !last.is_empty() => upper = last.next_offset,
+                Err(error) if error.needs_disk() => return None,
+                Ok(_) | Err(_) => {}
+            }
         }
         let plan = ReadPlan::Readable {
             response: self.view.without_records(),
@@ -167,8 +194,10 @@ impl LeaderLog {
             partitions: vec![(offsets.start, max_bytes)],
             max_bytes,
             isolation: self.isolation,
+            delivery: Delivery::Sent,
         };
-        let fetched = read_all(&[plan], &limits, mode)?.results.pop()?;
+        let mut read = read_all(&[plan], &limits, disk);
+        let fetched = read.results.pop().filter(|_| read.cold.is_empty())?;
         Some(fetched.and_then(with_headers))
     }
 }

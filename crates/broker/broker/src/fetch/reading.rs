@@ -1,40 +1,47 @@
 //! Reads the records of a fetch from segment files.
 //!
-//! Network threads call `sendfile`, so a page cache miss would block all of their connections. The
-//! I/O pool therefore locates each range and loads it if it is not cached. Network threads read
-//! only small, recently written ranges themselves.
+//! Network threads call `sendfile`, so a page cache miss would block all of their connections. A
+//! fetch therefore gets only file ranges that are cached, or that it has just loaded.
 
-use std::{fs::File, io, os::fd::AsFd, sync::Arc};
+use std::{io, ops::Range};
 
 use tracing::warn;
 
 use ottla_storage::{LogReader, ReadError, without_waiting};
-use ottla_types::Offset;
+use ottla_types::{MonotonicMs, Offset};
 
-use super::{ReadPlan, remote, residency::is_cached};
+use super::{ReadPlan, remote};
 use crate::{
-    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation},
+    api::{FetchError, FetchRequest, FetchedPartition, FetchedRecords, Isolation, Reader},
+    clock::Clock,
     view::View,
 };
 
-/// Maximum number of partitions that a fetch reads inline on a network thread.
+/// Maximum number of partitions that a fetch reads on a network thread.
 const INLINE_PARTITIONS_MAX: usize = 16;
+/// Up to this size, copying a partition's records is cheaper than a separate `sendfile` call.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// Maximum bytes per partition for a read on a network thread. Up to this size, copying is cheaper
-/// than a separate `sendfile` call.
-const INLINE_BYTES_MAX: usize = 16 << 10;
+/// A fetch stops reading from the disk after this time, so that others get their turn.
+const SLICE_MS: u64 = 50;
+/// Or after this many bytes, so that they are still cached when they are sent.
+const SLICE_BYTES: usize = 8 << 20;
 
 /// The per-partition results of a read, in request order.
+#[derive(Default)]
 pub(super) struct Read {
     pub(super) results: Vec<Result<FetchedPartition, FetchError>>,
-    /// Whether a size limit or segment boundary left available records unread.
+    /// Whether a limit or segment boundary left available records unread.
     pub(super) has_more: bool,
+    /// The indexes of the partitions that got no records because those are not cached.
+    pub(super) cold: Vec<usize>,
 }
 
 pub(super) struct ReadLimits {
     pub(super) partitions: Vec<(Offset, usize)>,
     pub(super) max_bytes: usize,
     pub(super) isolation: Isolation,
+    pub(super) delivery: Delivery,
 }
 
 impl ReadLimits {
@@ -44,150 +51,266 @@ impl ReadLimits {
             partitions: partitions.map(|p| (p.offset, p.max_bytes)).collect(),
             max_bytes: request.max_bytes,
             isolation: request.isolation,
+            delivery: match request.reader {
+                Reader::LocalReplica => Delivery::Copied,
+                Reader::Consumer { .. } | Reader::LeaderConsumer | Reader::Debug => Delivery::Sent,
+            },
         }
     }
 }
 
-/// How fetched records are read from their segment.
+/// Where the records go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadMode {
+pub(super) enum Delivery {
+    /// Into memory, with their CRCs checked.
     Copied,
-    /// Load the records into the page cache and return file ranges for `sendfile`.
-    Ranges,
-    /// Copy the records into memory, but fail if they are large or the read would block.
-    Inline,
+    /// To a socket.
+    Sent,
 }
 
-/// Reads recently written records directly on the network thread, which is cheaper than using the
-/// I/O pool. Returns `None` if the read is too large or would block on the disk.
-pub(super) fn read_inline(plans: &[ReadPlan], limits: &ReadLimits) -> Option<Read> {
-    let readable = |plan: &&ReadPlan| matches!(plan, ReadPlan::Readable { .. });
-    if plans.iter().filter(readable).count() > INLINE_PARTITIONS_MAX {
-        return None;
+/// How far a read may wait for the disk.
+pub(super) enum DiskAccess {
+    Forbidden,
+    Slice(DiskSlice),
+    Unlimited,
+}
+
+/// One turn of a fetch at a disk.
+pub(super) struct DiskSlice {
+    /// The index of the partition that is read first.
+    first: usize,
+    /// The sorted indexes of the partitions to read from this disk.
+    partitions: Vec<usize>,
+    clock: Clock,
+    /// Set by the first read, which is thus always allowed.
+    ends: Option<MonotonicMs>,
+    bytes: usize,
+}
+
+impl DiskAccess {
+    /// See the fields of [`DiskSlice`].
+    pub(super) fn slice(clock: Clock, first: usize, partitions: Vec<usize>) -> DiskAccess {
+        DiskAccess::Slice(DiskSlice {
+            first,
+            partitions,
+            ends: None,
+            clock,
+            bytes: 0,
+        })
     }
-    without_waiting(|| read_all(plans, limits, ReadMode::Inline))
+
+    /// Returns the bytes that a slice has read from the disk.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            DiskAccess::Slice(slice) => slice.bytes,
+            DiskAccess::Forbidden | DiskAccess::Unlimited => 0,
+        }
+    }
+
+    fn allows(&mut self, index: usize) -> bool {
+        match self {
+            DiskAccess::Forbidden => false,
+            DiskAccess::Slice(slice) => {
+                slice.partitions.binary_search(&index).is_ok() && slice.lasts()
+            }
+            DiskAccess::Unlimited => true,
+        }
+    }
+
+    /// Counts bytes from the disk, and returns whether more may be read.
+    fn charge(&mut self, bytes: usize) -> bool {
+        let DiskAccess::Slice(slice) = self else {
+            return true;
+        };
+        slice.bytes += bytes;
+        slice.lasts()
+    }
 }
 
-/// Reads the partitions in request order until the byte limit is used up. Returns `None` only if an
-/// inline read must be retried on the I/O pool.
-pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, mode: ReadMode) -> Option<Read> {
-    let (mut left, mut first, mut has_more) = (limits.max_bytes, true, false);
-    let mut results = Vec::with_capacity(plans.len());
-    for (plan, (offset, partition_bytes)) in plans.iter().zip(&limits.partitions) {
-        if let ReadPlan::Remote {
-            response,
-            view,
-            chunk: Some(chunk),
-        } = plan
-        {
-            let (mut response, limit) = (response.clone(), left.min(*partition_bytes));
-            let offsets = *offset..view.log_start_offset;
-            remote::fill(
-                &mut response,
-                chunk,
-                offsets,
-                limit,
-                first,
-                limits.isolation,
-            );
-            (first, has_more) = (first && response.records.is_empty(), true);
-            left = left.saturating_sub(response.records.len());
-            results.push(Ok(response));
-            continue;
+impl DiskSlice {
+    fn lasts(&mut self) -> bool {
+        let now = self.clock.now();
+        self.bytes < SLICE_BYTES && now < *self.ends.get_or_insert(now.plus_ms(SLICE_MS))
+    }
+}
+
+/// Returns whether a read from the cache is cheap enough for a network thread, because it has few
+/// partitions and no CRCs to check.
+pub(super) fn is_inline(plans: &[ReadPlan], limits: &ReadLimits) -> bool {
+    let readers = (plans.iter().zip(&limits.partitions))
+        .filter_map(|(plan, (offset, _))| Some((plan.reader()?, *offset)));
+    limits.delivery == Delivery::Sent
+        && readers.enumerate().all(|(count, (reader, offset))| {
+            count < INLINE_PARTITIONS_MAX && reader.is_newest(offset) && reader.damage().is_none()
+        })
+}
+
+/// Reads the partitions in order until the byte limit is used up. A slice begins at its first one.
+pub(super) fn read_all(plans: &[ReadPlan], limits: &ReadLimits, disk: &mut DiskAccess) -> Read {
+    let mut start = 0;
+    let mut read_ahead_bytes = 0;
+    if let DiskAccess::Slice(slice) = disk {
+        start = slice.first;
+        read_ahead_bytes = SLICE_BYTES / plans.iter().filter_map(ReadPlan::reader).count().max(1);
+    }
+    let mut reading = Reading {
+        limits,
+        bytes_left: limits.max_bytes,
+        served: 0,
+        read_ahead_bytes,
+        read: Read::default(),
+    };
+    reading.read.results.reserve_exact(plans.len());
+    for index in (start..plans.len()).chain(0..start) {
+        let result = reading.read_partition(index, &plans[index], disk);
+        if let Ok(FetchedPartition { records, .. }) = &result {
+            reading.served += usize::from(!records.is_empty());
+            reading.bytes_left = reading.bytes_left.saturating_sub(records.len());
         }
-        let ReadPlan::Readable {
-            response,
-            view,
-            upper,
-        } = plan
-        else {
-            results.push(plan.clone().without_records());
-            continue;
-        };
-        let Some(reader) = view.reader.as_ref() else {
-            results.push(Err(FetchError::Storage));
-            continue;
-        };
-        let mut response = response.clone();
-        let limit = left.min(*partition_bytes);
-        if limit == 0 && !first {
-            has_more = true;
-            results.push(Ok(response));
-            continue;
-        }
-        let read = read_one(reader, *offset, *upper, limit, first, mode);
-        let read = read.and_then(|(records, next_offset)| {
-            if limits.isolation == Isolation::ReadCommitted && !records.is_empty() {
-                let version = view.transactions.aborted_version;
-                response.aborted = reader.aborted_transactions(version, *offset..next_offset)?;
+        reading.read.results.push(result);
+    }
+    reading.read.results.rotate_right(start);
+    reading.read
+}
+
+/// The progress of [`read_all`].
+struct Reading<'a> {
+    limits: &'a ReadLimits,
+    bytes_left: usize,
+    /// The number of partitions that have got records. Only the first may exceed the limits, by one
+    /// batch (KIP-74).
+    served: usize,
+    /// Each partition's part of one slice, so that small fetches do not make small disk reads.
+    read_ahead_bytes: usize,
+    read: Read,
+}
+
+impl Reading<'_> {
+    fn read_partition(
+        &mut self,
+        index: usize,
+        plan: &ReadPlan,
+        disk: &mut DiskAccess,
+    ) -> Result<FetchedPartition, FetchError> {
+        let (offset, partition_bytes) = self.limits.partitions[index];
+        let limit = self.bytes_left.min(partition_bytes);
+        let isolation = self.limits.isolation;
+        let (mut response, view, upper) = match plan {
+            ReadPlan::Readable {
+                response,
+                view,
+                upper,
+            } => (response.clone(), view, *upper),
+            ReadPlan::Remote {
+                response,
+                view,
+                chunk: Some(chunk),
+            } => {
+                let mut response = response.clone();
+                let offsets = offset..view.log_start_offset;
+                remote::fill(
+                    &mut response,
+                    chunk,
+                    offsets,
+                    limit,
+                    self.served == 0,
+                    isolation,
+                );
+                self.read.has_more = true;
+                return Ok(response);
             }
-            Ok((records, next_offset))
+            _ => return plan.clone().without_records(),
+        };
+        let reader = view.reader.as_ref().ok_or(FetchError::Storage)?;
+        if limit == 0 && self.served > 0 {
+            self.read.has_more = true;
+            return Ok(response);
+        }
+        let offsets = offset..upper;
+        let read = if disk.allows(index) {
+            self.read_records(reader, offsets, limit, Some(disk))
+        } else if self.read.cold.is_empty() || reader.is_newest(offset) {
+            without_waiting(|| self.read_records(reader, offsets, limit, None))
+        } else {
+            // Each miss starts a little I/O, so a lagging consumer gets no second attempt.
+            Err(needs_disk())
+        };
+        let read = read.and_then(|(records, next_offset)| {
+            if isolation == Isolation::ReadCommitted && !records.is_empty() {
+                let version = view.transactions.aborted_version;
+                response.aborted = reader.aborted_transactions(version, offset..next_offset)?;
+            }
+            response.records = records;
+            Ok(next_offset)
         });
         match read {
-            Ok((records, next_offset)) => {
-                has_more |= next_offset < *upper;
-                // Only the first partition with data may exceed the limits to return one batch
-                // (KIP-74).
-                first &= records.is_empty();
-                left = left.saturating_sub(records.len());
-                response.records = records;
-                results.push(Ok(response));
+            Ok(next_offset) => self.read.has_more |= next_offset < upper,
+            Err(error) if error.needs_disk() => {
+                reader.on_cache_miss(offset);
+                self.read.cold.push(index);
+                self.read.has_more = true;
             }
-            // Retry on the I/O pool, which may block and will report any real error.
-            Err(_) if mode == ReadMode::Inline => return None,
-            Err(error) => results.push(read_failed(response, view, &error)),
+            Err(error) => return read_failed(response, view, &error),
         }
+        Ok(response)
     }
-    Some(Read { results, has_more })
+
+    /// Reads whole batches. Returns them with the next offset to read.
+    fn read_records(
+        &self,
+        reader: &LogReader,
+        offsets: Range<Offset>,
+        limit: usize,
+        disk: Option<&mut DiskAccess>,
+    ) -> Result<(FetchedRecords, Offset), ReadError> {
+        let at_least_one = self.served == 0;
+        // A log with known corruption serves only CRC-checked batches (P-28).
+        if self.limits.delivery == Delivery::Copied || reader.damage().is_some() {
+            let (bytes, next_offset) =
+                reader.read(offsets.start, offsets.end, limit, at_least_one)?;
+            if let Some(disk) = disk {
+                disk.charge(bytes.len());
+            }
+            return Ok(match bytes.is_empty() {
+                true => (FetchedRecords::Empty, next_offset),
+                false => (FetchedRecords::Memory(bytes), next_offset),
+            });
+        }
+        let slice = reader.locate(offsets.start, offsets.end, limit, at_least_one)?;
+        let is_small = slice.len <= COPIED_BYTES_MAX && self.served < INLINE_PARTITIONS_MAX;
+        let slice = match disk {
+            _ if slice.is_empty() => return Ok((FetchedRecords::Empty, slice.next_offset)),
+            Some(disk) => reader.load(
+                offsets.start..slice.next_offset,
+                self.read_ahead_bytes,
+                |bytes| disk.charge(bytes),
+            )?,
+            None if is_small && slice.is_newest() => {
+                let bytes = slice.read().map_err(|_| needs_disk())?;
+                return Ok((FetchedRecords::Memory(bytes), slice.next_offset));
+            }
+            None if !slice.is_cached(0..slice.len) => return Err(needs_disk()),
+            None if slice.is_newest() => slice,
+            // Older pages may have come from the disk unchecked, by read-ahead.
+            None => reader.checked(&slice)?,
+        };
+        let next_offset = slice.next_offset;
+        Ok((FetchedRecords::File(slice), next_offset))
+    }
 }
 
-/// Reads whole batches from `offset` up to `upper`. Returns them with the next offset to read.
-fn read_one(
-    reader: &LogReader,
-    offset: Offset,
-    upper: Offset,
-    limit: usize,
-    at_least_one: bool,
-    mode: ReadMode,
-) -> Result<(FetchedRecords, Offset), ReadError> {
-    // A log with known corruption serves only CRC-checked batches (P-28).
-    let is_damaged = reader.damage().is_some();
-    if mode == ReadMode::Copied || (is_damaged && mode == ReadMode::Ranges) {
-        let (bytes, next_offset) = reader.read(offset, upper, limit, at_least_one)?;
-        let records = if bytes.is_empty() {
-            FetchedRecords::Empty
-        } else {
-            FetchedRecords::Memory(bytes)
-        };
-        return Ok((records, next_offset));
-    }
-    let slice = reader.locate(offset, upper, limit, at_least_one)?;
-    if slice.is_empty() {
-        return Ok((FetchedRecords::Empty, slice.next_offset));
-    }
-    if mode == ReadMode::Inline {
-        let is_small = slice.is_newest() && slice.len <= INLINE_BYTES_MAX;
-        if is_damaged || !is_small {
-            return Err(ReadError::Io(io::ErrorKind::WouldBlock.into()));
+impl ReadPlan {
+    /// Returns the log, if there are local records to read.
+    pub(super) fn reader(&self) -> Option<&LogReader> {
+        match self {
+            ReadPlan::Readable { view, .. } => view.reader.as_ref(),
+            ReadPlan::Done(_) | ReadPlan::Empty(_) | ReadPlan::Remote { .. } => None,
         }
-        let bytes = slice.read().map_err(ReadError::Io)?;
-        return Ok((FetchedRecords::Memory(bytes), slice.next_offset));
     }
-    // Read and CRC-check the range unless it is cached and in the active segment. This keeps
-    // `sendfile` from blocking and detects disk corruption. Cached pages of older segments may come
-    // from read-ahead, so they are checked too.
-    let is_cached = |file: Arc<File>| is_cached(file.as_fd(), slice.position, slice.len);
-    let slice = if slice.is_newest()
-        && slice
-            .descriptor()
-            .is_ok_and(|file| file.is_none_or(is_cached))
-    {
-        slice
-    } else {
-        reader.checked(&slice)?
-    };
-    let next_offset = slice.next_offset;
-    Ok((FetchedRecords::File(slice), next_offset))
+}
+
+fn needs_disk() -> ReadError {
+    ReadError::Io(io::ErrorKind::WouldBlock.into())
 }
 
 fn read_failed(

@@ -259,9 +259,9 @@ pub(crate) enum Input {
         id: PartitionId,
         reply: oneshot::Sender<Option<Vec<ActiveProducer>>>,
     },
-    /// The shard's job that creates and removes directories on this disk has ended.
+    /// A job that creates and removes directories has ended. Its first partition identifies it.
     DirectoriesChanged {
-        disk: usize,
+        first: PartitionId,
     },
     CleanAdmitted(PartitionId),
     CleanStep(Box<RunningPass>, Result<CleanStep, CleanError>),

@@ -188,8 +188,9 @@ impl Partition {
             Err(_) => return appended,
         }
         self.changes.view |= self.log.refresh_epochs();
+        let bytes = copied.batches.iter().map(Bytes::len).sum();
         self.flush
-            .on_appended(env, now.at, &mut self.log, &self.settings);
+            .on_appended(env, now.at, &mut self.log, &self.settings, bytes);
         appended
     }
 

@@ -7,7 +7,7 @@ use tracing::debug;
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{FollowerReport, IsrProposal, IsrResponse};
 use ottla_rpc::replication as rpc;
-use ottla_types::{BrokerId, LeaderEpoch, Offset};
+use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
 use super::{
     Now, Partition,
@@ -52,11 +52,21 @@ impl Partition {
         self.produces.has_queued()
     }
 
-    /// Appends the queued batches in order, in as few writes as the sequence checks allow.
+    /// Appends the queued batches in order, in as few writes as the sequence checks allow. Those beyond
+    /// the flush window stay queued until a flush ends, which slows their producers to the pace of the disk.
     pub(crate) fn append_queued(&mut self, env: &Env, now: Now) {
         let mut group = WriteGroup::default();
         let may_append = self.append_missed_markers(env, now);
-        for queued in self.produces.take_queued() {
+        let is_paced =
+            self.replica.leader().is_some() && self.settings.flush_mode == FlushMode::Ack;
+        let batches = match self.log.owner().filter(|_| is_paced) {
+            Some(owner) => {
+                self.produces
+                    .take_first(self.flush.appendable_bytes(), &env.held_batches, owner)
+            }
+            None => self.produces.take_queued(),
+        };
+        for queued in batches {
             let checked = self.check_may_append(env, &queued);
             let checked = checked.and(may_append.then_some(()).ok_or(ProduceError::Throttled));
             if checked
@@ -141,8 +151,9 @@ impl Partition {
         produce::count_appended(cx, &tickets, &appended);
         self.leading.push_appended(cx, &appended);
         self.produces.on_appended(cx, tickets, &appended);
+        let bytes = appended.iter().map(|batch| batch.bytes.len()).sum();
         self.flush
-            .on_appended(env, now.at, &mut self.log, &self.settings);
+            .on_appended(env, now.at, &mut self.log, &self.settings, bytes);
         self.on_log_changed(env, now);
     }
 

@@ -9,15 +9,19 @@ use crate::{
     env::Env,
     flush_task::{DeferredFlush, FlushTask},
     settings::TopicSettings,
+    window::Window,
 };
 
 /// For how long a flush that no append waits for may yield to commits. Retention waits for it.
 const DEFERRED_MS_MAX: u64 = 1_000;
 
 /// The flushes of one log.
-#[derive(Default)]
 pub(super) struct FlushState {
     progress: Progress,
+    /// The bytes appended in flush mode `ack` that no flush or commit has taken yet.
+    new_bytes: usize,
+    /// The limit for `new_bytes`.
+    window: Window,
     /// Whether the latest appends were left to the shard's journal sync.
     awaits_journal: bool,
     /// When the oldest unflushed byte was written. Tracked only in flush mode `page`.
@@ -30,6 +34,9 @@ enum Progress {
     Idle,
     InFlight {
         generation: u64,
+        /// Of the appends that wait for it.
+        bytes: usize,
+        since: MonotonicMs,
     },
     Deferred {
         generation: u64,
@@ -50,27 +57,51 @@ pub(super) enum FlushOutcome {
 }
 
 impl FlushState {
+    pub(super) fn new(env: &Env) -> FlushState {
+        FlushState {
+            progress: Progress::Idle,
+            new_bytes: 0,
+            window: Window::new(env.config.flush_window_bytes_min),
+            awaits_journal: false,
+            unflushed_since: None,
+        }
+    }
+
+    /// Returns how many bytes a leader should append now. It is zero only while a flush is in flight.
+    pub(super) fn appendable_bytes(&self) -> usize {
+        match self.progress {
+            Progress::InFlight { .. } => self.window.bytes().saturating_sub(self.new_bytes),
+            Progress::Idle | Progress::Deferred { .. } | Progress::Failed => self.window.bytes(),
+        }
+    }
+
     /// Starts a flush of the log's own files, for what the shard's next journal sync will not cover.
     pub(super) fn start(&mut self, env: &Env, log: &mut LocalLog) {
         self.awaits_journal = log.get().is_some_and(Log::can_journal);
         match self.progress {
-            Progress::Idle => self.progress = begin(env, log).unwrap_or_default(),
+            Progress::Idle => {
+                self.progress = begin(env, log, &mut self.new_bytes).unwrap_or_default()
+            }
             Progress::Deferred { until, .. } => {
                 if log.get().is_some_and(Log::is_flush_urgent) || env.clock.now() >= until {
-                    self.hurry(log);
+                    self.hurry(env, log);
                 }
             }
             Progress::InFlight { .. } | Progress::Failed => {}
         }
     }
 
-    fn hurry(&mut self, log: &LocalLog) {
+    fn hurry(&mut self, env: &Env, log: &LocalLog) {
         self.progress = match std::mem::take(&mut self.progress) {
             Progress::Deferred {
                 generation, flush, ..
             } => {
                 flush.hurry(log.disk());
-                Progress::InFlight { generation }
+                Progress::InFlight {
+                    generation,
+                    bytes: 0,
+                    since: env.clock.now(),
+                }
             }
             other => other,
         };
@@ -84,8 +115,12 @@ impl FlushState {
     pub(super) fn begin_commit(&mut self, env: &Env, log: &mut LocalLog) -> Option<Commit> {
         self.awaits_journal = false;
         let commit = log.get_mut()?.begin_commit();
-        if commit.is_none() {
-            self.start(env, log);
+        match commit {
+            Some(_) => log
+                .disk()
+                .flushed_bytes
+                .add_len(std::mem::take(&mut self.new_bytes)),
+            None => self.start(env, log),
         }
         commit
     }
@@ -97,11 +132,20 @@ impl FlushState {
         done: FlushDone,
         micros: u64,
     ) -> FlushOutcome {
-        if !matches!(self.progress, Progress::InFlight { generation } | Progress::Deferred { generation, .. } if generation == done.generation())
+        if !matches!(self.progress, Progress::InFlight { generation, .. } | Progress::Deferred { generation, .. } if generation == done.generation())
         {
             return FlushOutcome::Ignored;
         }
-        self.progress = Progress::Idle;
+        if let Progress::InFlight {
+            bytes: bytes @ 1..,
+            since,
+            ..
+        } = std::mem::take(&mut self.progress)
+        {
+            self.window
+                .on_durable(bytes, env.clock.now().ms_since(since));
+            log.disk().flushed_bytes.add_len(bytes);
+        }
         env.metrics.log_flushes.inc();
         env.metrics.log_flush_micros.add(micros);
         let Some(log) = log.get_mut() else {
@@ -124,16 +168,17 @@ impl FlushState {
         }
     }
 
-    /// Tracks unflushed data in flush mode `page`, and starts a flush when `flush.messages` is
-    /// reached.
+    /// Tracks unflushed data. In flush mode `page`, starts a flush when `flush.messages` is reached.
     pub(super) fn on_appended(
         &mut self,
         env: &Env,
         now: MonotonicMs,
         local: &mut LocalLog,
         settings: &TopicSettings,
+        bytes: usize,
     ) {
         if settings.flush_mode == FlushMode::Ack {
+            self.new_bytes += bytes;
             return;
         }
         self.unflushed_since.get_or_insert(now);
@@ -174,14 +219,19 @@ impl FlushState {
 }
 
 /// Starts a flush if the log needs one.
-fn begin(env: &Env, local: &mut LocalLog) -> Option<Progress> {
+fn begin(env: &Env, local: &mut LocalLog, new_bytes: &mut usize) -> Option<Progress> {
     let log = local.get_mut()?;
     let job = log.begin_flush()?;
     let (generation, is_urgent) = (job.generation(), log.is_flush_urgent());
-    let task = FlushTask::new(env, local.disk(), local.id(), job);
+    let task = FlushTask::new(env, local.disk(), local.id(), local.owner().cloned(), job);
     if is_urgent {
-        task.submit(local.disk());
-        return Some(Progress::InFlight { generation });
+        let bytes = std::mem::take(new_bytes);
+        task.submit(local.disk(), bytes);
+        return Some(Progress::InFlight {
+            generation,
+            bytes,
+            since: env.clock.now(),
+        });
     }
     Some(Progress::Deferred {
         generation,

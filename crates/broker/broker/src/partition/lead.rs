@@ -113,7 +113,8 @@ impl Leading {
     fn accept(&mut self, cx: Context<'_>, now: MonotonicMs, input: &SubscribeInput) {
         let ((topic, partition), follower) = (cx.log.name(), input.report.broker_id);
         debug!(%topic, %partition, %follower, offset = %input.report.log_end_offset, "follower subscribed");
-        self.sessions.insert(follower, Session::new(input, now));
+        self.sessions
+            .insert(follower, Session::new(cx.env, input, now));
         // Always send the high watermark and log start offset, because earlier frames may have been
         // lost.
         let frame = self.source(cx).frame(input.subscription);

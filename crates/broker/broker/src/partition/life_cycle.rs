@@ -52,6 +52,7 @@ impl Partition {
         settings: Option<Arc<TopicSettings>>,
     ) {
         let local = env.config.broker_id;
+        self.log.learn_owner(image);
         self.log.record_readded(env, image);
         let factor = record.replication_factor();
         if settings.is_some() || factor != self.metadata.replication_factor {

@@ -7,6 +7,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use tracing::warn;
 
+use ottla_budget::Tenant;
 use ottla_metadata::Image;
 use ottla_records::BatchHeader;
 use ottla_replication::{
@@ -23,6 +24,8 @@ use crate::{
 
 /// The log of one replica, with its name and its disk.
 pub(crate) struct LocalLog {
+    /// The creator of the topic, once the metadata has named it.
+    owner: Option<Tenant>,
     handle: Arc<PartitionHandle>,
     disk: Arc<Disk>,
     state: LogState,
@@ -58,6 +61,7 @@ impl LocalLog {
             epochs: log.as_deref().map(epoch_starts).unwrap_or_default(),
             state: log.map_or(LogState::Unwritten, LogState::Open),
             recorded_removal: None,
+            owner: None,
         }
     }
 
@@ -76,6 +80,17 @@ impl LocalLog {
 
     pub(super) fn disk(&self) -> &Arc<Disk> {
         &self.disk
+    }
+
+    pub(super) fn owner(&self) -> Option<&Tenant> {
+        self.owner.as_ref()
+    }
+
+    pub(super) fn learn_owner(&mut self, image: &Image) {
+        if self.owner.is_none() {
+            let topic = image.topics.get(&self.id().topic_id);
+            self.owner = topic.map(|topic| Tenant::named(&topic.owner));
+        }
     }
 
     pub(super) fn epochs(&self) -> &Arc<[EpochStart]> {

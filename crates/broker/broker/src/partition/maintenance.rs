@@ -267,7 +267,7 @@ impl Partition {
             .log
             .move_to(now, target, copy, high_watermark, imported_epoch);
         let Some(start) = moved? else { return Ok(()) };
-        self.flush = FlushState::default();
+        self.flush = FlushState::new(env);
         if let Err(error) = self.log_start.persist_reset(&self.log, start) {
             self.on_log_error(env, &error);
         }

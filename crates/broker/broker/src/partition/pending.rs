@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use ottla_budget::{Budget, Lease, Tenant};
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_replication::Replica;
@@ -22,8 +23,11 @@ use crate::{
 /// Every batch that the partition owes an answer.
 #[derive(Default)]
 pub(super) struct PendingProduces {
-    /// Batches to append in this shard round, in arrival order.
+    /// Batches to append, in arrival order.
     queued: Vec<ProduceInput>,
+    queued_bytes: usize,
+    /// Accounts for the batches that stay queued beyond a round, and so may outlive their requests.
+    held: Option<Box<Lease>>,
     /// Appended batches that are acknowledged as soon as the new partition view is published.
     ready: Vec<(Ticket, Produced)>,
     /// Appended acks=all batches that wait for the high watermark, in offset order.
@@ -33,6 +37,7 @@ pub(super) struct PendingProduces {
 
 impl PendingProduces {
     pub(super) fn queue(&mut self, input: ProduceInput) {
+        self.queued_bytes += input.batch.len();
         self.queued.push(input);
     }
 
@@ -41,12 +46,41 @@ impl PendingProduces {
     }
 
     pub(super) fn take_queued(&mut self) -> Vec<ProduceInput> {
+        self.queued_bytes = 0;
+        self.held = None;
         std::mem::take(&mut self.queued)
     }
 
-    /// Returns whether no batch waits for replication.
+    /// Takes the batches that begin within the first `bytes`, or all if `owner` may not hold the rest.
+    pub(super) fn take_first(
+        &mut self,
+        bytes: usize,
+        budget: &Budget,
+        owner: &Tenant,
+    ) -> Vec<ProduceInput> {
+        if self.queued_bytes <= bytes {
+            return self.take_queued();
+        }
+        let mut count = 0;
+        let mut taken_bytes = 0;
+        while taken_bytes < bytes {
+            taken_bytes += self.queued[count].batch.len();
+            count += 1;
+        }
+        self.queued_bytes -= taken_bytes;
+        let held = self
+            .held
+            .get_or_insert_with(|| Box::new(budget.charge(owner, 0)));
+        held.resize(self.queued_bytes);
+        if !held.is_within_share() {
+            return self.take_queued();
+        }
+        Vec::from_iter(self.queued.drain(..count))
+    }
+
+    /// Returns whether no batch waits for a flush or for replication.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.undecided.is_empty()
+        self.queued.is_empty() && self.waiting.is_empty() && self.undecided.is_empty()
     }
 
     /// Holds the tickets of one write until their batches may be acknowledged.
@@ -139,10 +173,14 @@ impl PendingProduces {
     pub(super) fn abort(&mut self, error: &ProduceError) {
         self.complete_ready();
         self.undecided.abort(error);
-        self.fail_queued_and_waiting(error);
+        for queued in self.take_queued() {
+            queued.ticket.complete(Err(error.clone()));
+        }
+        self.fail_waiting(error);
     }
 
     /// Like [`PendingProduces::abort`], but keeps the appended batches that a retry would store twice.
+    /// The queued ones stay too, because their rejection must be recorded (P-9).
     pub(super) fn on_leadership_ended(&mut self, now: MonotonicMs, is_demoted: bool) {
         for batch in std::mem::take(&mut self.waiting) {
             match batch.ticket.resend {
@@ -151,13 +189,12 @@ impl PendingProduces {
             }
         }
         self.complete_ready();
-        self.fail_queued_and_waiting(&ProduceError::OutcomeUnknown);
+        self.fail_waiting(&ProduceError::OutcomeUnknown);
     }
 
-    fn fail_queued_and_waiting(&mut self, error: &ProduceError) {
-        let queued = self.queued.drain(..).map(|queued| queued.ticket);
-        for ticket in queued.chain(self.waiting.drain(..).map(|waiting| waiting.ticket)) {
-            ticket.complete(Err(error.clone()));
+    fn fail_waiting(&mut self, error: &ProduceError) {
+        for waiting in self.waiting.drain(..) {
+            waiting.ticket.complete(Err(error.clone()));
         }
     }
 

@@ -13,15 +13,18 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
+use ottla_budget::Tenant;
 use ottla_rpc::replication as rpc;
-use ottla_storage::ReadError;
+use ottla_storage::{ReadError, without_waiting};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, Offset};
 
 use super::context::Context;
 use crate::{
+    env::Env,
     lane::Lane,
     mailbox::{AckInput, ChunkRead, Input, SubscribeInput},
     throttle::Grant,
+    window::Window,
 };
 
 /// Size of one disk read for a follower that is catching up.
@@ -73,6 +76,12 @@ enum State {
     Waiting,
 }
 
+struct SentFrame {
+    end_offset: Offset,
+    bytes: usize,
+    at: MonotonicMs,
+}
+
 /// One follower's subscription, and how far the leader has sent its log.
 pub(super) struct Session {
     follower: BrokerId,
@@ -82,9 +91,10 @@ pub(super) struct Session {
     lane: Arc<Lane>,
     state: State,
     next: Offset,
-    /// The end offset and size of each frame that the follower has not acknowledged.
-    outstanding: VecDeque<(Offset, usize)>,
+    /// The frames that the follower has not acknowledged.
+    outstanding: VecDeque<SentFrame>,
     outstanding_bytes: usize,
+    window: Window,
     /// End offset of the unacknowledged records on the catch-up stream, if there are any.
     catch_up_end: Option<Offset>,
     /// When the follower subscribed, or last acknowledged new records.
@@ -96,7 +106,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(input: &SubscribeInput, now: MonotonicMs) -> Session {
+    pub(super) fn new(env: &Env, input: &SubscribeInput, now: MonotonicMs) -> Session {
         Session {
             follower: input.report.broker_id,
             incarnation: input.report.incarnation,
@@ -106,6 +116,8 @@ impl Session {
             next: input.report.log_end_offset,
             outstanding: VecDeque::new(),
             outstanding_bytes: 0,
+            window: Window::new(env.config.flush_window_bytes_min)
+                .up_to(input.lane.window_bytes() / 4),
             catch_up_end: None,
             progressed_at: now,
             grant: Grant::Unlimited,
@@ -149,15 +161,15 @@ impl Session {
         }
         self.serves_from = ack.serves_from;
         let log_end = ack.report.log_end_offset;
-        while self
-            .outstanding
-            .front()
-            .is_some_and(|(end, _)| *end <= log_end)
-        {
-            if let Some((_, bytes)) = self.outstanding.pop_front() {
-                self.outstanding_bytes -= bytes;
-                self.progressed_at = now;
-            }
+        let is_acknowledged = |frame: &&SentFrame| frame.end_offset <= log_end;
+        if let Some(oldest) = self.outstanding.front().filter(is_acknowledged) {
+            self.window
+                .on_durable(self.outstanding_bytes, now.ms_since(oldest.at));
+            self.progressed_at = now;
+        }
+        while let Some(frame) = self.outstanding.front().filter(is_acknowledged) {
+            self.outstanding_bytes -= frame.bytes;
+            self.outstanding.pop_front();
         }
         if self.catch_up_end.is_some_and(|end| end <= log_end) {
             self.catch_up_end = None;
@@ -195,7 +207,7 @@ impl Session {
             ..source.frame(self.subscription)
         };
         if self.lane.push_data(frame, bytes, source.cx.log.id()) {
-            self.sent(next, bytes);
+            self.sent(source.cx.env, next, bytes);
             source.cx.env.metrics.replication_bytes_out.add_len(bytes);
         } else {
             self.state = State::Waiting;
@@ -238,9 +250,9 @@ impl Session {
         let (id, subscription, from) = (cx.log.id(), self.subscription, self.next);
         let follower = self.follower;
         let mailbox = Arc::clone(&cx.env.mailbox);
-        cx.log.disk().io_pool.submit(move || {
-            let result = reader.read(from, log_end, bytes, true);
-            let read = ChunkRead {
+        let read = move || reader.read(from, log_end, bytes, true);
+        let post = move |result| {
+            mailbox.post(Input::ChunkRead(ChunkRead {
                 id,
                 follower,
                 subscription,
@@ -248,9 +260,24 @@ impl Session {
                 cleaner_marks,
                 from,
                 result,
-            };
-            mailbox.post(Input::ChunkRead(read));
-        });
+            }));
+        };
+        let read_pool = Arc::clone(&cx.log.disk().read_pool);
+        let read_bytes = Arc::clone(&cx.log.disk().read_bytes);
+        // A follower with much to copy must not delay one that commits wait for.
+        let tenant = Tenant::named(&format!("broker:{follower}"));
+        cx.env
+            .cache_pool
+            .submit_for(Some(&tenant.clone()), move || {
+                match without_waiting(&read) {
+                    Err(error) if error.needs_disk() => {
+                        read_pool.submit_for(Some(&tenant), move || {
+                            post(read().inspect(|(chunk, _)| read_bytes.add_len(chunk.len())));
+                        })
+                    }
+                    result => post(result),
+                }
+            });
     }
 
     /// Returns the size of the next catch-up read, or `None` if the follower must wait.
@@ -360,16 +387,20 @@ impl Session {
             return;
         }
         cx.env.metrics.replication_bytes_out.add_len(bytes);
-        self.sent(next, bytes);
+        self.sent(cx.env, next, bytes);
         if separate {
             self.catch_up_end = Some(next);
         }
         self.advance(cx);
     }
 
-    fn sent(&mut self, next: Offset, bytes: usize) {
+    fn sent(&mut self, env: &Env, next: Offset, bytes: usize) {
         self.next = next;
-        self.outstanding.push_back((next, bytes));
+        self.outstanding.push_back(SentFrame {
+            end_offset: next,
+            bytes,
+            at: env.clock.now(),
+        });
         self.outstanding_bytes += bytes;
     }
 
@@ -396,10 +427,10 @@ impl Session {
         pending.extend_from_slice(batches);
     }
 
-    /// Returns whether this partition's unacknowledged bytes exceed its quarter of the stream's
-    /// flow-control window.
+    /// Returns whether this partition's unacknowledged bytes exceed its window: at most a quarter of
+    /// the stream's.
     fn is_over_share(&self) -> bool {
-        self.outstanding_bytes > self.lane.window_bytes() / 4
+        self.outstanding_bytes > self.window.bytes()
     }
 
     /// Charges a completed catch-up read to the throttle that granted it.

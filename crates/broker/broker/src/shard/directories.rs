@@ -1,12 +1,15 @@
-//! Creates and removes partition directories: a few during a round, and many on the flush pool, so
-//! that a large topic does not stall the other partitions of the shard. With several disks
-//! the pool changes all.
+//! Decides when the directories of partitions are created, restored and removed. Jobs do that on the
+//! directory pool, so that no other partition of the shard waits for it.
 //!
 //! # Invariants
 //! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
 //! * A job is planned from the metadata at its start, and its partitions are compared with the
 //!   metadata again at its end.
-//! * Removals come first, because a re-created topic reuses their names.
+//! * One job at a time has a topic name, and its removals come first, because a re-created topic
+//!   reuses their names.
+//! * A topic waits only for the jobs of its own tenant, and a small topic for no large one.
+
+mod job;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,31 +18,28 @@ use std::{
 
 use parking_lot::Mutex;
 
+use ottla_budget::Tenant;
 use ottla_replication::slot::Slot;
-use ottla_types::{PartitionId, TopicId};
+use ottla_types::PartitionId;
 
-use super::{
-    Shard,
-    deleting::Removal,
-    handover::Departure,
-    opening::{Opened, Opening, open_all},
-};
+use self::job::Job;
+use super::{Shard, handover::Departure, opening::Opening};
 use crate::{
-    disk::Disk,
     mailbox::{Input, ProduceInput},
     partition::Now,
 };
 
-/// The most directories that a round changes itself.
-const INLINE_MAX: usize = 127;
+/// A topic with more waiting partitions in one shard is large.
+const SMALL_TOPIC_MAX: usize = 32;
 /// The most partitions in a job, which also bounds the round that takes over its logs.
 const JOB_MAX: usize = 2_048;
 
 #[derive(Default)]
 pub(super) struct Directories {
-    by_disk: Vec<Queue>,
-    /// How many more directories this round may change itself.
-    inline_left: usize,
+    waiting: BTreeMap<Name, Waiting>,
+    running: BTreeMap<Queue, Running>,
+    /// The partitions of `waiting` and `running`.
+    busy: BTreeSet<PartitionId>,
     /// Batches that wait for the log of their partition, in arrival order.
     held: Vec<ProduceInput>,
     held_bytes: usize,
@@ -47,66 +47,56 @@ pub(super) struct Directories {
     has_progress: bool,
 }
 
-#[derive(Default)]
-struct Queue {
+/// The directories of all topics that have had one name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    disk: usize,
+    topic: Arc<str>,
+}
+
+struct Waiting {
+    /// The creator of the topic; `None` for one that is purged.
+    tenant: Option<Tenant>,
     /// With the opening that was due when each was queued, if any.
-    waiting: BTreeMap<PartitionId, Option<Opening>>,
-    /// The partitions of `job`.
-    running: BTreeSet<PartitionId>,
-    /// The topics whose logs `job` opens.
-    topics: BTreeMap<TopicId, Arc<str>>,
-    /// Locked while it runs. A shard that stops runs it itself if the pool has not begun.
-    job: Option<Arc<Mutex<Job>>>,
+    partitions: BTreeMap<PartitionId, Option<Opening>>,
 }
 
-/// Changes to the directories of one disk, and then their results.
-struct Job {
-    disk: Arc<Disk>,
-    now: Now,
-    removals: Vec<Removal>,
-    openings: Vec<Opening>,
-    removed: Vec<PartitionId>,
-    opened: Vec<Opened>,
+/// The topics that share one job at a time.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Queue {
+    disk: usize,
+    tenant: Option<Tenant>,
+    is_large: bool,
 }
 
-impl Job {
-    /// Blocks on disk I/O. A second call does nothing.
-    fn run(&mut self) {
-        let (disk, removals) = (&self.disk, std::mem::take(&mut self.removals));
-        let may_delete = removals.iter().any(Removal::may_delete);
-        let log_dir = Arc::clone(&disk.log_dir);
-        let removed = disk
-            .flush_pool
-            .map(removals, move |removal| removal.run(&log_dir));
-        self.removed.extend(removed.into_iter().flatten());
-        if may_delete {
-            disk.purge_due.notify_one();
-        }
-        let openings = std::mem::take(&mut self.openings);
-        self.opened.extend(open_all(disk, self.now, openings));
-    }
+struct Running {
+    names: BTreeSet<Name>,
+    ids: Vec<PartitionId>,
+    /// Locked during each step. A shard that stops runs the remaining ones itself.
+    job: Arc<Mutex<Job>>,
 }
 
 impl Directories {
-    pub(super) fn new(disks: usize) -> Directories {
-        Directories {
-            by_disk: Vec::from_iter((0..disks).map(|_| Queue::default())),
-            ..Directories::default()
-        }
-    }
-
-    pub(super) fn begin_round(&mut self) {
-        self.inline_left = if self.by_disk.len() == 1 {
-            INLINE_MAX
-        } else {
-            0
-        };
-    }
-
     /// Returns whether the partition is queued or in a job.
     pub(super) fn has(&self, id: PartitionId) -> bool {
-        (self.by_disk.iter())
-            .any(|queue| queue.waiting.contains_key(&id) || queue.running.contains(&id))
+        self.busy.contains(&id)
+    }
+
+    /// Returns the names that wait for no running job, by queue.
+    fn startable(&self) -> BTreeMap<Queue, Vec<Name>> {
+        let mut startable = BTreeMap::<_, Vec<_>>::new();
+        for (name, waiting) in &self.waiting {
+            let queue = Queue {
+                disk: name.disk,
+                tenant: waiting.tenant.clone(),
+                is_large: waiting.partitions.len() > SMALL_TOPIC_MAX,
+            };
+            let has_name = |running: &Running| running.names.contains(name);
+            if !self.running.contains_key(&queue) && !self.running.values().any(has_name) {
+                startable.entry(queue).or_default().push(name.clone());
+            }
+        }
+        startable
     }
 
     /// Puts the held batches in front of `produces`, if any of them may no longer have to wait.
@@ -114,11 +104,6 @@ impl Directories {
         if std::mem::take(&mut self.has_progress) {
             produces.splice(..0, self.take_held());
         }
-    }
-
-    /// Queues the opening of a log for the disk's next job.
-    pub(super) fn enqueue(&mut self, disk: usize, opening: Opening) {
-        self.by_disk[disk].waiting.insert(opening.id, Some(opening));
     }
 
     pub(super) fn take_held_of(&mut self, ids: &BTreeSet<PartitionId>) -> Vec<ProduceInput> {
@@ -134,10 +119,9 @@ impl Directories {
 }
 
 impl Shard {
-    /// Removes or opens the logs among `ids` that need it, now or in a job.
+    /// Queues the removal or the opening of the logs among `ids` that need it.
     pub(super) fn change_directories(&mut self, now: Now, ids: &[PartitionId]) {
-        let mut by_disk = vec![Vec::new(); self.disks.len()];
-        let mut names_in_use = None;
+        let busy_before = self.directories.busy.len();
         for &id in ids {
             if self.slots.hosted(id).is_some() || self.directories.has(id) {
                 continue;
@@ -146,130 +130,145 @@ impl Shard {
             if opening.is_none() && self.slots.removing(id).is_none() {
                 continue;
             }
-            let Some(disk) = self.known_disk(id) else {
-                self.slots.on_gone(id);
-                // Only the home shard chooses disks. Any other returns the partition to it.
-                if self.is_diskless()
-                    && !self.leaving.contains_key(&id)
-                    && let Some(opening) = opening
-                {
-                    let departure = Departure::New(self.choose_disk(id), opening);
-                    self.leaving.insert(id, departure);
-                }
+            if let Some(disk) = self.known_disk(id) {
+                self.enqueue_directory(disk, id, opening);
                 continue;
-            };
-            let names = names_in_use.get_or_insert_with(|| self.names_being_removed());
-            if (opening.as_ref()).is_some_and(|opening| names.contains(&opening.topic)) {
-                self.directories.by_disk[disk].waiting.insert(id, opening);
-            } else {
-                by_disk[disk].push(id);
+            }
+            self.slots.on_gone(id);
+            // Only the home shard chooses disks. Any other returns the partition to it.
+            if self.is_diskless()
+                && !self.leaving.contains_key(&id)
+                && let Some(opening) = opening
+            {
+                let departure = Departure::New(self.choose_disk(id), opening);
+                self.leaving.insert(id, departure);
             }
         }
-        for (disk, ids) in by_disk.into_iter().enumerate() {
-            match self.directories.inline_left.checked_sub(ids.len()) {
-                Some(_) if ids.is_empty() => {}
-                Some(left) if !self.disks[disk].space.stalled() => {
-                    self.directories.inline_left = left;
-                    let mut job = self.plan(now, disk, ids);
-                    self.finish(now, &mut job);
-                }
-                Some(_) | None => {
-                    let queued =
-                        Vec::from_iter(ids.into_iter().map(|id| (id, self.plan_opening(id))));
-                    self.directories.by_disk[disk].waiting.extend(queued);
-                }
-            }
-            self.start_job(now, disk);
+        if self.directories.busy.len() > busy_before {
+            self.start_jobs(now);
         }
     }
 
-    /// Returns the topics whose directories a job has yet to remove, or creates in vain.
-    fn names_being_removed(&self) -> BTreeSet<Arc<str>> {
-        let busy = self
-            .slots
-            .unsettled()
-            .filter(|(id, _)| self.directories.has(*id));
-        let removals = busy.filter_map(|(id, _)| self.slots.removing(id));
-        let mut names =
-            BTreeSet::from_iter(removals.map(|removing| Arc::clone(&removing.place.topic)));
-        let creations = self
+    /// Queues a partition that has an `opening`, or else waits for its removal.
+    pub(super) fn enqueue_directory(
+        &mut self,
+        disk: usize,
+        id: PartitionId,
+        opening: Option<Opening>,
+    ) {
+        let topic = match (&opening, self.slots.removing(id)) {
+            (Some(opening), _) => Arc::clone(&opening.topic),
+            (None, Some(removing)) => Arc::clone(&removing.place.topic),
+            (None, None) => return,
+        };
+        let waiting = self
             .directories
-            .by_disk
-            .iter()
-            .flat_map(|queue| &queue.topics);
-        let deleted = creations.filter(|(id, _)| !self.image.topics.contains_key(id));
-        names.extend(deleted.map(|(_, name)| Arc::clone(name)));
-        names
+            .waiting
+            .entry(Name { disk, topic })
+            .or_insert_with(|| {
+                let live = self
+                    .image
+                    .topics
+                    .get(&id.topic_id)
+                    .map(|topic| &topic.owner);
+                let retained = self
+                    .image
+                    .retained_topics
+                    .get(&id.topic_id)
+                    .map(|topic| &topic.owner);
+                Waiting {
+                    tenant: live.or(retained).map(|owner| Tenant::named(owner)),
+                    partitions: BTreeMap::new(),
+                }
+            });
+        waiting.partitions.insert(id, opening);
+        self.directories.busy.insert(id);
     }
 
-    fn plan(&mut self, now: Now, disk: usize, ids: Vec<PartitionId>) -> Job {
-        Job {
-            disk: Arc::clone(&self.disks[disk]),
-            now,
-            removals: Vec::from_iter(ids.iter().filter_map(|id| self.plan_removal(*id))),
-            openings: Vec::from_iter(ids.into_iter().filter_map(|id| self.plan_opening(id))),
-            removed: Vec::new(),
-            opened: Vec::new(),
+    pub(super) fn start_jobs(&mut self, now: Now) {
+        for (queue, names) in self.directories.startable() {
+            self.start_job(now, queue, names);
         }
     }
 
-    pub(super) fn start_job(&mut self, now: Now, disk: usize) {
-        let queue = &mut self.directories.by_disk[disk];
-        if queue.job.is_some() || queue.waiting.is_empty() {
-            return;
+    fn start_job(&mut self, now: Now, queue: Queue, candidates: Vec<Name>) {
+        let mut names = BTreeSet::new();
+        let mut ids = Vec::new();
+        let mut openings = Vec::new();
+        for name in candidates {
+            let waiting = self.directories.waiting.get_mut(&name);
+            let Some(Waiting { partitions, .. }) = waiting.filter(|_| ids.len() < JOB_MAX) else {
+                break;
+            };
+            let (mut taken, others): (Vec<PartitionId>, Vec<_>) = partitions
+                .keys()
+                .partition(|id| self.slots.removing(**id).is_some());
+            taken.extend(others);
+            taken.truncate(JOB_MAX - ids.len());
+            openings.extend(taken.iter().filter_map(|id| partitions.remove(id)?));
+            if partitions.is_empty() {
+                self.directories.waiting.remove(&name);
+            }
+            ids.extend(taken);
+            names.insert(name);
         }
-        let waiting = || queue.waiting.keys().copied();
-        let is_removal = |id: &PartitionId| self.slots.removing(*id).is_some();
-        let openings = waiting().filter(|id| !is_removal(id));
-        let ids = Vec::from_iter(waiting().filter(is_removal).chain(openings).take(JOB_MAX));
-        queue.running.extend(&ids);
-        let mut overtaken = Vec::from_iter(ids.iter().filter_map(|id| queue.waiting.remove(id)?));
+        let disk = Arc::clone(&self.disks[queue.disk]);
         // A topic can be undeleted only if all its partitions have logs, also the empty ones (P-39).
-        overtaken.retain(|opening| {
+        // These come first, because a new topic may have the same name.
+        openings.retain(|opening| {
             self.image
                 .retained_topics
                 .contains_key(&opening.id.topic_id)
                 && self.slots.removing(opening.id).is_none()
-                && opening.is_new(&self.disks[disk].log_dir)
+                && opening.is_new(&disk.log_dir)
         });
-        let mut job = self.plan(now, disk, ids);
-        // First, because a new topic may have the same name.
-        job.openings.splice(..0, overtaken);
-        let topics =
-            (job.openings.iter()).map(|opening| (opening.id.topic_id, Arc::clone(&opening.topic)));
-        self.directories.by_disk[disk].topics = topics.collect();
-        let job = Arc::new(Mutex::new(job));
-        let (weak, mailbox) = (Arc::downgrade(&job), Arc::clone(&self.env.mailbox));
-        self.directories.by_disk[disk].job = Some(job);
-        self.disks[disk].flush_pool.submit(move || {
-            if let Some(job) = weak.upgrade() {
-                job.lock().run();
-                mailbox.post(Input::DirectoriesChanged { disk });
-            }
-        });
+        let removals = Vec::from_iter(ids.iter().filter_map(|id| self.plan_removal(*id)));
+        openings.extend(ids.iter().filter_map(|id| self.plan_opening(*id)));
+        let mailbox = Arc::clone(&self.env.mailbox);
+        let first = ids[0];
+        let job = Job::new(
+            disk,
+            self.env.clock.clone(),
+            queue.tenant.clone(),
+            now,
+            removals,
+            openings,
+        );
+        let job = job.spawn(move || mailbox.post(Input::DirectoriesChanged { first }));
+        self.directories
+            .running
+            .insert(queue, Running { names, ids, job });
     }
 
-    /// Runs what is left of a job, and takes over its results.
-    fn finish(&mut self, now: Now, job: &mut Job) {
-        job.run();
-        if !job.removed.is_empty() {
+    /// Runs what is left of the job that begins with the partition `first`, and takes over its results.
+    pub(super) fn on_directories_changed(&mut self, now: Now, first: PartitionId) {
+        let all = &mut self.directories;
+        let ended = all
+            .running
+            .iter()
+            .find(|(_, running)| running.ids[0] == first);
+        let ended = ended.map(|(queue, _)| queue.clone());
+        let Some((queue, Running { ids, job, .. })) =
+            ended.and_then(|queue| all.running.remove_entry(&queue))
+        else {
+            return;
+        };
+        for id in &ids {
+            all.busy.remove(id);
+        }
+        all.has_progress = true;
+        let changes = job.lock().finish();
+        if !changes.removed.is_empty() {
             self.slots.retry_soon();
         }
-        job.removed.drain(..).for_each(|id| self.slots.on_gone(id));
-        for opened in job.opened.drain(..) {
-            self.on_opened(now, job.disk.number, opened);
+        changes
+            .removed
+            .into_iter()
+            .for_each(|id| self.slots.on_gone(id));
+        let was_opening = BTreeSet::from_iter(changes.opened.iter().map(|opened| opened.id));
+        for opened in changes.opened {
+            self.on_opened(now, queue.disk, opened);
         }
-    }
-
-    pub(super) fn on_directories_changed(&mut self, now: Now, disk: usize) {
-        let queue = &mut self.directories.by_disk[disk];
-        let Some(job) = queue.job.take() else { return };
-        let ids = std::mem::take(&mut queue.running);
-        queue.topics.clear();
-        self.directories.has_progress = true;
-        let mut job = job.lock();
-        let was_opening = BTreeSet::from_iter(job.opened.iter().map(|opened| opened.id));
-        self.finish(now, &mut job);
         // What has failed waits for the next tick.
         let has_failed = |id: &PartitionId| match self.slots.get(*id) {
             Some(Slot::Unopened(_)) => true,
@@ -281,6 +280,7 @@ impl Shard {
         };
         let ids = Vec::from_iter(ids.into_iter().filter(|id| !has_failed(id)));
         self.assign(now, &Arc::clone(&self.image), &ids, true);
+        self.start_jobs(now);
         self.publish_registry();
         self.retry_parked(now);
     }
@@ -288,13 +288,8 @@ impl Shard {
     /// Completes all jobs before a clean shutdown. The next start would take a log that was closed
     /// for its removal as flushed, and a directory that was never created as lost (P-34).
     pub(super) fn settle_directories(&mut self) {
-        while let Some(disk) =
-            (self.directories.by_disk.iter()).position(|queue| queue.job.is_some())
-        {
-            if let Some(job) = &self.directories.by_disk[disk].job {
-                job.lock().run();
-            }
-            self.on_directories_changed(self.now(), disk);
+        while let Some(running) = self.directories.running.values().next() {
+            self.on_directories_changed(self.now(), running.ids[0]);
         }
     }
 

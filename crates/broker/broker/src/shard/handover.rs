@@ -146,7 +146,7 @@ impl Shard {
         for id in ids {
             let arrival = self.siblings.in_transit.lock().remove(&id);
             match arrival.expect("a partition is packed before it is announced") {
-                Arrival::New(opening) => self.directories.enqueue(disk, opening),
+                Arrival::New(opening) => self.enqueue_directory(disk, id, Some(opening)),
                 Arrival::Moved(mut partition) => {
                     partition.activity = Activity::Asleep;
                     self.slots.on_opened(id, partition);
@@ -158,7 +158,7 @@ impl Shard {
         // While this shard was blocked, a later image may have overtaken the arrival.
         self.assign(now, &Arc::clone(&self.image), &moved, true);
         self.publish_registry();
-        self.start_job(now, disk);
+        self.start_jobs(now);
     }
 
     /// Passes on the result of a job that began before its partition moved to another shard.

@@ -35,20 +35,13 @@ pub(super) struct Opened {
     result: Result<Option<OpenedLog>, LogError>,
 }
 
-/// Opens logs concurrently, because each needs several fsyncs. Those without a history are created
-/// in one batch, if there are many.
-pub(super) fn open_all(disk: &Disk, now: Now, mut logs: Vec<Opening>) -> Vec<Opened> {
-    let new = logs.iter().filter(|log| log.is_new(&disk.log_dir));
+/// Takes the logs without a history from `logs` and creates them together, if there are many.
+pub(super) fn create_together(log_dir: &LogDir, logs: &mut Vec<Opening>) -> Vec<Opened> {
+    let new = logs.iter().filter(|log| log.is_new(log_dir));
     let new = Vec::from_iter(new.map(|log| (&*log.topic, log.id)));
-    let created = disk.log_dir.create_logs_together(&new);
+    let created = log_dir.create_logs_together(&new);
     let unwritten = logs.extract_if(.., |log| created.contains(&log.id));
-    let mut all = Vec::from_iter(unwritten.map(|log| log.ended(Ok(Some(None)))));
-    let log_dir = Arc::clone(&disk.log_dir);
-    all.extend(disk.flush_pool.map(logs, move |log| {
-        let result = log.run(&log_dir, now);
-        log.ended(result)
-    }));
-    all
+    Vec::from_iter(unwritten.map(|log| log.ended(Ok(Some(None)))))
 }
 
 impl Opening {
@@ -60,7 +53,12 @@ impl Opening {
         }) && !log_dir.with_retained(|logs| logs.contains_key(&self.id))
     }
 
-    fn run(&self, log_dir: &LogDir, now: Now) -> Result<Option<OpenedLog>, LogError> {
+    pub(super) fn run(self, log_dir: &LogDir, now: Now) -> Opened {
+        let result = self.try_run(log_dir, now);
+        self.ended(result)
+    }
+
+    fn try_run(&self, log_dir: &LogDir, now: Now) -> Result<Option<OpenedLog>, LogError> {
         let (id, topic, image, broker_id) = (self.id, &*self.topic, &self.image, self.broker_id);
         let record = image.partition(id);
         if let Some(stray) = record.and_then(|record| record.inherited().imported_from) {

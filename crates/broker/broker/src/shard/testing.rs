@@ -18,6 +18,7 @@ use crate::{
     Acks, BrokerConfig, ProduceEntry, ProduceFuture,
     assembly::{Parts, Platform},
     clock::{Clock, DrivenClock},
+    disk::DiskPools,
     mailbox::Input,
     worker_pool::WorkerPool,
 };
@@ -86,6 +87,11 @@ pub(super) fn offsets(request: ProduceFuture) -> Vec<i64> {
     )
 }
 
+/// Runs jobs until the pool has none, and returns their number.
+pub(super) fn run_jobs(pool: &WorkerPool) -> usize {
+    std::iter::from_fn(|| pool.take().map(|job| job())).count()
+}
+
 impl Rig {
     pub(super) fn new(configure: impl FnOnce(&mut BrokerConfig)) -> Rig {
         let (files, clock) = (MemFiles::new(), Arc::new(DrivenClock::default()));
@@ -97,7 +103,11 @@ impl Rig {
         let io_pool = pool();
         let platform = Platform {
             clock: Clock::Driven(Arc::clone(&clock)),
-            disk_pools: vec![crate::disk::DiskPools::driven(pool(), &io_pool)],
+            disk_pools: vec![DiskPools {
+                directory: pool(),
+                ..DiskPools::driven(pool(), &io_pool)
+            }],
+            cache_pool: pool(),
             io_pool,
             cleaner_pool: pool(),
             runtime: None,
@@ -123,9 +133,18 @@ impl Rig {
         (self.shard.env.mailbox).post(Input::Image { settings, changed });
     }
 
-    pub(super) fn apply(&mut self, records: &[Record]) {
+    /// Runs one round with a metadata update, and none of the jobs that it starts.
+    pub(super) fn announce(&mut self, records: &[Record]) {
         self.post(records);
         self.step();
+    }
+
+    /// Applies a metadata update, with its changes of directories.
+    pub(super) fn apply(&mut self, records: &[Record]) {
+        self.announce(records);
+        while run_jobs(&self.parts.disks[0].directory_pool) > 0 {
+            self.step();
+        }
     }
 
     pub(super) fn produce(&self, entries: impl IntoIterator<Item = ProduceEntry>) -> ProduceFuture {
@@ -138,15 +157,15 @@ impl Rig {
         assert!(self.shard.step(batch).is_none());
     }
 
-    /// Runs flush jobs and rounds until there is nothing left to do at this time.
+    /// Runs rounds, and all jobs but those of the I/O pool, until nothing is left to do at this time.
     pub(super) fn settle(&mut self) {
         loop {
             while let Some(sync) = self.shard.begin_sync() {
                 sync.run_and_post();
             }
-            while let Some(job) = self.parts.disks[0].flush_pool.take() {
-                job();
-            }
+            run_jobs(&self.parts.disks[0].flush_pool);
+            run_jobs(&self.parts.disks[0].directory_pool);
+            run_jobs(&self.parts.shared.cache_pool);
             if self.shard.env.mailbox.is_empty() {
                 return;
             }

@@ -253,6 +253,7 @@ fn p66_the_mailbox_of_a_blocked_shard_does_not_grow() {
     let batch = mailbox.take();
     assert_eq!(batch.inputs.len(), 3);
     assert!(rig.shard.step(batch).is_none());
+    rig.settle();
     let hosted = Vec::from_iter(rig.shard.slots.hosted_ids(..));
     assert_eq!(hosted, Vec::from_iter((2..20).map(|number| id(number, 0))));
 }

@@ -60,6 +60,7 @@ async fn fetch_error(broker: &BrokerHandle, id: PartitionId) -> FetchError {
         deadline: never(),
         isolation: Isolation::ReadUncommitted,
         reader: CONSUMER,
+        tenant: None,
     };
     broker.fetch(request).await.remove(0).result.unwrap_err()
 }

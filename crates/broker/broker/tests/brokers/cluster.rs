@@ -155,6 +155,7 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
         deadline: Instant::now() + Duration::from_secs(5),
         isolation: Isolation::ReadUncommitted,
         reader: CONSUMER,
+        tenant: None,
     };
     let waiting = tokio::spawn({
         let (leader, request) = (leader.clone(), request.clone());

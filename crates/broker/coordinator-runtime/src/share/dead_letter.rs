@@ -128,7 +128,9 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
         let offsets = first.max(log.readable.start)..log.readable.end;
         let mut records = FetchedRecords::Empty;
         if offsets.contains(&first) {
-            let read = broker.read_range(log, offsets.clone(), BATCH_BYTES).await;
+            let read = broker
+                .read_range(log, offsets.clone(), BATCH_BYTES, None)
+                .await;
             let read = read.ok().filter(|(read, _)| !read.records.is_empty());
             records = read.ok_or(CopyError::Unreadable)?.0.records;
         }

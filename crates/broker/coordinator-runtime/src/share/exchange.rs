@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc};
 use tokio::time::Instant;
 
 use ottla_broker::{FetchError, FetchedRecords, LeaderLog, OffsetQuery, RangeRead};
+use ottla_budget::Tenant;
 use ottla_coordinator::share::{
     AckBatch, AcquireLimit, Acquired, LogBatch, SessionView, ShareError, SyncTicket,
 };
@@ -26,6 +27,8 @@ pub struct ShareRequest {
     pub acks: BTreeMap<PartitionId, Vec<AckBatch>>,
     /// The limits of the fetch; `None` if the request only acknowledges.
     pub fetch: Option<FetchLimits>,
+    /// In whose turn the disk is read.
+    pub tenant: Tenant,
 }
 
 /// How much one ShareFetch request may acquire, and how long it may wait.
@@ -67,6 +70,7 @@ pub(super) struct Exchange<'a> {
     group: &'a Group,
     config: Arc<ShareConfig>,
     session: SessionView,
+    tenant: Tenant,
     outcomes: BTreeMap<PartitionId, PartitionOutcome>,
     deliveries: Vec<(PartitionId, SyncTicket, Delivery)>,
 }
@@ -98,6 +102,7 @@ impl Exchange<'_> {
             group,
             config: group.config(),
             session: request.session,
+            tenant: request.tenant,
             outcomes: BTreeMap::new(),
             deliveries: Vec::new(),
         };
@@ -266,7 +271,7 @@ impl Exchange<'_> {
         let read = match group
             .env
             .broker
-            .read_range(log, offsets.clone(), limits.bytes)
+            .read_range(log, offsets.clone(), limits.bytes, Some(&self.tenant))
             .await
         {
             Err(FetchError::OffsetOutOfRange { .. }) => return Ok(false), // The log start has moved.

@@ -8,7 +8,7 @@ use ottla_mutants::{Mutant, active};
 use super::gauge::{Reading, Recent};
 
 /// How many times slower than the others something must be.
-const FACTOR: u64 = 3;
+pub(super) const FACTOR: u64 = 3;
 
 /// The limits for one kind of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,9 @@ use uuid::Uuid;
 use ottla_types::{BrokerId, DemotionCause};
 
 use super::{
-    comparison::{Finding, Standing, Thresholds},
+    comparison::{FACTOR, Finding, Standing, Thresholds},
     gauge::{DiskReading, Reading, Vitals},
+    load::NodeLoad,
 };
 use crate::Demotion;
 
@@ -112,6 +113,13 @@ impl Diagnosis<'_> {
                 let path = &disk.path;
                 let symptom = match self.disks.judge(disk.reading, standing, &others) {
                     None => continue,
+                    // A demoted disk has more to write only because it has fallen behind.
+                    Some(Finding::Slow { own_ms, .. })
+                        if standing == Standing::Trusted
+                            && self.is_saturated(report, disk, own_ms) =>
+                    {
+                        continue;
+                    }
                     Some(Finding::Hung { waiting_ms }) => Symptom {
                         cause: DemotionCause::HungDisk,
                         evidence: format!("a sync of {path} has not ended after {waiting_ms} ms"),
@@ -127,6 +135,33 @@ impl Diagnosis<'_> {
                 found.push(((report.broker_id, directory), symptom));
             }
         }
+    }
+
+    /// Returns whether the broker's own load explains why the probes of a disk take `probe_ms`.
+    fn is_saturated(&self, report: &Report<'_>, disk: &DiskReading, probe_ms: u64) -> bool {
+        let mut others = self
+            .others(report.broker_id)
+            .flat_map(|other| &other.vitals.disks);
+        // A lack of CPU time delays the probe of the shards about as much.
+        let shards_ms = report
+            .vitals
+            .shards
+            .recent
+            .map_or(0, |recent| recent.high_ms);
+        others.all(|other| disk.load.exceeds(other.load))
+            || (shards_ms >= probe_ms / FACTOR && self.is_busiest(report, NodeLoad::cpu_exceeds))
+    }
+
+    fn is_busiest(&self, report: &Report<'_>, exceeds: fn(NodeLoad, NodeLoad) -> bool) -> bool {
+        self.others(report.broker_id)
+            .all(|other| exceeds(report.vitals.load, other.vitals.load))
+    }
+
+    /// Returns whether the broker's own load explains slow pings to and from it.
+    fn explains_slow_pings(&self, report: &Report<'_>) -> bool {
+        report.standing(None) == Standing::Trusted
+            && (self.is_busiest(report, NodeLoad::cpu_exceeds)
+                || self.is_busiest(report, NodeLoad::network_exceeds))
     }
 
     /// A demoted disk must not hide a second one that becomes slow, as long as at least half of the
@@ -177,22 +212,27 @@ impl Diagnosis<'_> {
             let own = (report.vitals.links.iter()).filter(|(to, _)| is_reported(**to));
             links.extend(own.map(|(&to, &reading)| Link { from, to, reading }));
         }
-        // Readings of one fault arrive at different times, so a link is bad before it convicts.
-        let Thresholds { floor_ms, hang_ms } = self.links;
-        let is_dead = |reading: Reading| reading.waiting_ms >= hang_ms / 2;
+        let is_dead = |reading: Reading| self.is_dead(reading);
         let is_slow = |reading: Reading| {
             reading
                 .recent
-                .is_some_and(|recent| recent.median_ms >= floor_ms)
+                .is_some_and(|recent| recent.median_ms >= self.links.floor_ms)
         };
         for is_bad in [&is_dead as &dyn Fn(Reading) -> bool, &is_slow] {
             while let Some(suspect) = self.most_to_blame(&links, is_bad)
                 && let Some(symptom) = self.judge_links(suspect, &links)
             {
-                found.push(((suspect.broker_id, None), symptom));
+                if symptom.cause.is_hang() || !self.explains_slow_pings(suspect) {
+                    found.push(((suspect.broker_id, None), symptom));
+                }
                 links.retain(|link| !link.touches(suspect.broker_id));
             }
         }
+    }
+
+    /// Readings of one fault arrive at different times, so a link is bad before it convicts.
+    fn is_dead(&self, reading: Reading) -> bool {
+        reading.waiting_ms >= self.links.hang_ms / 2
     }
 
     /// Of two brokers with one bad link between them, this picks the one that cannot be called: it can
@@ -209,11 +249,21 @@ impl Diagnosis<'_> {
             callee.peers.insert(link.from);
             callee.callers += 1;
         }
+        let has_dead_link = links.iter().any(|link| self.is_dead(link.reading));
         let rank = |report: &Report<'_>| {
             let (id, blame) = (report.broker_id, blames.get(&report.broker_id)?);
             let is_demoted = report.standing(None) == Standing::Demoted;
             let is_spared = self.controller == Some(id);
-            Some((blame.peers.len(), is_demoted, blame.callers, !is_spared, id))
+            // A slow link of a saturated broker is not the fault of its other end.
+            let is_saturated = !has_dead_link && self.explains_slow_pings(report);
+            Some((
+                blame.peers.len(),
+                is_demoted,
+                is_saturated,
+                blame.callers,
+                !is_spared,
+                id,
+            ))
         };
         (self.reports.iter().max_by_key(|report| rank(report))).filter(|_| !blames.is_empty())
     }

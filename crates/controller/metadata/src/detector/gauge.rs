@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerId, MonotonicMs};
 
+use super::load::{DiskLoad, NodeLoad};
+
 /// Something is slow only if this many slots in a row are.
 const RUN_SLOTS: usize = 7;
 /// The number of slots by which it serves as a comparison for others.
@@ -22,6 +24,7 @@ pub struct Vitals {
     pub shards: Reading,
     /// The round trip on the replication path to each other broker in service.
     pub links: BTreeMap<BrokerId, Reading>,
+    pub load: NodeLoad,
 }
 
 /// The latency of one log directory.
@@ -30,6 +33,7 @@ pub struct DiskReading {
     pub directory_id: Uuid,
     pub path: String,
     pub reading: Reading,
+    pub load: DiskLoad,
 }
 
 /// The state of a [`Gauge`] at one moment.

@@ -41,6 +41,9 @@ struct Probe {
 struct Cluster {
     probes: BTreeMap<(i32, Target), Probe>,
     demotions: BTreeMap<BrokerId, Vec<Demotion>>,
+    /// Of the brokers that are not idle.
+    disk_loads: BTreeMap<i32, DiskLoad>,
+    node_loads: BTreeMap<i32, NodeLoad>,
     /// Registered brokers that are fenced.
     down: usize,
     detector: Detector,
@@ -73,6 +76,8 @@ impl Cluster {
         let mut cluster = Cluster {
             probes,
             demotions: (1..=brokers).map(|id| (BrokerId(id), Vec::new())).collect(),
+            disk_loads: BTreeMap::new(),
+            node_loads: BTreeMap::new(),
             down: 0,
             detector: Detector::default(),
             origin: Instant::now(),
@@ -121,12 +126,14 @@ impl Cluster {
         let mut all = BTreeMap::<BrokerId, Vitals>::new();
         for (&(id, target), probe) in &self.probes {
             let vitals = all.entry(BrokerId(id)).or_default();
+            vitals.load = self.node_loads.get(&id).copied().unwrap_or_default();
             let reading = probe.gauge.read(MonotonicMs(self.now_ms));
             match target {
                 Target::Disk(number) => vitals.disks.push(DiskReading {
                     directory_id: Uuid::from_u128(number),
                     path: format!("/disk{number}"),
                     reading,
+                    load: self.disk_loads.get(&id).copied().unwrap_or_default(),
                 }),
                 Target::Shards => vitals.shards = reading,
                 Target::Peer(peer) => drop(vitals.links.insert(BrokerId(peer), reading)),
@@ -365,4 +372,77 @@ fn a_demoted_broker_returns_when_the_others_become_as_slow() {
     assert!(cluster.run(10_000, &mut |_, _, _| 50).is_some());
     assert_eq!(cluster.run(60_000, &mut |_, _, _| 50), None);
     assert_eq!(cluster.demoted(), []);
+}
+
+fn writing(mebibytes: u64) -> DiskLoad {
+    DiskLoad {
+        bytes: Work {
+            per_s: mebibytes << 20,
+            baseline_per_s: 5 << 20,
+        },
+        operations: Work::default(),
+    }
+}
+
+#[test]
+fn p24_load_excuses_a_slow_disk_only_while_no_peer_does_as_much() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.disk_loads = [(1, writing(20)), (2, writing(25))].into();
+    assert_eq!(cluster.run(60_000, &mut slow_disk(2, 500)), None);
+    cluster.disk_loads.insert(3, writing(24));
+    cluster.expect(2, DemotionCause::SlowDisk, 1_000, &mut slow_disk(2, 500));
+    // Catching up does not end the demotion.
+    cluster.disk_loads.insert(2, writing(50));
+    assert_eq!(cluster.run(60_000, &mut slow_disk(2, 500)), None);
+}
+
+#[test]
+fn p24_the_load_that_a_disk_has_had_all_along_is_no_excuse() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.disk_loads.insert(2, writing(5));
+    cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
+}
+
+#[test]
+fn p24_load_excuses_no_hang() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.disk_loads.insert(2, writing(25));
+    cluster.expect(2, DemotionCause::HungDisk, 3_000, &mut slow_disk(2, NEVER));
+    with_busy_cpu(900).expect(
+        2,
+        DemotionCause::Unreachable,
+        3_000,
+        &mut cut(&[(1, 2), (3, 2)]),
+    );
+}
+
+fn with_busy_cpu(runnable_ms_per_s: u64) -> Cluster {
+    let mut cluster = Cluster::new(3, 1);
+    let load = NodeLoad {
+        network_bytes: Work::default(),
+        cpu_ms_per_s: 250,
+        runnable_ms_per_s,
+    };
+    cluster.node_loads.insert(2, load);
+    cluster
+}
+
+#[test]
+fn p24_a_lack_of_cpu_time_excuses_only_the_delay_that_it_causes() {
+    let mut late = |id, target, _| match id == 2 || target == Target::Peer(2) {
+        true => 150,
+        false => 1,
+    };
+    assert_eq!(with_busy_cpu(900).run(60_000, &mut late), None);
+    assert!(with_busy_cpu(200).run(4_000, &mut late).is_some());
+    with_busy_cpu(900).expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
+}
+
+#[test]
+fn p24_one_slow_link_of_a_saturated_broker_demotes_neither_end() {
+    let mut one_link = |id, target, _| match (id, target) {
+        (2, Target::Peer(3)) => 150,
+        _ => 1,
+    };
+    assert_eq!(with_busy_cpu(900).run(60_000, &mut one_link), None);
 }

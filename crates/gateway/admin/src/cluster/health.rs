@@ -116,6 +116,13 @@ async fn describe_state(
         .with_directories(dirs.iter().filter_map(impaired).collect())
         .with_no_space(no_space)
         .with_impairments(broker.impairments().into_iter().map(impairment).collect())
+        .with_saturations(
+            broker
+                .saturations()
+                .into_iter()
+                .map(|found| found.evidence.into())
+                .collect(),
+        )
         .with_shutting_down(matches!(
             broker.state(),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown

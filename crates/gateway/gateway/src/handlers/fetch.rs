@@ -270,6 +270,7 @@ async fn read(
             deadline,
             isolation: limits.isolation,
             reader: reader.clone(),
+            tenant: Some(cx.peer.tenant.clone()),
         };
         if all_valid {
             long_poll(cx, context, request, limits.deadline).await

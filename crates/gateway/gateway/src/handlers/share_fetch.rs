@@ -119,6 +119,7 @@ async fn exchange(
         session,
         acks,
         fetch,
+        tenant: cx.peer.tenant.clone(),
     };
     let (lock_ms, outcomes) = cx.shares().exchange(group_id, request, interrupt).await;
     Ok(rows.into_response(cx, lock_ms, outcomes))

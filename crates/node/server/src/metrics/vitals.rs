@@ -7,7 +7,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use ottla_broker::BrokerHandle;
 use ottla_controller::ControllerHandle;
 use ottla_metadata::detector::{DiskReading, Reading};
-use ottla_types::{BrokerId, ImpairmentKind};
+use ottla_types::{BrokerId, ImpairmentKind, SaturatedResource};
 
 use super::encode::gauge_family;
 
@@ -16,6 +16,7 @@ use super::encode::gauge_family;
 pub(crate) struct VitalsMetrics {
     /// `None` without a broker.
     pub(super) impairments: Option<Vec<ImpairmentKind>>,
+    pub(super) saturated: Vec<SaturatedResource>,
     pub(super) disks: Vec<DiskReading>,
     pub(super) links: Vec<LinkReading>,
 }
@@ -50,6 +51,11 @@ impl VitalsMetrics {
         };
         VitalsMetrics {
             impairments: broker.map(kinds),
+            saturated: broker
+                .into_iter()
+                .flat_map(BrokerHandle::saturations)
+                .map(|found| found.resource)
+                .collect(),
             disks: broker.map_or_else(Vec::new, |broker| broker.vitals().disks),
             links: (of_broker.map(link("broker")))
                 .chain(of_controller.map(link("controller")))
@@ -66,6 +72,14 @@ impl VitalsMetrics {
                 "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
                 ImpairmentKind::ALL
                     .map(|kind| ([("kind", kind.name())], u64::from(found.contains(&kind)))),
+            )?;
+            let is_saturated = |resource| u64::from(self.saturated.contains(&resource));
+            gauge_family(
+                encoder,
+                "ottla_broker_saturated",
+                "1 while this broker's own load uses up a disk, its CPU time or its network.",
+                SaturatedResource::ALL
+                    .map(|resource| ([("resource", resource.name())], is_saturated(resource))),
             )?;
             gauge_family(
                 encoder,

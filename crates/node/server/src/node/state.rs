@@ -62,10 +62,9 @@ impl BrokerRole {
         let pairs = [
             self.groups.usage(),
             self.transactions.coordinator().usage(),
-            self.broker.log_usage(),
             [image.group_config_ledger(), image.partition_ledger()].map(|ledger| ledger.usage()),
         ];
-        pairs.into_iter().flatten()
+        pairs.into_iter().flatten().chain(self.broker.log_usage())
     }
 }
 

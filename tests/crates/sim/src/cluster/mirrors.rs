@@ -179,6 +179,7 @@ async fn fetch(
         deadline: broker.clock().instant() + limits.wait,
         isolation: Isolation::ReadUncommitted,
         reader: Reader::Consumer { rack: None },
+        tenant: None,
     };
     let responses = positions.iter().zip(broker.fetch(request).await);
     let corrupt = handler.corrupt_batches().await;

@@ -66,6 +66,7 @@ async fn try_read(sim: &Sim, partition: &TopicPartition) -> Option<Log> {
                 deadline,
                 isolation: Isolation::ReadCommitted,
                 reader: Reader::LeaderConsumer,
+                tenant: None,
             };
             match broker.fetch(request).await.remove(0).result {
                 Ok(fetched) if !fetched.records.is_empty() => Ok((

@@ -227,6 +227,7 @@ impl Cluster {
             deadline: self.deadline(broker, REQUEST_TIMEOUT),
             isolation: Isolation::ReadUncommitted,
             reader: Reader::Consumer { rack: None },
+            tenant: None,
         }
     }
 

@@ -61,6 +61,7 @@ async fn fetch(sim: Sim, node: usize, id: PartitionId, offset: i64) -> Option<i6
             deadline: at.deadline(300 * MS),
             isolation: Isolation::ReadUncommitted,
             reader: Reader::Consumer { rack: None },
+            tenant: None,
         };
         let broker = at.broker.as_ref()?.handle();
         world

@@ -22,9 +22,17 @@ fn an_acknowledged_deletion_applies_to_every_replica() {
         assert_eq!(cluster.delete_records(1, id, Some(17)), Ok(17));
         for broker in 1..=3 {
             assert_eq!(log_start(cluster, broker), 17);
-            let first_segment = Path::new("/disk0/t-0/00000000000000000000.log");
-            assert_eq!(cluster.disk(broker, 0).files.content(first_segment), None);
         }
+        let first_segment = Path::new("/disk0/t-0/00000000000000000000.log");
+        cluster.wait_until("the next flush has removed the segment", |cluster| {
+            (1..=3).all(|broker| {
+                cluster
+                    .disk(broker, 0)
+                    .files
+                    .content(first_segment)
+                    .is_none()
+            })
+        });
         assert_eq!(cluster.consume(id).len(), 13);
         assert!(matches!(
             cluster.fetch(1, id, 16),

@@ -97,6 +97,7 @@ fn a_sync_that_overtakes_an_earlier_one_acknowledges_nothing() {
 fn a_torn_batch_is_removed() {
     single_node()
         .tune(|params| params.segment_bytes = 1 << 20)
+        .configure(|config| config.flush_window_bytes_min = 1 << 20)
         .repeat(8)
         .catches(Mutant::TornBatchKept)
         .run(|cluster| {

@@ -7,7 +7,7 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
 use super::*;
 use crate::shard::{
     End,
-    testing::{Rig, batch, id, offsets, on, topic},
+    testing::{Rig, batch, id, offsets, on, run_jobs, topic},
 };
 
 const MANY: i32 = 128;
@@ -19,6 +19,13 @@ fn hosted(rig: &Rig, number: u128) -> usize {
     let topic_id = id(number, 0).topic_id;
     let led = all.keys().filter(|id| rig.parts.handle().leads(**id));
     led.filter(|id| id.topic_id == topic_id).count()
+}
+
+fn owned_by(tenant: &str, mut topic: Vec<Record>) -> Vec<Record> {
+    if let Record::Topic { owner, .. } = &mut topic[0] {
+        tenant.clone_into(owner);
+    }
+    topic
 }
 
 fn purge(number: u128) -> [Record; 1] {
@@ -39,7 +46,7 @@ fn retain(number: u128, name: &str) -> [Record; 1] {
         },
         configs: Default::default(),
         partitions: (0..MANY).map(|at| (PartitionIndex(at), on(1))).collect(),
-        owner: String::new(),
+        owner: name.to_owned(),
     })]
 }
 
@@ -57,7 +64,7 @@ fn moved_to(broker: i32, epoch: i32) -> PartitionRecord {
 /// Returns a rig with the large topic 1, whose first partition has a record.
 fn written() -> Rig {
     let mut rig = Rig::new(|_| {});
-    rig.apply(&topic(1, "t", MANY, &on(1)));
+    rig.announce(&topic(1, "t", MANY, &on(1)));
     assert_eq!(append(&mut rig, 1, 0), 0);
     rig
 }
@@ -69,22 +76,25 @@ fn append(rig: &mut Rig, number: u128, sequence: i32) -> i64 {
 }
 
 #[test]
-fn x20_a_round_changes_only_a_few_directories_and_serves_other_topics() {
+fn x20_a_round_changes_no_directory_and_a_small_topic_passes_a_large_one() {
     let mut rig = Rig::new(|_| {});
-    rig.post(&topic(1, "a", 100, &on(1)));
-    rig.apply(&topic(2, "b", 100, &on(1)));
-    assert_eq!((hosted(&rig, 1), rig.directories("")), (100, 100));
-
+    rig.announce(&topic(1, "a", 100, &on(1)));
+    rig.announce(&topic(2, "b", 100, &on(1)));
     let early = rig.produce([batch(id(2, 0), (7, 0))]);
     let other = rig.produce([batch(id(3, 0), (7, 0))]);
-    rig.apply(&topic(3, "c", 1, &on(1)));
-    assert_eq!((offsets(other), hosted(&rig, 2)), (vec![0], 0));
-    rig.parts.disks[0].flush_pool.take().unwrap()();
+    rig.announce(&owned_by("a", topic(3, "c", 1, &on(1))));
+    assert_eq!(rig.directories(""), 0);
+    for _ in 0..3 {
+        rig.parts.disks[0].directory_pool.take().unwrap()();
+    }
+    rig.step();
+    assert_eq!((offsets(other), hosted(&rig, 1)), (vec![0], 0));
+    run_jobs(&rig.parts.disks[0].directory_pool);
     let late = rig.produce([batch(id(2, 0), (7, 1))]);
     rig.settle();
     assert_eq!([early, late].map(offsets), [[0], [1]]);
 
-    rig.apply(&[purge(1), purge(2)].concat());
+    rig.announce(&[purge(1), purge(2)].concat());
     assert_eq!((hosted(&rig, 2), rig.directories("-delete")), (0, 0));
     rig.settle();
     assert_eq!(rig.directories("-delete"), 200);
@@ -93,9 +103,9 @@ fn x20_a_round_changes_only_a_few_directories_and_serves_other_topics() {
 #[test]
 fn a_topic_that_is_deleted_during_its_creation_leaves_nothing() {
     let mut rig = Rig::new(|_| {});
-    rig.apply(&topic(1, "t", 2_100, &on(1)));
+    rig.announce(&topic(1, "t", 2_100, &on(1)));
     let request = rig.produce([batch(id(1, 0), (7, 0))]);
-    rig.apply(&purge(1));
+    rig.announce(&purge(1));
     rig.settle();
     assert!(futures::FutureExt::now_or_never(request).unwrap()[0].is_err());
     assert!(rig.shard.registry.all().is_empty());
@@ -109,8 +119,8 @@ fn a_topic_that_is_deleted_during_its_creation_leaves_nothing() {
 fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
     for partitions in [1, MANY] {
         let mut rig = written();
-        rig.apply(&purge(1));
-        rig.apply(&topic(2, "t", partitions, &on(1)));
+        rig.announce(&purge(1));
+        rig.announce(&topic(2, "t", partitions, &on(1)));
         assert!(
             rig.shard
                 .slots
@@ -125,9 +135,9 @@ fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
 #[test]
 fn r18_a_topic_can_be_recreated_during_its_creation() {
     let mut rig = Rig::new(|_| {});
-    rig.apply(&topic(1, "t", MANY, &on(1)));
-    rig.apply(&purge(1));
-    rig.apply(&topic(2, "t", MANY, &on(1)));
+    rig.announce(&topic(1, "t", MANY, &on(1)));
+    rig.announce(&purge(1));
+    rig.announce(&topic(2, "t", MANY, &on(1)));
     assert_eq!(append(&mut rig, 2, 0), 0);
     assert_eq!((hosted(&rig, 2), rig.directories("-delete")), (ALL, ALL));
 }
@@ -135,8 +145,8 @@ fn r18_a_topic_can_be_recreated_during_its_creation() {
 #[test]
 fn replicas_that_return_during_their_removal_get_new_logs() {
     let mut rig = written();
-    rig.apply(&topic(1, "t", MANY, &moved_to(2, 1)));
-    rig.apply(&topic(1, "t", MANY, &moved_to(1, 2)));
+    rig.announce(&topic(1, "t", MANY, &moved_to(2, 1)));
+    rig.announce(&topic(1, "t", MANY, &moved_to(1, 2)));
     assert_eq!(append(&mut rig, 1, 0), 0);
     assert_eq!((hosted(&rig, 1), rig.directories("-delete")), (ALL, ALL));
 }
@@ -146,9 +156,9 @@ fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
     for is_queued in [false, true] {
         let mut rig = written();
         if is_queued {
-            rig.apply(&topic(2, "other", MANY, &on(1)));
+            rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
         }
-        rig.apply(&retain(1, "t"));
+        rig.announce(&retain(1, "t"));
         let undeleted = ottla_metadata::StoredPartition {
             undeleted: true,
             leader_epoch: LeaderEpoch::saturating(1),
@@ -156,7 +166,7 @@ fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
         }
         .try_into()
         .unwrap();
-        rig.apply(&topic(1, "t", MANY, &undeleted));
+        rig.announce(&topic(1, "t", MANY, &undeleted));
         assert_eq!(append(&mut rig, 1, 1), 1);
         assert_eq!((hosted(&rig, 1), rig.directories("-retained")), (ALL, 0));
         let log_dir = &rig.parts.disks[0].log_dir;
@@ -167,37 +177,37 @@ fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
 #[test]
 fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
     let mut rig = written();
-    rig.apply(&retain(1, "t"));
-    rig.apply(&topic(2, "other", MANY, &on(1)));
+    rig.announce(&retain(1, "t"));
+    rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
     let (disk, files) = (Arc::clone(&rig.parts.disks[0]), rig.files.clone());
     disk.flush_pool.run_inline();
     rig.shard.end(End::Close(tokio::sync::oneshot::channel().0));
     assert!((0..MANY).all(|at| disk.log_dir.is_retained_intact(id(1, at))));
     assert_eq!(disk.log_dir.list_partitions().unwrap().len(), ALL);
     let syncs = files.syncs();
-    std::iter::from_fn(|| disk.flush_pool.take()).for_each(|job| job());
+    std::iter::from_fn(|| disk.directory_pool.take()).for_each(|job| job());
     assert_eq!(files.syncs(), syncs);
 }
 
 #[test]
 fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
     let mut rig = written();
-    rig.apply(&retain(1, "t"));
+    rig.announce(&retain(1, "t"));
     rig.settle();
-    rig.apply(&topic(1, "t", MANY, &on(1)));
+    rig.announce(&topic(1, "t", MANY, &on(1)));
     let disk = Arc::clone(&rig.parts.disks[0]);
     rig.files.set_faults(Faults {
         hold_syncs: true,
         ..Faults::default()
     });
-    let job = std::thread::spawn(disk.flush_pool.take().unwrap());
+    let job = std::thread::spawn(disk.directory_pool.take().unwrap());
     let is_temporary =
         |path: &std::path::PathBuf| path.extension().is_some_and(|extension| extension == "tmp");
     while !rig.files.paths("/data".as_ref()).iter().any(is_temporary) {
         assert!(!job.is_finished());
         std::thread::yield_now();
     }
-    rig.apply(&purge(1));
+    rig.announce(&purge(1));
     for at in 0..MANY {
         let disposed = disk.log_dir.delete_parked(&[Parked::Retained(id(1, at))]);
         disposed.unwrap();
@@ -212,10 +222,10 @@ fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
 #[test]
 fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
     let mut rig = Rig::new(|_| {});
-    rig.apply(&topic(2, "other", MANY, &on(1)));
-    rig.apply(&topic(1, "t", MANY, &on(1)));
-    rig.apply(&retain(1, "t"));
-    rig.apply(&topic(3, "t", MANY, &on(1)));
+    rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
+    rig.announce(&topic(1, "t", MANY, &on(1)));
+    rig.announce(&retain(1, "t"));
+    rig.announce(&topic(3, "t", MANY, &on(1)));
     rig.settle();
     rig.tick(1);
     let log_dir = &rig.parts.disks[0].log_dir;
@@ -232,7 +242,7 @@ fn p39_an_undeleted_partition_without_its_log_is_not_served() {
     }
     .try_into()
     .unwrap();
-    rig.apply(&topic(1, "t", 1, &undeleted));
+    rig.announce(&topic(1, "t", 1, &undeleted));
     rig.settle();
     let unopened = rig.shard.slots.unopened(id(1, 0)).unwrap();
     assert_eq!(

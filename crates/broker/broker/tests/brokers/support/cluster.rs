@@ -346,6 +346,7 @@ pub(crate) async fn read_all(
             deadline: soon(),
             isolation: Isolation::ReadUncommitted,
             reader: reader.clone(),
+            tenant: None,
         };
         let fetched = broker.fetch(request).await.remove(0).result.unwrap();
         let bytes = match fetched.records {

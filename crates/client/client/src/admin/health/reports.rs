@@ -19,6 +19,11 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
             Err(error) => (health.unchecked).push(format!("broker {broker}: {error}: {evidence}")),
         }
     }
+    for evidence in &own.saturations {
+        health
+            .notices
+            .push(format!("broker {broker} is saturated: {evidence}"));
+    }
     for row in &own.obstacles {
         let partition = TopicPartition::new(&*row.topic, row.partition);
         if row.is_own_replica {

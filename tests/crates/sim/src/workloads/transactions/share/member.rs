@@ -151,6 +151,7 @@ async fn serve(sim: Sim, fetch: Fetch) -> Option<Vec<i64>> {
         forgotten: Vec::new(),
     };
     let mut request = ShareRequest {
+        tenant: ottla_budget::Tenant::named("sim"),
         session: shares.update_session(&update, true).ok()?,
         acks: (!fetch.acks.is_empty())
             .then(|| (id, fetch.acks.clone()))

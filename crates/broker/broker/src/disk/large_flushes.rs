@@ -1,0 +1,184 @@
+//! Admits a disk's large flushes to its flush pool, so that a small sync finds only a short queue at
+//! the device, and tells waiting in that queue from a hang (P-24).
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use ottla_budget::Tenant;
+use ottla_types::MonotonicMs;
+
+use crate::{
+    clock::Clock,
+    fair_queue::FairQueue,
+    window::Window,
+    worker_pool::{Job, WorkerPool},
+};
+
+/// For how long a call may wait behind large flushes before it hangs nevertheless.
+const QUEUED_MS_MAX: u64 = 10_000;
+
+pub(crate) struct LargeFlushes {
+    pool: Arc<WorkerPool>,
+    /// The size from which a flush is large.
+    bytes_min: usize,
+    state: Mutex<State>,
+}
+
+struct State {
+    queue: FairQueue<Flush>,
+    running_bytes: usize,
+    /// The limit for `running_bytes`.
+    window: Window,
+    last_progress: MonotonicMs,
+}
+
+impl State {
+    fn is_oversized(&self, bytes: usize) -> bool {
+        bytes > 2 * self.window.bytes()
+    }
+}
+
+struct Flush {
+    bytes: usize,
+    job: Job,
+}
+
+impl LargeFlushes {
+    /// `log_window_min` is the smallest window of one log, in bytes.
+    pub(crate) fn new(pool: Arc<WorkerPool>, log_window_min: usize) -> LargeFlushes {
+        LargeFlushes {
+            pool,
+            bytes_min: log_window_min / 2,
+            state: Mutex::new(State {
+                queue: FairQueue::default(),
+                running_bytes: 0,
+                window: Window::new(4 * log_window_min),
+                last_progress: MonotonicMs(0),
+            }),
+        }
+    }
+
+    /// Runs a flush of `bytes` on the pool. A large one first waits for room in the window.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        clock: &Clock,
+        tenant: Option<&Tenant>,
+        bytes: usize,
+        job: impl FnOnce() + Send + 'static,
+    ) {
+        if bytes < self.bytes_min {
+            return self.pool.submit_for(tenant, job);
+        }
+        let job = Box::new(job);
+        self.state.lock().queue.push(tenant, Flush { bytes, job });
+        self.admit(clock);
+    }
+
+    /// Returns whether a flush is so far beyond the window that it must write in steps, as for a huge batch.
+    pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
+        bytes >= self.bytes_min && self.state.lock().is_oversized(bytes)
+    }
+
+    /// Returns whether a flush waits for room in the window.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.state.lock().queue.has_waiting()
+    }
+
+    /// Records that a sync in steps has made progress.
+    pub(crate) fn on_progress(&self, now: MonotonicMs) {
+        self.state.lock().last_progress = now;
+    }
+
+    /// Returns the part of a call's wait that the progress of large flushes does not explain.
+    pub(crate) fn unexplained_ms(&self, waiting_ms: u64, now: MonotonicMs) -> u64 {
+        let quiet_ms = now.ms_since(self.state.lock().last_progress);
+        quiet_ms.clamp(waiting_ms.saturating_sub(QUEUED_MS_MAX), waiting_ms)
+    }
+
+    fn admit(self: &Arc<Self>, clock: &Clock) {
+        loop {
+            let mut state = self.state.lock();
+            // A tenant's first flush needs no room.
+            let is_full = state.running_bytes >= state.window.bytes();
+            state.queue.running_max = if is_full { 1 } else { usize::MAX };
+            let Some((tenant, Flush { bytes, job })) = state.queue.begin() else {
+                return;
+            };
+            let in_flight = state.running_bytes + bytes;
+            // An oversized flush has one step at the device, so others can run beside it.
+            let charged = if state.is_oversized(bytes) {
+                4 * self.bytes_min
+            } else {
+                bytes
+            };
+            state.running_bytes += charged;
+            drop(state);
+            let this = Arc::downgrade(self);
+            let clock = clock.clone();
+            let began = clock.now();
+            self.pool.submit_for(tenant.clone().as_ref(), move || {
+                job();
+                let Some(this) = this.upgrade() else { return };
+                let now = clock.now();
+                let mut state = this.state.lock();
+                state.queue.end(tenant.as_ref());
+                state.running_bytes -= charged;
+                state.window.on_durable(in_flight, now.ms_since(began));
+                state.last_progress = now;
+                drop(state);
+                this.admit(&clock);
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::WallClockMs;
+
+    use super::*;
+    use crate::clock::DrivenClock;
+
+    fn clock() -> Clock {
+        let clock = Arc::new(DrivenClock::default());
+        clock.set(MonotonicMs(60_000), WallClockMs(0));
+        Clock::Driven(clock)
+    }
+
+    /// Their window begins at 800 bytes.
+    fn flushes() -> Arc<LargeFlushes> {
+        Arc::new(LargeFlushes::new(Arc::new(WorkerPool::manual()), 100))
+    }
+
+    #[test]
+    fn x20_small_flushes_and_other_tenants_pass_a_backlog() {
+        let flushes = flushes();
+        let (ran, order) = std::sync::mpsc::channel();
+        let sizes = [("greedy", 800); 3]
+            .into_iter()
+            .chain([("modest", 500), ("small", 10)]);
+        for (name, bytes) in sizes {
+            let ran = ran.clone();
+            flushes.submit(&clock(), Some(&Tenant::named(name)), bytes, move || {
+                ran.send(name).unwrap()
+            });
+        }
+        let take_all = || Vec::from_iter(std::iter::from_fn(|| flushes.pool.take()));
+        for expected in [&["greedy", "modest", "small"][..], &["greedy", "greedy"]] {
+            take_all().into_iter().for_each(|job| job());
+            assert_eq!(Vec::from_iter(order.try_iter()), expected);
+        }
+    }
+
+    #[test]
+    fn p24_only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
+        let flushes = flushes();
+        for (bytes, expected) in [(10, [0, 3_000, 13_000]), (500, [0, 200, 3_000])] {
+            flushes.submit(&clock(), None, bytes, || {});
+            flushes.pool.take().unwrap()();
+            let unexplained = |ms| flushes.unexplained_ms(ms, MonotonicMs(60_200));
+            assert_eq!([0, 3_000, 13_000].map(unexplained), expected);
+        }
+    }
+}

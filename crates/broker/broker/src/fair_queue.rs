@@ -1,0 +1,101 @@
+//! The order in which a pool runs the jobs of several tenants.
+//!
+//! # Invariant
+//! A free thread goes to the waiting tenant that has the fewest. Tenants with equally many take turns,
+//! and each tenant's jobs begin in order.
+
+use std::collections::VecDeque;
+
+use ottla_budget::Tenant;
+
+/// The tenant `None` is the broker itself.
+pub(crate) struct FairQueue<J> {
+    /// The tenants with a waiting or running job, in the order of their turns.
+    tenants: VecDeque<TenantJobs<J>>,
+    /// The most jobs of one tenant that run together.
+    pub(crate) running_max: usize,
+}
+
+struct TenantJobs<J> {
+    tenant: Option<Tenant>,
+    waiting: VecDeque<J>,
+    running: usize,
+}
+
+impl<J> Default for FairQueue<J> {
+    fn default() -> Self {
+        FairQueue {
+            tenants: VecDeque::new(),
+            running_max: usize::MAX,
+        }
+    }
+}
+
+impl<J> FairQueue<J> {
+    pub(crate) fn push(&mut self, tenant: Option<&Tenant>, job: J) {
+        match self.position(tenant) {
+            Some(at) => self.tenants[at].waiting.push_back(job),
+            None => self.tenants.push_back(TenantJobs {
+                tenant: tenant.cloned(),
+                waiting: VecDeque::from([job]),
+                running: 0,
+            }),
+        }
+    }
+
+    /// Takes the next job. Pass its tenant to [`FairQueue::end`] after running it.
+    pub(crate) fn begin(&mut self) -> Option<(Option<Tenant>, J)> {
+        let (at, _) = (self.tenants.iter().enumerate())
+            .filter(|(_, jobs)| !jobs.waiting.is_empty() && jobs.running < self.running_max)
+            .min_by_key(|(_, jobs)| jobs.running)?;
+        let mut jobs = self.tenants.remove(at)?;
+        jobs.running += 1;
+        let next = (jobs.tenant.clone(), jobs.waiting.pop_front()?);
+        self.tenants.push_back(jobs);
+        Some(next)
+    }
+
+    pub(crate) fn end(&mut self, tenant: Option<&Tenant>) {
+        let Some(at) = self.position(tenant) else {
+            return;
+        };
+        let jobs = &mut self.tenants[at];
+        jobs.running -= 1;
+        if jobs.running == 0 && jobs.waiting.is_empty() {
+            self.tenants.remove(at);
+        }
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.tenants.iter().any(|jobs| !jobs.waiting.is_empty())
+    }
+
+    fn position(&self, tenant: Option<&Tenant>) -> Option<usize> {
+        (self.tenants.iter()).position(|jobs| jobs.tenant.as_ref() == tenant)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn x20_a_free_thread_goes_to_the_tenant_with_the_fewest() {
+        let greedy = Tenant::named("greedy");
+        let mut queue = FairQueue::default();
+        (1..=4).for_each(|job| queue.push(Some(&greedy), job));
+        let begin = |queue: &mut FairQueue<i32>| queue.begin().unwrap().1;
+        assert_eq!([(); 3].map(|()| begin(&mut queue)), [1, 2, 3]);
+        queue.running_max = 3;
+        assert_eq!(queue.begin(), None);
+        (10..=11).for_each(|job| queue.push(None, job));
+        queue.end(Some(&greedy));
+        for expected in [10, 11] {
+            assert_eq!(begin(&mut queue), expected);
+            queue.end(None);
+        }
+        assert_eq!(begin(&mut queue), 4);
+        (0..3).for_each(|_| queue.end(Some(&greedy)));
+        assert!(queue.tenants.is_empty());
+    }
+}

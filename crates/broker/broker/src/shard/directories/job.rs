@@ -1,0 +1,125 @@
+//! Changes directories on a disk's directory pool, in steps between which other jobs and commits get
+//! their turn.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use ottla_budget::Tenant;
+use ottla_types::PartitionId;
+
+use crate::{
+    clock::Clock,
+    disk::Disk,
+    partition::Now,
+    shard::{
+        deleting::Removal,
+        opening::{Opened, Opening, create_together},
+    },
+};
+
+/// The directories of one step. They change concurrently, because each needs several syncs.
+const STEP_MAX: usize = 16;
+
+pub(super) struct Job {
+    disk: Arc<Disk>,
+    clock: Clock,
+    tenant: Option<Tenant>,
+    now: Now,
+    removals: Vec<Removal>,
+    openings: Vec<Opening>,
+    changes: Changes,
+}
+
+/// The results of a [`Job`].
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) removed: Vec<PartitionId>,
+    pub(super) opened: Vec<Opened>,
+}
+
+impl Job {
+    pub(super) fn new(
+        disk: Arc<Disk>,
+        clock: Clock,
+        tenant: Option<Tenant>,
+        now: Now,
+        removals: Vec<Removal>,
+        openings: Vec<Opening>,
+    ) -> Job {
+        Job {
+            disk,
+            clock,
+            tenant,
+            now,
+            removals,
+            openings,
+            changes: Changes::default(),
+        }
+    }
+
+    /// Runs the job and then calls `on_end`, unless the returned handle is dropped first.
+    pub(super) fn spawn(self, on_end: impl FnOnce() + Send + 'static) -> Arc<Mutex<Job>> {
+        let job = Arc::new(Mutex::new(self));
+        submit_step(&job, Box::new(on_end));
+        job
+    }
+
+    /// Runs the remaining steps on this thread.
+    pub(super) fn finish(&mut self) -> Changes {
+        while self.step() {}
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Blocks on disk I/O. Returns whether there is more to do.
+    fn step(&mut self) -> bool {
+        let log_dir = Arc::clone(&self.disk.log_dir);
+        let pool = &self.disk.directory_pool;
+        let tenant = self.tenant.as_ref();
+        if self.removals.is_empty() {
+            // A sync of the whole file system can hold up commits for seconds.
+            let mut opened = match self.disk.budget.is_limited(self.clock.micros()) {
+                true => Vec::new(),
+                false => create_together(&log_dir, &mut self.openings),
+            };
+            if opened.is_empty() {
+                let now = self.now;
+                let open = move |opening: Opening| opening.run(&log_dir, now);
+                opened = pool.map(tenant, take_step(&mut self.openings), open);
+            }
+            self.changes.opened.extend(opened);
+        } else {
+            let removals = take_step(&mut self.removals);
+            let may_delete = removals.iter().any(Removal::may_delete);
+            let removed = pool.map(tenant, removals, move |removal| removal.run(&log_dir));
+            self.changes.removed.extend(removed.into_iter().flatten());
+            if may_delete {
+                self.disk.purge_due.notify_one();
+            }
+        }
+        !self.removals.is_empty() || !self.openings.is_empty()
+    }
+}
+
+fn submit_step(job: &Arc<Mutex<Job>>, on_end: Box<dyn FnOnce() + Send>) {
+    let pool = Arc::clone(&job.lock().disk.directory_pool);
+    let tenant = job.lock().tenant.clone();
+    let budget = Arc::clone(&job.lock().disk.budget);
+    let clock = job.lock().clock.clone();
+    let job = Arc::downgrade(job);
+    pool.submit_for(tenant.as_ref(), move || {
+        let Some(job) = job.upgrade() else { return };
+        let begun = clock.micros();
+        let has_more = job.lock().step();
+        if has_more {
+            budget.pause_after(&clock, begun);
+            submit_step(&job, on_end);
+        } else {
+            on_end();
+        }
+    });
+}
+
+fn take_step<T>(all: &mut Vec<T>) -> Vec<T> {
+    Vec::from_iter(all.drain(..all.len().min(STEP_MAX)))
+}

@@ -1,0 +1,102 @@
+//! Limits the bytes that are in flight towards a disk (ADR 66).
+//!
+//! The page cache takes writes much faster than a disk. Without a limit, each flush of an overloaded
+//! disk would be larger than the one before, and hold up all other syncs for seconds.
+
+/// How long the bytes of one window should take to become durable.
+const TARGET_MS: u64 = 250;
+/// By default a window grows to at most this multiple of its minimum. A disk can lose its burst rate at any moment.
+const GROWTH_MAX: usize = 16;
+/// Fewer slow measurements of the smallest window may still be due to the queue of a larger one.
+const SLOW_AT_MIN_MAX: u64 = 4;
+
+/// A congestion window: it grows while it is used and the disk keeps up, and shrinks otherwise.
+pub(crate) struct Window {
+    bytes: usize,
+    bytes_min: usize,
+    bytes_max: usize,
+    /// More than [`TARGET_MS`] if even the smallest window takes longer. The delay then is the latency
+    /// of the disk or the link, which a small window would only turn into a low rate.
+    target_ms: u64,
+    /// The measurements in a row in which it did.
+    slow_at_min: u64,
+}
+
+impl Window {
+    pub(crate) fn new(bytes_min: usize) -> Window {
+        Window {
+            bytes: 2 * bytes_min,
+            bytes_min,
+            bytes_max: GROWTH_MAX * bytes_min,
+            target_ms: TARGET_MS,
+            slow_at_min: 0,
+        }
+    }
+
+    /// Replaces the upper bound.
+    pub(crate) fn up_to(self, bytes_max: usize) -> Window {
+        Window {
+            bytes: self.bytes.min(bytes_max),
+            bytes_min: self.bytes_min.min(bytes_max),
+            bytes_max,
+            ..self
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Records that `in_flight` bytes were not durable yet, and that the oldest took `took_ms` to become so.
+    pub(crate) fn on_durable(&mut self, in_flight: usize, took_ms: u64) {
+        let is_slow_at_min = took_ms > TARGET_MS && self.bytes == self.bytes_min;
+        self.slow_at_min = if is_slow_at_min {
+            self.slow_at_min + 1
+        } else {
+            0
+        };
+        if took_ms <= TARGET_MS {
+            self.target_ms = TARGET_MS;
+        } else if self.slow_at_min >= SLOW_AT_MIN_MAX {
+            self.target_ms = 2 * took_ms;
+        } else {
+            self.target_ms = self.target_ms.min(2 * took_ms);
+        }
+        let in_time = |bytes: usize| {
+            let scaled = bytes as u64 * self.target_ms / took_ms.max(self.target_ms / 2);
+            usize::try_from(scaled).unwrap_or(usize::MAX)
+        };
+        let bytes = match took_ms > self.target_ms {
+            true => in_time(self.bytes),
+            false => in_time(in_flight.min(self.bytes)).max(self.bytes),
+        };
+        self.bytes = bytes.clamp(self.bytes_min, self.bytes_max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the window after it has always been full, on a disk with this latency and bandwidth.
+    fn settle(window: &mut Window, latency_ms: u64, bytes_per_ms: u64) -> usize {
+        for _ in 0..40 {
+            window.on_durable(
+                window.bytes,
+                latency_ms + window.bytes as u64 / bytes_per_ms,
+            );
+        }
+        window.bytes
+    }
+
+    #[test]
+    fn it_follows_the_bandwidth_of_the_disk_but_not_its_latency() {
+        let mut window = Window::new(1_000);
+        window.on_durable(10, 1);
+        assert_eq!(window.bytes, 2_000, "an unused window does not grow");
+        assert_eq!(settle(&mut window, 0, 1_000), 16_000);
+        assert_eq!(settle(&mut window, 0, 20), 5_000);
+        assert_eq!(settle(&mut window, 300, 1_000), 16_000);
+        assert_eq!(settle(&mut window, 0, 1), 2_000);
+    }
+}
