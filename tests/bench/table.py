@@ -18,6 +18,7 @@ from bench.workloads import (
     keyed,
     lifecycle,
     mirror,
+    neighbours,
     registry,
     restarts,
     scrape,
@@ -85,6 +86,9 @@ WORKLOADS = (
 
     Workload("half-alive", half_alive.measure),
     Workload("isolation", isolation.measure, isolation.setup),
+    Workload("neighbours/backfill", neighbours.backfill, neighbours.setup_backfill, _DEFAULTS, warm_up=1),
+    Workload("neighbours/churn", neighbours.churn, neighbours.setup_churn, _DEFAULTS, warm_up=3),
+    Workload("neighbours/logins", neighbours.logins, neighbours.setup_logins, _DEFAULTS, warm_up=2),
     Workload("soak", soak.measure, rounds=1),
 
     # The figures of docs/reference/reliability.md.

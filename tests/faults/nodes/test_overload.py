@@ -1,0 +1,79 @@
+"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (P-24).
+
+`OVERLOAD_SECONDS` sets the duration of each load.
+"""
+
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from faults.nodes.cases import World
+from faults.nodes.verify import under_load
+from harness import cgroups, demotions, topics
+from harness.cli import Cli
+from harness.flow import slowest
+from harness.local import LocalCluster
+from harness.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
+
+_SECONDS = int(os.environ.get("OVERLOAD_SECONDS", "12"))
+_BUSY = 2
+_DISK_MIB = 25
+_LARGE = "--record-bytes 100000 --batch-bytes 900000"
+_LOADS = {
+    "acks_all": f"replay {_LARGE} --clients 12 --in-flight 10",
+    "acks_1": f"replay {_LARGE} --clients 12 --acks 1",
+    "cpu": "replay --record-bytes 100 --batch-bytes 0 --clients 400 --in-flight 20",
+}
+
+
+@contextmanager
+def _serving(world: World) -> Iterator[LocalCluster]:
+    cluster = world.cluster()
+    with under_load(world, cluster, "steady", 6, 30.0) as load:
+        yield cluster
+        world.measure("longest wait of another topic", f"{slowest(load, cluster.began):.1f} s")
+        world.check(not demotions.logged(cluster), "P-24", f"demotions: {demotions.logged(cluster)}")
+        world.check("disk has stalled" not in cluster.logs(), "P-24", "a disk was reported as stalled")
+
+
+def _bench(cluster: LocalCluster, options: str) -> None:
+    Cli(cluster.binary, cluster.bootstrap, limit_s=_SECONDS + 120).run(f"bench {options} --topic busy --warm-up 0s")
+
+
+def _wait_saturated(world: World, cluster: LocalCluster) -> None:
+    def notices() -> list[str]:
+        lines = cluster.cli.attempt("cluster health").out.splitlines()
+        return [line for line in lines if f"broker {_BUSY} is saturated" in line]
+
+    world.confirm_fault(until("health names the saturated broker", 15, notices, poll_s=0.5)[0])
+
+
+@pytest.mark.parametrize("load", _LOADS)
+def test_a_broker_with_more_clients_keeps_its_roles(world: World, load: str) -> None:
+    with _serving(world) as cluster, ExitStack() as stack:
+        topics.assign(cluster.bootstrap, "busy", [[_BUSY]] * 12, {"min.insync.replicas": "1"})
+        _bench(cluster, "produce --rate 100 --duration 1s")
+        for node in cluster.node_ids:
+            stack.enter_context(cgroups.disk_limit(cluster, node, _DISK_MIB))
+            stack.enter_context(cgroups.cpu_limit(cluster, node, 0.25 if load == "cpu" else 1))
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(_bench, cluster, f"{_LOADS[load]} --duration {_SECONDS}s")
+            _wait_saturated(world, cluster)
+            running.result()
+
+
+def test_a_broker_that_catches_up_is_not_demoted(world: World) -> None:
+    with _serving(world) as cluster:
+        topics.create(cluster.bootstrap, "busy", 24)
+        cluster.stop(_BUSY)
+        _bench(cluster, f"produce {_LARGE} --in-flight 200 --disk-mib {3 * _DISK_MIB * _SECONDS}")
+        cluster.start_node(_BUSY)
+        cluster.heal_limit_s += _SECONDS
+        with cgroups.disk_limit(cluster, _BUSY, _DISK_MIB):
+            _wait_saturated(world, cluster)
+            topics.wait_in_sync(cluster, "busy")

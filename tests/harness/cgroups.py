@@ -1,0 +1,59 @@
+"""Limits a running node as a container runtime would. Requires root and version 1 of cgroups."""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+from harness.local import LocalCluster
+from harness.scenario import Skipped
+
+_ROOT = Path("/sys/fs/cgroup")
+
+
+def disk_limit(cluster: LocalCluster, node: int, mib_per_s: int) -> AbstractContextManager[None]:
+    """Limits the node's reads, and separately the writes of its syncs."""
+    number = cluster.data_dir(node).stat().st_dev
+    device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
+    if not device.exists():
+        raise Skipped("the data directory is not on a block device")
+    disk = device.parent if (device / "partition").exists() else device
+    limit = f"{(disk / 'dev').read_text().strip()} {mib_per_s << 20}"
+    return _limited(cluster, node, "blkio", {"throttle.read_bps_device": limit, "throttle.write_bps_device": limit})
+
+
+def cpu_limit(cluster: LocalCluster, node: int, cores: float) -> AbstractContextManager[None]:
+    """Limits the node's CPU time in each period of 100 ms."""
+    return _limited(cluster, node, "cpu", {"cfs_quota_us": int(cores * 100_000)})
+
+
+def memory_limit(cluster: LocalCluster, node: int, mib: int) -> AbstractContextManager[None]:
+    """Limits what the node allocates from now on, including its page cache."""
+    return _limited(cluster, node, "memory", {"limit_in_bytes": mib << 20})
+
+
+def evict(cluster: LocalCluster, node: int, topics: str) -> None:
+    """Removes from the page cache the node's segments of the topics that match a shell pattern."""
+    os.sync()
+    for segment in cluster.data_dir(node).glob(f"{topics}-*/*.log"):
+        with segment.open() as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+@contextmanager
+def _limited(cluster: LocalCluster, node: int, controller: str, values: Mapping[str, object]) -> Iterator[None]:
+    pid = cluster.process(node).pid
+    group = _ROOT / controller / f"ottla-test-{pid}"
+    try:
+        group.mkdir()
+    except OSError as error:
+        raise Skipped(f"cannot create a version 1 cgroup: {error}") from error
+    try:
+        for name, value in values.items():
+            (group / f"{controller}.{name}").write_text(str(value))
+        (group / "cgroup.procs").write_text(str(pid))
+        yield
+    finally:
+        for member in (group / "cgroup.procs").read_text().split():
+            (group.parent / "cgroup.procs").write_text(member)
+        group.rmdir()
