@@ -67,7 +67,9 @@ impl FlushTask {
             self.job.write_in_steps();
         }
         disk.large_flushes
-            .submit(&clock, tenant.as_ref(), bytes, || self.run(|| None));
+            .submit(&clock, tenant.as_ref(), bytes, |on_sync| {
+                self.run(on_sync, || None)
+            });
     }
 
     /// Runs the flush after the disk's other deferred ones, within the disk's budget.
@@ -79,15 +81,15 @@ impl FlushTask {
                 std::mem::replace(&mut *stage.lock(), Stage::Yielding(std::thread::current()))
             };
             if let Some(Stage::Queued(task)) = stage.upgrade().map(begin) {
-                task.run(|| (stage.strong_count() > 0).then_some(&*budget));
+                task.run(&|| {}, || (stage.strong_count() > 0).then_some(&*budget));
             }
         });
         deferred
     }
 
-    /// `budget` is asked between two syncs. In flush mode `page` the flush does not count as a stall,
-    /// because a whole segment may take long on a healthy disk.
-    fn run<'a>(self, budget: impl Fn() -> Option<&'a Budget>) {
+    /// `on_sync` and `budget` are called between two syncs. In flush mode `page` the flush does not count
+    /// as a stall, because a whole segment may take long on a healthy disk.
+    fn run<'a>(self, on_sync: &dyn Fn(), budget: impl Fn() -> Option<&'a Budget>) {
         let FlushTask {
             id,
             job,
@@ -105,6 +107,7 @@ impl FlushTask {
         let done = Box::new(job.run_reporting(&|| {
             micros.set(busy_micros());
             flushes.renew(slot, clock.now());
+            on_sync();
             if let Some(budget) = budget() {
                 budget.pause_after(&clock, step_begun.get());
             }

@@ -60,17 +60,25 @@ impl LargeFlushes {
     }
 
     /// Runs a flush of `bytes` on the pool. A large one first waits for room in the window.
+    /// `job` calls its argument between two syncs.
     pub(crate) fn submit(
         self: &Arc<Self>,
         clock: &Clock,
         tenant: Option<&Tenant>,
         bytes: usize,
-        job: impl FnOnce() + Send + 'static,
+        job: impl FnOnce(&dyn Fn()) + Send + 'static,
     ) {
         if bytes < self.bytes_min {
-            return self.pool.submit_for(tenant, job);
+            return self.pool.submit_for(tenant, || job(&|| {}));
         }
-        let job = Box::new(job);
+        let this = Arc::downgrade(self);
+        let job_clock = clock.clone();
+        let on_sync = move || {
+            if let Some(this) = this.upgrade() {
+                this.on_progress(job_clock.now());
+            }
+        };
+        let job = Box::new(move || job(&on_sync));
         self.state.lock().queue.push(tenant, Flush { bytes, job });
         self.admit(clock);
     }
@@ -85,7 +93,7 @@ impl LargeFlushes {
         self.state.lock().queue.has_waiting()
     }
 
-    /// Records that a sync in steps has made progress.
+    /// Records that a large flush or a sync in steps has made progress.
     pub(crate) fn on_progress(&self, now: MonotonicMs) {
         self.state.lock().last_progress = now;
     }
@@ -160,7 +168,7 @@ mod tests {
             .chain([("modest", 500), ("small", 10)]);
         for (name, bytes) in sizes {
             let ran = ran.clone();
-            flushes.submit(&clock(), Some(&Tenant::named(name)), bytes, move || {
+            flushes.submit(&clock(), Some(&Tenant::named(name)), bytes, move |_| {
                 ran.send(name).unwrap()
             });
         }
@@ -172,10 +180,23 @@ mod tests {
     }
 
     #[test]
+    fn p24_each_sync_of_a_large_flush_is_progress() {
+        for (bytes, expected) in [(10, 3_000), (500, 200)] {
+            let flushes = flushes();
+            let running = Arc::clone(&flushes);
+            flushes.submit(&clock(), None, bytes, move |on_sync| {
+                on_sync();
+                assert_eq!(running.unexplained_ms(3_000, MonotonicMs(60_200)), expected);
+            });
+            flushes.pool.take().unwrap()();
+        }
+    }
+
+    #[test]
     fn p24_only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
         let flushes = flushes();
         for (bytes, expected) in [(10, [0, 3_000, 13_000]), (500, [0, 200, 3_000])] {
-            flushes.submit(&clock(), None, bytes, || {});
+            flushes.submit(&clock(), None, bytes, |_| {});
             flushes.pool.take().unwrap()();
             let unexplained = |ms| flushes.unexplained_ms(ms, MonotonicMs(60_200));
             assert_eq!([0, 3_000, 13_000].map(unexplained), expected);
