@@ -224,13 +224,16 @@ impl File for OsFile {
         let bytes = (range.end - range.start).cast_signed();
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         // SAFETY: the call takes no pointers, and `self` keeps the descriptor open.
-        if unsafe { libc::sync_file_range(self.0.as_raw_fd(), start, bytes, flags) } == 0 {
+        let call =
+            |flags| unsafe { libc::sync_file_range(self.0.as_raw_fd(), start, bytes, flags) };
+        if call(flags) == 0 {
             return Ok(());
         }
         let error = io::Error::last_os_error();
         match Errno::from_io_error(&error) {
-            // A sandbox has refused the call. Writeback itself fails only with `EIO` or `ENOSPC`.
-            Some(Errno::NOSYS | Errno::PERM) => Ok(()),
+            // Without flags the call does nothing. If that fails too, a sandbox refuses it, and
+            // `error` is not that of a write.
+            Some(Errno::NOSYS | Errno::PERM) if call(0) != 0 => Ok(()),
             _ => Err(error),
         }
     }
