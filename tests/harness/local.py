@@ -70,6 +70,12 @@ class LocalCluster(Cluster):
         """Returns the node's log directory (`log.dirs`)."""
         return self.directory / f"data-{node}"
 
+    def log_dirs(self, node: int) -> list[Path]:
+        """Returns all log directories that the node's properties file names."""
+        lines = self.config_path(node).read_text().splitlines()
+        values = [line.removeprefix("log.dirs=") for line in lines if line.startswith("log.dirs=")]
+        return [Path(path) for path in values[-1].split(",")]
+
     def process(self, node: int) -> Process:
         """Returns the process of a started node."""
         return self._processes[node]

@@ -13,15 +13,15 @@ class Replicas(Protocol):
     def broker_ids(self) -> tuple[int, ...]:
         """The ids of all brokers."""
 
-    def data_dir(self, node: int) -> Path:
-        """Returns the broker's log directory."""
+    def log_dirs(self, node: int) -> list[Path]:
+        """Returns the broker's log directories."""
 
 
 def unequal(cluster: Replicas, topic: str) -> list[str]:
     """Returns the partitions whose replicas differ (R-2) or are missing on a broker."""
     digests: dict[str, dict[int, str]] = {}
     for node in cluster.broker_ids:
-        for directory in cluster.data_dir(node).glob(f"{topic}-*"):
+        for directory in (path for disk in cluster.log_dirs(node) for path in disk.glob(f"{topic}-*")):
             number = directory.name.rpartition("-")[2]
             if number.isdigit() and directory.name == f"{topic}-{number}":
                 digests.setdefault(directory.name, {})[node] = _digest(directory.glob("*.log"))
