@@ -19,8 +19,9 @@ pub(crate) struct Env {
     /// The shard's own mailbox, where background jobs post their results.
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) cleaner: Arc<Cleaner>,
-    /// These two are shared by all shards: see `Shared` in `handle.rs`.
+    /// Thread pool for reads from the page cache, shared by all shards.
     pub(crate) cache_pool: Arc<WorkerPool>,
+    /// Limits the bytes of batches that wait for room in their log's window, across all shards.
     pub(crate) held_batches: Budget,
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,

@@ -175,7 +175,7 @@ impl WorkerPool {
     }
 
     /// Like [`WorkerPool::run`], in the turn of `tenant`. A tenant's job does not begin after this
-    /// future is dropped, so that closed connections leave no work behind.
+    /// future is dropped.
     pub(crate) async fn run_for<T: Send + 'static>(
         &self,
         tenant: Option<&Tenant>,

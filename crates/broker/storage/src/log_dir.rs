@@ -116,6 +116,7 @@ impl LogDir {
         LogDir::open_one_of(1, path, node_id, files)
     }
 
+    /// Returns the totals since this directory was opened.
     pub fn io_counts(&self) -> crate::IoCounts {
         self.state.files.io_counts()
     }
