@@ -174,8 +174,8 @@ impl WorkerPool {
         self.run_for(None, job).await
     }
 
-    /// Like [`WorkerPool::run`], in the turn of `tenant`. A tenant's job does not begin after this
-    /// future is dropped.
+    /// Like [`WorkerPool::run`], in the turn of `tenant`. If a tenant's job has not begun when this
+    /// future is dropped, it is dropped too, with all that it holds.
     pub(crate) async fn run_for<T: Send + 'static>(
         &self,
         tenant: Option<&Tenant>,
@@ -183,11 +183,14 @@ impl WorkerPool {
     ) -> Option<T> {
         let (send, receive) = tokio::sync::oneshot::channel();
         let catches_panics = self.catches_panics;
-        let may_skip = tenant.is_some();
+        let job = Arc::new(Mutex::new(Some(job)));
+        let queued = Arc::downgrade(&job);
+        let kept_for_broker = tenant.is_none().then(|| Arc::clone(&job));
         self.submit_for(tenant, move || {
-            if may_skip && send.is_closed() {
+            let wanted = kept_for_broker.or_else(|| queued.upgrade());
+            let Some(job) = wanted.and_then(|job| job.lock().take()) else {
                 return;
-            }
+            };
             // Unwind-safe: the job's own state is dropped, and shared state is immutable or behind
             // non-poisoning locks.
             match catch_panic(job) {

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::BytesMut;
+
 use ottla_budget::{Budget, Lease, Tenant};
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
@@ -26,13 +28,19 @@ pub(super) struct PendingProduces {
     /// Batches to append, in arrival order.
     queued: Vec<ProduceInput>,
     queued_bytes: usize,
-    /// Accounts for the batches that stay queued beyond a round, and so may outlive their requests.
-    held: Option<Box<Lease>>,
+    held: Option<Box<HeldBatches>>,
     /// Appended batches that are acknowledged as soon as the new partition view is published.
     ready: Vec<(Ticket, Produced)>,
     /// Appended acks=all batches that wait for the high watermark, in offset order.
     waiting: VecDeque<WaitingProduce>,
     undecided: UndecidedBatches,
+}
+
+/// The queued batches that have stayed beyond a round, and so may outlive their requests.
+struct HeldBatches {
+    /// They are the first ones in the queue.
+    count: usize,
+    lease: Lease,
 }
 
 impl PendingProduces {
@@ -68,13 +76,19 @@ impl PendingProduces {
             count += 1;
         }
         self.queued_bytes -= taken_bytes;
-        let held = self
-            .held
-            .get_or_insert_with(|| Box::new(budget.charge(owner, 0)));
-        held.resize(self.queued_bytes);
-        if !held.is_within_share() {
+        let held = self.held.get_or_insert_with(|| {
+            let lease = budget.charge(owner, 0);
+            Box::new(HeldBatches { count: 0, lease })
+        });
+        held.lease.resize(self.queued_bytes);
+        if !held.lease.is_within_share() {
             return self.take_queued();
         }
+        // A batch shares the buffer of its whole request, which the lease does not cover.
+        for newly_held in &mut self.queued[held.count.max(count)..] {
+            newly_held.batch = BytesMut::from(&newly_held.batch[..]);
+        }
+        held.count = self.queued.len() - count;
         Vec::from_iter(self.queued.drain(..count))
     }
 

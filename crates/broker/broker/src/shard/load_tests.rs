@@ -1,5 +1,7 @@
 //! Tests of reads and writes that ask more of the disk than it can do at once (ADR 66).
 
+use std::sync::Arc;
+
 use futures::{FutureExt as _, future::BoxFuture};
 
 use ottla_budget::Tenant;
@@ -105,6 +107,15 @@ fn x20_a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
 }
 
 #[test]
+fn x20_a_cancelled_fetch_frees_its_state_before_its_turn_at_the_disk() {
+    let rig = with_backlog("/data/old-0");
+    let view = rig.parts.shared.registry.get(id(2, 0)).unwrap().view.load();
+    let holders = Arc::strong_count(&view);
+    assert_eq!(Fetch::new(&rig, "a", &[id(2, 0)], 0).poll(&rig), None);
+    assert_eq!(Arc::strong_count(&view), holders);
+}
+
+#[test]
 fn a_fetch_with_a_slice_also_gets_its_cached_partitions() {
     let rig = with_backlog("/data/old-0");
     assert_eq!(
@@ -156,6 +167,21 @@ fn x20_abandoned_requests_hold_no_more_than_the_budget() {
         drop(rig.produce([batch(id(1, 0), (7, sequence))]));
         rig.step();
         assert!(rig.parts.shared.held_batches.usage().used <= 750);
+    }
+}
+
+#[test]
+fn x20_a_held_batch_does_not_keep_the_rest_of_its_request_in_memory() {
+    let mut rig = with_full_window();
+    for sequence in 2..4 {
+        let mut entry = batch(id(1, 0), (7, sequence));
+        let batch_bytes = entry.batch.len();
+        entry.batch.resize(1 << 20, 0);
+        let rest = entry.batch.split_off(batch_bytes).freeze();
+        drop(rig.produce([entry]));
+        rig.step();
+        assert!(rig.parts.shared.held_batches.usage().used > 0);
+        assert!(rest.is_unique());
     }
 }
 
