@@ -39,7 +39,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use ottla_budget::Budget;
 use ottla_security::Stream;
-use ottla_wire::{Frame, FrameError, next_frame};
+use ottla_wire::{Api, Frame, FrameError, next_frame};
 
 use crate::{metrics::GatewayMetrics, outbox::Outbox};
 
@@ -198,6 +198,11 @@ impl<S: Service> Connection<S> {
     /// Stops reading requests and gives the in-flight ones until the drain timeout to finish.
     fn end_intake(&mut self, closed: Closed) {
         self.intake = Intake::Ended(closed);
+        if self.is_disconnected() {
+            // A fetch has no effect but its response, for which it may be waiting for the disk.
+            self.in_flight
+                .retain(|request| request.timer.api != Some(Api::Fetch));
+        }
         self.service.on_closing();
         self.inbox = BytesMut::new();
         self.memory.take();

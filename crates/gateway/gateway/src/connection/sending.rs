@@ -59,7 +59,7 @@ impl<S: Service> Connection<S> {
         Ok(progress)
     }
 
-    fn is_disconnected(&self) -> bool {
+    pub(super) fn is_disconnected(&self) -> bool {
         matches!(
             self.intake,
             Intake::Ended(Closed::ByPeer | Closed::Socket(_))

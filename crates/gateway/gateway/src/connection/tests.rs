@@ -12,6 +12,7 @@ use tokio::{
 };
 
 use ottla_budget::Tenant;
+use ottla_wire::Api;
 
 use super::*;
 use crate::outbox::File;
@@ -21,11 +22,13 @@ const EXPANDED_BYTES: usize = 400 << 10;
 /// A service that echoes frames. The first byte selects a behaviour: `w` waits for the gate, `x`
 /// closes, `!` is rejected, `n` gets no response, `a` delays admission, and `p` waits for the gate
 /// or for memory contention. `e` expands to a response of [`EXPANDED_BYTES`], and `s` is slow.
+/// A frame that ends in `fetch` counts as a Fetch request.
 struct Echo {
     gate: Arc<Notify>,
     calls: Arc<AtomicUsize>,
     budget: Arc<MemoryBudget>,
     tenant: Option<Tenant>,
+    last_api: Option<Api>,
 }
 
 impl Service for Echo {
@@ -33,6 +36,10 @@ impl Service for Echo {
 
     fn tenant(&self) -> Option<&Tenant> {
         self.tenant.as_ref()
+    }
+
+    fn last_api(&self) -> Option<Api> {
+        self.last_api
     }
 
     /// Reports a decoded size of 1000 times the frame size for frames that start with `d`.
@@ -47,6 +54,7 @@ impl Service for Echo {
 
     fn call(&mut self, mut frame: BytesMut, _: usize) -> Call<File> {
         self.calls.fetch_add(1, Relaxed);
+        self.last_api = frame.ends_with(b"fetch").then_some(Api::Fetch);
         let (first, gate) = (frame.first().copied(), Arc::clone(&self.gate));
         let (budget, tenant) = (Arc::clone(&self.budget), self.tenant.clone());
         match first {
@@ -133,6 +141,7 @@ async fn fixture_of(
         calls: Arc::clone(&calls),
         budget: Arc::clone(&budget),
         tenant: tenant.map(Tenant::named),
+        last_api: None,
     };
     let metrics = Arc::new(GatewayMetrics::new(Vec::new(), []));
     let shutdown = CancellationToken::new();
@@ -202,6 +211,19 @@ async fn x20_a_long_admission_is_dropped_when_its_client_leaves() {
     let closed = tokio::time::timeout(Duration::from_secs(60), fixture.served).await;
     assert!(matches!(closed, Ok(Ok(Closed::ByPeer))));
     assert_eq!(fixture.calls.load(Relaxed), 1);
+}
+
+#[tokio::test]
+async fn x20_a_client_that_leaves_cancels_its_fetch() {
+    let settings = ConnectionSettings {
+        drain_limit: Duration::from_secs(600),
+        ..settings()
+    };
+    let mut fixture = fixture(settings, None).await;
+    fixture.send(b"w fetch").await;
+    drop(fixture.client);
+    let closed = tokio::time::timeout(Duration::from_secs(20), fixture.served).await;
+    assert!(matches!(closed, Ok(Ok(Closed::ByPeer))));
 }
 
 #[tokio::test]
