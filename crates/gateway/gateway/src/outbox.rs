@@ -256,13 +256,17 @@ mod tests {
 
     use super::*;
 
+    /// A file. If it starts with an odd byte, it leaves the page cache after the first look.
     #[derive(Clone)]
     struct Pages(Vec<u8>);
 
     impl FileSlice for Pages {
-        /// Simulates a page cache miss for files that start with an odd byte.
         fn read_exact_at(&self, skip: usize, buffer: &mut [u8]) -> io::Result<()> {
             if self.0[0] % 2 == 1 && tokio::task::try_id().is_none() {
+                assert!(
+                    self.is_cached(skip..skip + buffer.len()),
+                    "a read that misses the cache starts I/O"
+                );
                 return Err(io::ErrorKind::WouldBlock.into());
             }
             io::Read::read_exact(&mut &self.0[skip..], buffer)

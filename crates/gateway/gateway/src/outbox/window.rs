@@ -60,7 +60,10 @@ impl Window {
         if !self.is_in_use() {
             self.sent = 0;
             self.bytes.resize(left.min(WINDOW_BYTES), 0);
-            if without_waiting(|| slice.read_exact_at(skip, &mut self.bytes)).is_err() {
+            // Even a read that does not wait starts I/O, for which it would have no slot.
+            let is_filled = slice.is_cached(skip..skip + self.bytes.len())
+                && without_waiting(|| slice.read_exact_at(skip, &mut self.bytes)).is_ok();
+            if !is_filled {
                 let (slice, mut bytes) = (slice.clone(), std::mem::take(&mut self.bytes));
                 let slots = rereads.slots.clone();
                 let tenant = rereads
