@@ -21,6 +21,8 @@ use crate::{
 
 /// How long a read waits for the bucket. The download goes on for the next one.
 const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+/// The most records that a network thread reads itself. Each can cost a system call for its batch's header.
+const INLINE_RECORDS_MAX: i64 = 64;
 
 /// A snapshot of a log that this broker leads.
 #[derive(Clone)]
@@ -104,9 +106,10 @@ impl BrokerHandle {
         let cached = move |log: &LeaderLog, offsets: &Range<Offset>| {
             without_waiting(|| log.read(offsets, max_bytes, &mut DiskAccess::Forbidden))
         };
-        let is_tail = offsets.end >= log.readable.end
+        let is_short_tail = offsets.end >= log.readable.end
+            && log.readable.end.since(offsets.start) <= INLINE_RECORDS_MAX
             && (log.view.reader.as_ref()).is_some_and(|reader| reader.is_newest(offsets.start));
-        let read = if is_tail {
+        let read = if is_short_tail {
             cached(&log, &offsets)
         } else {
             let log = log.clone();
