@@ -113,8 +113,10 @@ impl Baseline {
 
 #[derive(Default)]
 struct DiskRates {
-    /// Reads, and writes as they reach the disk.
-    transferred: Rate,
+    /// Reads, and the writes that acknowledgements wait for, when they are durable.
+    flushed: Rate,
+    /// Reads, and the writes of syncs in steps, after each step.
+    written_back: Rate,
     /// Reads, and writes as they reach the page cache. The kernel may write them back unseen.
     requested: Rate,
     operations: Rate,
@@ -138,10 +140,12 @@ impl DiskRates {
             disk.large_flushes.on_progress(now);
         }
         let read = disk.read_bytes.get();
-        let transferred = self.transferred.sample(
-            now,
-            read + disk.flushed_bytes.get() + counts.written_back_bytes,
-        );
+        // A flush in steps is part of both totals.
+        let flushed = self.flushed.sample(now, read + disk.flushed_bytes.get());
+        let written_back = self
+            .written_back
+            .sample(now, read + counts.written_back_bytes);
+        let transferred = flushed.max(written_back);
         let requested = self
             .requested
             .sample(now, read + disk.space.appended_bytes());
