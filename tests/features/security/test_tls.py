@@ -90,6 +90,20 @@ def test_stores_written_by_keytool(pki: Pki, start: Start, kind: str, password: 
     assert is_served(listeners, "SSL", pki.context(broker))
 
 
+def test_x20_handshakes_leave_the_network_threads_to_connected_clients(pki: Pki, start: Start) -> None:
+    broker = pki.issue("broker", rsa=True)
+    listeners, cluster = start(SSL=pki.settings(broker))
+
+    def background_cpu_ns() -> int:
+        threads = Path(f"/proc/{cluster.process(1).pid}/task").iterdir()
+        background = [thread for thread in threads if (thread / "comm").read_text().startswith("ottla-backgr")]
+        return sum(int((thread / "schedstat").read_text().split()[0]) for thread in background)
+
+    before = background_cpu_ns()
+    assert all(is_served(listeners, "SSL", pki.context(broker)) for _ in range(20))
+    assert background_cpu_ns() - before > 20 * 50_000, "an RSA signature takes more than 50 microseconds"
+
+
 def test_x13_rejected_handshakes_are_logged_with_the_reason(pki: Pki, start: Start, tmp_path: Path) -> None:
     broker = pki.issue("broker")
     stores = pki.settings(broker)
