@@ -36,6 +36,8 @@ const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
 const LISTING_LIMIT: Duration = Duration::from_secs(10);
 /// How long the quorum gets to show that it works. Kafka's idle voters fetch every 500 ms.
 const QUORUM_LIMIT: Duration = Duration::from_secs(2);
+/// Its second chance beside a saturated broker, whose disk the metadata log may share.
+const SATURATED_QUORUM_LIMIT: Duration = Duration::from_secs(10);
 const QUORUM_POLL: Duration = Duration::from_millis(50);
 /// How long a link gets for its first ping, or for a late one. By then a dead one is silent.
 const LINKS_LIMIT: Duration = Duration::from_secs(3);
@@ -57,6 +59,16 @@ struct Probe {
     quorum: Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>,
     is_stale: bool,
     unchecked: Vec<String>,
+}
+
+impl Probe {
+    /// Returns whether the broker or a controller lacked the latest metadata when the time was up.
+    fn found_lag(&self) -> bool {
+        let mut controllers = self.quorum.iter().flat_map(|(_, all)| all.values());
+        self.is_stale
+            || controllers
+                .any(|status| matches!(status, NodeStatus::Lagging | NodeStatus::Unreachable))
+    }
 }
 
 impl Admin {
@@ -84,11 +96,15 @@ impl Admin {
                     return health;
                 }
             };
-            let probes = ids.iter().map(|id| self.pinned_to(*id).probe(*id, began));
-            let mut responding = BTreeMap::new();
-            for (id, probe) in ids.iter().zip(join_all(probes).await) {
-                health.brokers.insert(*id, NodeStatus::Unreachable);
-                responding.extend(probe.ok().map(|probe| (*id, probe)));
+            health
+                .brokers
+                .extend(ids.iter().map(|id| (*id, NodeStatus::Unreachable)));
+            let mut responding = self.probe_all(&ids, began, QUORUM_LIMIT).await;
+            let is_saturated = |probe: &Probe| !probe.own.saturations.is_empty();
+            if responding.values().any(is_saturated) && responding.values().any(Probe::found_lag) {
+                responding = self
+                    .probe_all(&ids, Instant::now(), SATURATED_QUORUM_LIMIT)
+                    .await;
             }
             if let Some(source) = survey_nodes(&mut health, &responding) {
                 self.add_links(&mut health, LINKS_LIMIT).await;
@@ -290,10 +306,31 @@ impl Admin {
         }
     }
 
+    /// Leaves out the brokers that do not respond.
+    async fn probe_all(
+        &self,
+        ids: &[BrokerId],
+        began: Instant,
+        quorum_limit: Duration,
+    ) -> BTreeMap<BrokerId, Probe> {
+        let probes = ids.iter().map(|&id| async move {
+            let admin = self
+                .pinned_to(id)
+                .timeout(quorum_limit + RESPONSE_LIMIT - QUORUM_LIMIT);
+            Some((id, admin.probe(id, began, quorum_limit).await.ok()?))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
     /// Fails if the broker does not respond.
-    async fn probe(self, id: BrokerId, began: Instant) -> Result<Probe, AdminError> {
+    async fn probe(
+        self,
+        id: BrokerId,
+        began: Instant,
+        quorum_limit: Duration,
+    ) -> Result<Probe, AdminError> {
         let mut probe = Probe {
-            own: self.describe_health(QUORUM_LIMIT).await?,
+            own: self.describe_health(quorum_limit).await?,
             fenced: self.fenced_brokers().await?,
             ..Probe::default()
         };
@@ -310,7 +347,7 @@ impl Admin {
             Err(error) => probe.unchecked.push(unchecked("the disks", &error)),
         }
         if !probe.is_stale {
-            match self.confirm_quorum(began).await {
+            match self.confirm_quorum(began, quorum_limit).await {
                 Err(error) if is_denied(&error) || is_unsupported(&error) => {
                     probe
                         .unchecked
@@ -328,8 +365,9 @@ impl Admin {
     async fn confirm_quorum(
         &self,
         began: Instant,
+        limit: Duration,
     ) -> Result<Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>, AdminError> {
-        let (deadline, mut committed) = (Instant::now() + QUORUM_LIMIT, None);
+        let (deadline, mut committed) = (Instant::now() + limit, None);
         loop {
             let elapsed = began.elapsed();
             let quorum = self.describe_quorum().await?;
