@@ -67,6 +67,21 @@ def test_a_broker_with_more_clients_keeps_its_roles(world: World, load: str) -> 
             running.result()
 
 
+def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
+    with _serving(world) as cluster, ExitStack() as stack:
+        topics.create(cluster.bootstrap, "busy", 24)
+        _bench(cluster, "produce --rate 100 --duration 1s")
+        for node in cluster.node_ids:
+            stack.enter_context(cgroups.disk_limit(cluster, node, 10))
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(_bench, cluster, f"replay {_LARGE} --clients 12 --in-flight 5 --duration {_SECONDS}s")
+            _wait_saturated(world, cluster)
+            while not running.done():
+                cluster.cli.run("cluster health")
+                world.check("no contact with the controller quorum" not in cluster.logs(), "P-24", "it was lost")
+            running.result()
+
+
 def test_a_broker_that_catches_up_is_not_demoted(world: World) -> None:
     with _serving(world) as cluster:
         topics.create(cluster.bootstrap, "busy", 24)

@@ -7,8 +7,12 @@
 const TARGET_MS: u64 = 250;
 /// By default a window grows to at most this multiple of its minimum. A disk can lose its burst rate at any moment.
 const GROWTH_MAX: usize = 16;
+/// The time of more bytes than this multiple of the smallest window may be due to the bandwidth.
+const FEW_BYTES_FACTOR: usize = 4;
 /// Fewer slow measurements of the smallest window may still be due to the queue of a larger one.
 const SLOW_AT_MIN_MAX: u64 = 4;
+/// A faster flush may have found its bytes written by the one before it, so it proves little.
+const MEASURABLE_MS: u64 = 10;
 
 /// A congestion window: it grows while it is used and the disk keeps up, and shrinks otherwise.
 pub(crate) struct Window {
@@ -49,19 +53,12 @@ impl Window {
 
     /// Records that `in_flight` bytes were not durable yet, and that the oldest took `took_ms` to become so.
     pub(crate) fn on_durable(&mut self, in_flight: usize, took_ms: u64) {
-        let is_slow_at_min = took_ms > TARGET_MS && self.bytes == self.bytes_min;
-        self.slow_at_min = if is_slow_at_min {
-            self.slow_at_min + 1
-        } else {
-            0
-        };
-        if took_ms <= TARGET_MS {
-            self.target_ms = TARGET_MS;
-        } else if self.slow_at_min >= SLOW_AT_MIN_MAX {
-            self.target_ms = 2 * took_ms;
-        } else {
-            self.target_ms = self.target_ms.min(2 * took_ms);
+        if took_ms < MEASURABLE_MS {
+            let used = in_flight.min(self.bytes);
+            self.bytes = (used + used.div_ceil(8)).clamp(self.bytes, self.bytes_max);
+            return;
         }
+        self.adjust_target(in_flight, took_ms);
         let in_time = |bytes: usize| {
             let scaled = bytes as u64 * self.target_ms / took_ms.max(self.target_ms / 2);
             usize::try_from(scaled).unwrap_or(usize::MAX)
@@ -71,6 +68,27 @@ impl Window {
             false => in_time(in_flight.min(self.bytes)).max(self.bytes),
         };
         self.bytes = bytes.clamp(self.bytes_min, self.bytes_max);
+    }
+
+    /// Records that the bytes had to queue for the disk, so that their time says nothing about its latency.
+    pub(crate) fn on_congestion(&mut self) {
+        self.bytes = (self.bytes / 2).max(self.bytes_min);
+    }
+
+    fn adjust_target(&mut self, in_flight: usize, took_ms: u64) {
+        if took_ms <= TARGET_MS {
+            self.target_ms = TARGET_MS;
+            self.slow_at_min = 0;
+            return;
+        }
+        self.target_ms = self.target_ms.min(2 * took_ms);
+        if self.bytes == self.bytes_min && in_flight <= FEW_BYTES_FACTOR * self.bytes_min {
+            self.slow_at_min += 1;
+        }
+        if self.slow_at_min == SLOW_AT_MIN_MAX {
+            self.target_ms = 2 * took_ms;
+            self.slow_at_min = 0;
+        }
     }
 }
 
@@ -97,6 +115,21 @@ mod tests {
         assert_eq!(settle(&mut window, 0, 1_000), 16_000);
         assert_eq!(settle(&mut window, 0, 20), 5_000);
         assert_eq!(settle(&mut window, 300, 1_000), 16_000);
+        window.on_durable(1_000, 0);
+        window.on_durable(16_000, 316);
+        assert_eq!(
+            window.bytes, 16_000,
+            "a flush with nothing to write changes nothing"
+        );
         assert_eq!(settle(&mut window, 0, 1), 2_000);
+    }
+
+    #[test]
+    fn the_queue_of_a_burst_is_not_taken_for_latency() {
+        let mut window = Window::new(1_000);
+        for in_flight in (4_000..16_000).step_by(1_000) {
+            window.on_durable(in_flight, in_flight as u64 / 5);
+        }
+        assert_eq!(settle(&mut window, 0, 5), 1_250);
     }
 }

@@ -17,6 +17,8 @@ use crate::{
 
 /// For how long a call may wait behind large flushes before it hangs nevertheless.
 const QUEUED_MS_MAX: u64 = 10_000;
+/// The largest window of a disk, as a multiple of the smallest.
+const GROWTH_MAX: usize = 64;
 
 pub(crate) struct LargeFlushes {
     pool: Arc<WorkerPool>,
@@ -53,7 +55,7 @@ impl LargeFlushes {
             state: Mutex::new(State {
                 queue: FairQueue::default(),
                 running_bytes: 0,
-                window: Window::new(4 * log_window_min),
+                window: Window::new(log_window_min).up_to(GROWTH_MAX * log_window_min),
                 last_progress: MonotonicMs(0),
             }),
         }
@@ -86,6 +88,11 @@ impl LargeFlushes {
     /// Returns whether a flush is so far beyond the window that it must write in steps, as for a huge batch.
     pub(crate) fn is_oversized(&self, bytes: usize) -> bool {
         bytes >= self.bytes_min && self.state.lock().is_oversized(bytes)
+    }
+
+    /// Returns whether a flush of `bytes` would find others waiting for room in the window.
+    pub(crate) fn is_congested_for(&self, bytes: usize) -> bool {
+        bytes >= self.bytes_min && self.has_backlog()
     }
 
     /// Returns whether a flush waits for room in the window.
@@ -156,7 +163,7 @@ mod tests {
 
     /// Their window begins at 800 bytes.
     fn flushes() -> Arc<LargeFlushes> {
-        Arc::new(LargeFlushes::new(Arc::new(WorkerPool::manual()), 100))
+        Arc::new(LargeFlushes::new(Arc::new(WorkerPool::manual()), 400))
     }
 
     #[test]

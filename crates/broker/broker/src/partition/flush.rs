@@ -37,6 +37,9 @@ enum Progress {
         /// Of the appends that wait for it.
         bytes: usize,
         since: MonotonicMs,
+        /// Whether it has joined a queue. The disk then has enough work without further appends, which
+        /// would only wait for two turns, and make the followers lag.
+        is_queued: bool,
     },
     Deferred {
         generation: u64,
@@ -70,6 +73,9 @@ impl FlushState {
     /// Returns how many bytes a leader should append now. It is zero only while a flush is in flight.
     pub(super) fn appendable_bytes(&self) -> usize {
         match self.progress {
+            Progress::InFlight {
+                is_queued: true, ..
+            } => 0,
             Progress::InFlight { .. } => self.window.bytes().saturating_sub(self.new_bytes),
             Progress::Idle | Progress::Deferred { .. } | Progress::Failed => self.window.bytes(),
         }
@@ -100,6 +106,7 @@ impl FlushState {
                 Progress::InFlight {
                     generation,
                     bytes: 0,
+                    is_queued: false,
                     since: env.clock.now(),
                 }
             }
@@ -139,11 +146,16 @@ impl FlushState {
         if let Progress::InFlight {
             bytes: bytes @ 1..,
             since,
+            is_queued,
             ..
         } = std::mem::take(&mut self.progress)
         {
-            self.window
-                .on_durable(bytes, env.clock.now().ms_since(since));
+            if is_queued {
+                self.window.on_congestion();
+            } else {
+                self.window
+                    .on_durable(bytes, env.clock.now().ms_since(since));
+            }
             log.disk().flushed_bytes.add_len(bytes);
         }
         env.metrics.log_flushes.inc();
@@ -226,10 +238,12 @@ fn begin(env: &Env, local: &mut LocalLog, new_bytes: &mut usize) -> Option<Progr
     let task = FlushTask::new(env, local.disk(), local.id(), local.owner().cloned(), job);
     if is_urgent {
         let bytes = std::mem::take(new_bytes);
+        let is_queued = local.disk().large_flushes.is_congested_for(bytes);
         task.submit(local.disk(), bytes);
         return Some(Progress::InFlight {
             generation,
             bytes,
+            is_queued,
             since: env.clock.now(),
         });
     }

@@ -161,6 +161,23 @@ fn x20_a_producer_that_outruns_the_disk_waits_alone_and_in_order() {
 }
 
 #[test]
+fn x20_a_log_takes_no_appends_while_its_flush_queues_for_the_disk() {
+    let mut rig = Rig::new(|config| config.flush_window_bytes_min = 10);
+    rig.apply(&topic(1, "t", 3, &on(1)));
+    // The first flush runs, and the third finds the second one waiting.
+    for partition in 0..3 {
+        let request = rig.produce([batch(id(1, partition), (7, 0))]);
+        rig.step();
+        assert_eq!(offsets(request), [0]);
+    }
+    let mut held = rig.produce([batch(id(1, 2), (7, 1))]);
+    rig.step();
+    assert!((&mut held).now_or_never().is_none());
+    rig.settle();
+    assert_eq!(offsets(held), [1]);
+}
+
+#[test]
 fn x20_abandoned_requests_hold_no_more_than_the_budget() {
     let mut rig = with_full_window();
     for sequence in 2..50 {
