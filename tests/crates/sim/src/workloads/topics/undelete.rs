@@ -85,13 +85,14 @@ impl World {
         );
         let mut partitions = topic.iter().flat_map(|topic| topic.partitions.iter());
         partitions.any(|(&partition, record)| {
+            let was_offline = record.isr().is_empty() && record.elr().is_empty();
             self.checks.committed.end(PartitionId {
                 topic_id,
                 partition,
             }) == 0
                 && logs
                     .iter()
-                    .filter(|logs| record.is_complete_on(logs.broker_id))
+                    .filter(|logs| was_offline || record.is_complete_on(logs.broker_id))
                     .all(|logs| !logs.partitions.contains(&partition))
         })
     }
