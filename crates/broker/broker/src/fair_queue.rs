@@ -2,9 +2,9 @@
 //!
 //! # Invariant
 //! A free thread goes to the waiting tenant that has the fewest. Tenants with equally many take turns,
-//! and each tenant's jobs begin in order.
+//! and each tenant's jobs begin in order unless they are grouped.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ottla_budget::Tenant;
 
@@ -33,14 +33,42 @@ impl<J> Default for FairQueue<J> {
 
 impl<J> FairQueue<J> {
     pub(crate) fn push(&mut self, tenant: Option<&Tenant>, job: J) {
-        match self.position(tenant) {
-            Some(at) => self.tenants[at].waiting.push_back(job),
-            None => self.tenants.push_back(TenantJobs {
+        self.waiting_mut(tenant).push_back(job);
+    }
+
+    /// Like [`FairQueue::push`], but the groups among a tenant's jobs take turns too: the n-th waiting
+    /// job of a group begins before all jobs that come after the n-th of theirs.
+    pub(crate) fn push_grouped<G: Ord>(
+        &mut self,
+        tenant: Option<&Tenant>,
+        job: J,
+        group_of: impl Fn(&J) -> G,
+    ) {
+        let waiting = self.waiting_mut(tenant);
+        let group = group_of(&job);
+        let mut counts = BTreeMap::<G, usize>::new();
+        let turn = 1 + waiting
+            .iter()
+            .filter(|other| group_of(other) == group)
+            .count();
+        let first_of_later_turn = waiting.iter().position(|other| {
+            let count = counts.entry(group_of(other)).or_default();
+            *count += 1;
+            *count > turn
+        });
+        waiting.insert(first_of_later_turn.unwrap_or(waiting.len()), job);
+    }
+
+    fn waiting_mut(&mut self, tenant: Option<&Tenant>) -> &mut VecDeque<J> {
+        let at = self.position(tenant).unwrap_or_else(|| {
+            self.tenants.push_back(TenantJobs {
                 tenant: tenant.cloned(),
-                waiting: VecDeque::from([job]),
+                waiting: VecDeque::new(),
                 running: 0,
-            }),
-        }
+            });
+            self.tenants.len() - 1
+        });
+        &mut self.tenants[at].waiting
     }
 
     /// Takes the next job. Pass its tenant to [`FairQueue::end`] after running it.

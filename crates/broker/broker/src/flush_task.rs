@@ -66,10 +66,13 @@ impl FlushTask {
         if disk.large_flushes.is_oversized(bytes) {
             self.job.write_in_steps();
         }
-        disk.large_flushes
-            .submit(&clock, tenant.as_ref(), bytes, |on_sync| {
-                self.run(on_sync, || None)
-            });
+        disk.large_flushes.submit(
+            &clock,
+            tenant.as_ref(),
+            self.id.topic_id,
+            bytes,
+            |on_sync| self.run(on_sync, || None),
+        );
     }
 
     /// Runs the flush after the disk's other deferred ones, within the disk's budget.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use ottla_budget::Tenant;
-use ottla_types::MonotonicMs;
+use ottla_types::{MonotonicMs, TopicId};
 
 use crate::{
     clock::Clock,
@@ -42,6 +42,7 @@ impl State {
 }
 
 struct Flush {
+    topic_id: TopicId,
     bytes: usize,
     job: Job,
 }
@@ -67,6 +68,7 @@ impl LargeFlushes {
         self: &Arc<Self>,
         clock: &Clock,
         tenant: Option<&Tenant>,
+        topic_id: TopicId,
         bytes: usize,
         job: impl FnOnce(&dyn Fn()) + Send + 'static,
     ) {
@@ -81,7 +83,16 @@ impl LargeFlushes {
             }
         };
         let job = Box::new(move || job(&on_sync));
-        self.state.lock().queue.push(tenant, Flush { bytes, job });
+        // One administrator may have created the topics of all applications.
+        let flush = Flush {
+            topic_id,
+            bytes,
+            job,
+        };
+        self.state
+            .lock()
+            .queue
+            .push_grouped(tenant, flush, |flush| flush.topic_id);
         self.admit(clock);
     }
 
@@ -117,7 +128,7 @@ impl LargeFlushes {
             // A tenant's first flush needs no room.
             let is_full = state.running_bytes >= state.window.bytes();
             state.queue.running_max = if is_full { 1 } else { usize::MAX };
-            let Some((tenant, Flush { bytes, job })) = state.queue.begin() else {
+            let Some((tenant, Flush { bytes, job, .. })) = state.queue.begin() else {
                 return;
             };
             let in_flight = state.running_bytes + bytes;
@@ -161,6 +172,10 @@ mod tests {
         Clock::Driven(clock)
     }
 
+    fn topic(number: u128) -> TopicId {
+        TopicId::new(uuid::Uuid::from_u128(number)).unwrap()
+    }
+
     /// Their window begins at 800 bytes.
     fn flushes() -> Arc<LargeFlushes> {
         Arc::new(LargeFlushes::new(Arc::new(WorkerPool::manual()), 400))
@@ -175,9 +190,13 @@ mod tests {
             .chain([("modest", 500), ("small", 10)]);
         for (name, bytes) in sizes {
             let ran = ran.clone();
-            flushes.submit(&clock(), Some(&Tenant::named(name)), bytes, move |_| {
-                ran.send(name).unwrap()
-            });
+            flushes.submit(
+                &clock(),
+                Some(&Tenant::named(name)),
+                topic(1),
+                bytes,
+                move |_| ran.send(name).unwrap(),
+            );
         }
         let take_all = || Vec::from_iter(std::iter::from_fn(|| flushes.pool.take()));
         for expected in [&["greedy", "modest", "small"][..], &["greedy", "greedy"]] {
@@ -187,11 +206,27 @@ mod tests {
     }
 
     #[test]
+    fn x20_the_topics_of_one_creator_take_turns() {
+        let flushes = flushes();
+        let (ran, order) = std::sync::mpsc::channel();
+        for number in [1, 1, 1, 1, 1, 2, 2, 3] {
+            let ran = ran.clone();
+            flushes.submit(&clock(), None, topic(number), 800, move |_| {
+                ran.send(number).unwrap()
+            });
+        }
+        while let Some(job) = flushes.pool.take() {
+            job();
+        }
+        assert_eq!(Vec::from_iter(order.try_iter()), [1, 1, 2, 3, 1, 2, 1, 1]);
+    }
+
+    #[test]
     fn p24_each_sync_of_a_large_flush_is_progress() {
         for (bytes, expected) in [(10, 3_000), (500, 200)] {
             let flushes = flushes();
             let running = Arc::clone(&flushes);
-            flushes.submit(&clock(), None, bytes, move |on_sync| {
+            flushes.submit(&clock(), None, topic(1), bytes, move |on_sync| {
                 on_sync();
                 assert_eq!(running.unexplained_ms(3_000, MonotonicMs(60_200)), expected);
             });
@@ -203,7 +238,7 @@ mod tests {
     fn p24_only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
         let flushes = flushes();
         for (bytes, expected) in [(10, [0, 3_000, 13_000]), (500, [0, 200, 3_000])] {
-            flushes.submit(&clock(), None, bytes, |_| {});
+            flushes.submit(&clock(), None, topic(1), bytes, |_| {});
             flushes.pool.take().unwrap()();
             let unexplained = |ms| flushes.unexplained_ms(ms, MonotonicMs(60_200));
             assert_eq!([0, 3_000, 13_000].map(unexplained), expected);
