@@ -37,7 +37,9 @@ impl Vitals {
         let median_ms = |reading: &Reading| reading.recent.map_or(0, |recent| recent.median_ms);
         for disk in &self.disks {
             let sync_ms = median_ms(&disk.reading);
-            if sync_ms >= settings.disks.floor_ms && disk.load.exceeds(DiskLoad::default()) {
+            let is_busy = disk.load.exceeds(DiskLoad::default())
+                || disk.load.queued_service_ms(sync_ms).is_some();
+            if sync_ms >= settings.disks.floor_ms && is_busy {
                 let evidence = format!(
                     "a sync of {} takes {sync_ms} ms, at {} MiB/s and {} operations/s",
                     disk.path,

@@ -114,9 +114,10 @@ impl Diagnosis<'_> {
                 let symptom = match self.disks.judge(disk.reading, standing, &others) {
                     None => continue,
                     // A demoted disk has more to write only because it has fallen behind.
-                    Some(Finding::Slow { own_ms, .. })
+                    Some(Finding::Slow { own_ms, others_ms })
                         if standing == Standing::Trusted
-                            && self.is_saturated(report, disk, own_ms) =>
+                            && (self.is_saturated(report, disk, own_ms)
+                                || self.has_only_deeper_queue(disk, own_ms, others_ms)) =>
                     {
                         continue;
                     }
@@ -150,6 +151,12 @@ impl Diagnosis<'_> {
             .map_or(0, |recent| recent.high_ms);
         others.all(|other| disk.load.exceeds(other.load))
             || (shards_ms >= probe_ms / FACTOR && self.is_busiest(report, NodeLoad::cpu_exceeds))
+    }
+
+    /// Disks at the same limit get equally much done, and differ only in how many operations wait.
+    fn has_only_deeper_queue(&self, disk: &DiskReading, own_ms: u64, others_ms: u64) -> bool {
+        let service_ms = disk.load.queued_service_ms(own_ms);
+        service_ms.is_some_and(|service_ms| others_ms >= service_ms.max(self.disks.floor_ms))
     }
 
     fn is_busiest(&self, report: &Report<'_>, exceeds: fn(NodeLoad, NodeLoad) -> bool) -> bool {

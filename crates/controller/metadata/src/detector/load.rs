@@ -3,12 +3,15 @@
 //! # Invariant
 //! Load excuses a broker only if it gets clearly more done than every other, and than it did itself
 //! before it became slow. Whoever does as much and stays fast shows that the load is not the cause.
+//! Where other disks are slow too, a deeper queue is an excuse as well.
 
 /// Smaller differences saturate no working device.
 const DISK_BYTES_MIN: u64 = 2 << 20;
 const OPERATIONS_MIN: u64 = 50;
 const NETWORK_BYTES_MIN: u64 = 8 << 20;
 const CPU_MS_MIN: u64 = 30;
+/// The operations in progress from which a disk's queue is deep.
+const QUEUE_DEPTH_MIN: u64 = 8;
 /// A thread that is runnable for this long in each second lacks CPU time.
 const RUNNABLE_MS_MIN: u64 = 600;
 
@@ -51,6 +54,14 @@ impl Work {
 }
 
 impl DiskLoad {
+    /// Returns the time between two completed operations if they take `latency_ms` in a deep queue,
+    /// whose depth is their rate times their latency (Little's law). Otherwise `None`.
+    pub(crate) fn queued_service_ms(self, latency_ms: u64) -> Option<u64> {
+        let per_s = self.operations.per_s;
+        let depth = per_s.saturating_mul(latency_ms) / 1_000;
+        (depth >= QUEUE_DEPTH_MIN).then(|| 1_000 / per_s)
+    }
+
     pub(crate) fn exceeds(self, other: DiskLoad) -> bool {
         self.bytes.exceeds(other.bytes, DISK_BYTES_MIN)
             || self.operations.exceeds(other.operations, OPERATIONS_MIN)

@@ -404,6 +404,35 @@ fn p24_the_load_that_a_disk_has_had_all_along_is_no_excuse() {
 }
 
 #[test]
+fn p24_a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
+    let is_demoted = |per_s, others_ms| {
+        let mut cluster = Cluster::new(3, 1);
+        let operations = Work {
+            per_s,
+            baseline_per_s: 200,
+        };
+        let load = DiskLoad {
+            operations,
+            ..DiskLoad::default()
+        };
+        cluster.disk_loads = [(1, load), (2, load), (3, load)].into();
+        let mut latency = |id, target, _| match (id, target) {
+            (2, Target::Disk(_)) => 700,
+            (_, Target::Disk(_)) => others_ms,
+            _ => 1,
+        };
+        cluster.run(20_000, &mut latency).is_some()
+    };
+    assert!(!is_demoted(30, 100));
+    assert!(is_demoted(5, 100), "it has no queue");
+    assert!(
+        is_demoted(30, 25),
+        "even alone, its operations would take longer"
+    );
+    assert!(is_demoted(300, 10), "the others are fast");
+}
+
+#[test]
 fn p24_load_excuses_no_hang() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads.insert(2, writing(25));
