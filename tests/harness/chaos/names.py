@@ -44,3 +44,16 @@ class TopicChurn(Threads):
             self._history.fail(operation, error=message)
         else:
             self._history.info(operation, error=message)
+
+
+def complete_only_on(rig: Rig, node: int) -> list[str]:
+    """Returns the topics of `TopicChurn` that have no other replica in their ISR or ELR, as far as `node` knows.
+
+    That is so if a topic was created while no other broker was in service.
+    """
+    response = raw.try_call(rig.cluster.address(node), "DescribeTopicPartitions", 0, 30, ResponsePartitionLimit=2000)
+    return [
+        topic["Name"] for topic in (response["Topics"] if response else ()) for partition in topic["Partitions"]
+        if topic["Name"].startswith(PREFIX)
+        and {*partition["IsrNodes"], *(partition["EligibleLeaderReplicas"] or ())} == {node}
+    ]

@@ -10,6 +10,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from harness import http, topics
+from harness.chaos import names
 from harness.chaos.fault import Injection, Resource, fault
 from harness.chaos.rig import empty
 from harness.clients.moves import Moves
@@ -32,9 +33,12 @@ def restore(act: Injection) -> None:
         shutil.copytree(directory, backup, dirs_exist_ok=True)
         cluster.restart(stale)
         act.hold()
-        for node in (lagging, healthy, stale):
+        for node in (lagging, healthy):
             cluster.kill(node)
             act.hold(0.5)
+        unreplicated = names.complete_only_on(act.rig, stale)
+        cluster.kill(stale)
+        act.hold(0.5)
         empty(directory)
         shutil.copytree(backup, directory, dirs_exist_ok=True)
     # Otherwise a later power loss would empty the copied files.
@@ -47,6 +51,9 @@ def restore(act: Injection) -> None:
         cluster.wait_ready(node)
     detected = act.until(lambda: http.metric(act.rig.http(stale), _STALE) == 1, 30)
     act.seen(detected, f"node {stale} reports a stale directory")
+    # These have lost their only complete replica, so they rightly wait for an operator.
+    for name in unreplicated:
+        cluster.cli.attempt("topic elect-leaders --unclean", name)
 
 
 @fault("majority", Resource.PROCESS, all_nodes=True, seconds=(1, 8))

@@ -41,6 +41,28 @@ fn a_replica_on_one_restored_disk_of_several_is_not_elected() {
         .run(restore_backup_of_last_leader);
 }
 
+#[test]
+fn a_topic_whose_only_complete_replica_is_restored_from_a_backup_waits_for_an_operator() {
+    Scenario::default().run(|cluster| {
+        cluster.stop(1);
+        let backup = cluster.copy_disk(1, 0);
+        cluster.start(1);
+        cluster.wait_in_sync(cluster.partition());
+        cluster.stop(2);
+        cluster.stop(3);
+        let id = cluster.create_topic("new", &[1, 2, 3]);
+        cluster.wait_for_isr(id, &[1]);
+        cluster.kill(1);
+        cluster.mount(1, backup);
+        (1..=3).for_each(|broker| cluster.start(broker));
+        cluster.run_for(10 * SECOND);
+        assert_eq!(cluster.leader(id), None);
+
+        cluster.elect_uncleanly(id);
+        cluster.wait_in_sync(id);
+    });
+}
+
 /// Restarts broker 1 alone, on a snapshot that lacks the record "new" and looks like a crash.
 fn restore_snapshot_of_last_leader(cluster: &mut Cluster, id: PartitionId) {
     cluster.produce(id, "old");
