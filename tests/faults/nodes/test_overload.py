@@ -76,6 +76,7 @@ def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
         with ThreadPoolExecutor(1) as pool:
             running = pool.submit(_bench, cluster, f"replay {_LARGE} --clients 12 --in-flight 5 --duration {_SECONDS}s")
             _wait_saturated(world, cluster)
+            assert not running.done(), "the load ended before the first health check"
             while not running.done():
                 cluster.cli.run("cluster health")
                 world.check("no contact with the controller quorum" not in cluster.logs(), "P-24", "it was lost")

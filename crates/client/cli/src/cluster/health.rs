@@ -122,7 +122,7 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
         text += &format!("  note: {notice}\n");
     }
     if obstacles.is_empty() {
-        text += &format!("  {} partitions checked\n", health.partitions.len());
+        text += &format!("  partitions checked: {}\n", health.partitions.len());
         let slowest = health
             .links
             .iter()

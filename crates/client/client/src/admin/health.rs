@@ -73,7 +73,8 @@ impl Probe {
 
 impl Admin {
     /// Checks the quorum, every broker, link and partition. It takes about 0.1 s on a healthy Ottla
-    /// cluster, and about 3 s if nodes or links do not respond. Failures are part of the result.
+    /// cluster, and about 3 s if nodes or links do not respond. Beside a saturated disk it waits up to
+    /// 10 s for the quorum. Failures are part of the result.
     ///
     /// The caller needs DESCRIBE on the cluster and on all topics. Only Ottla brokers
     /// report links, hangs, a full disk or a controlled shutdown.
