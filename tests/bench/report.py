@@ -34,6 +34,8 @@ def table(results: Sequence[Result]) -> Table:
 
 def number(value: float) -> str:
     """Formats a value with about three significant digits."""
+    if 0 < abs(value) < 0.1:
+        return f"{value:.2g}"
     return f"{value:,.{0 if abs(value) >= 100 else 1 if abs(value) >= 10 else 2}f}"
 
 

@@ -39,6 +39,14 @@ def startup(run: Run, *, seconds: int = 20) -> Iterator[Measurement]:
     yield from _measure_idle(cluster, 12, seconds)
 
 
+def idle_brokers(run: Run, *, brokers: int = 48, seconds: int = 20) -> Iterator[Measurement]:
+    """Measures the idle cost of many brokers and three dedicated controllers, which must stay healthy."""
+    cluster = run.start(brokers=brokers, controllers=3)
+    topics.create(cluster.bootstrap, "idle", brokers, {}, _LIMIT_S)
+    yield from _measure_idle(cluster, brokers, seconds)
+    run.cli("cluster health")
+
+
 def many_partitions(run: Run, *, partitions: int = 10_000, seconds: int = 20) -> Iterator[Measurement]:
     """Continues `startup`: creates partitions without fsync, measures their idle cost, and kills and restarts nodes."""
     yield from startup(run, seconds=seconds)

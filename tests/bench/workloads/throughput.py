@@ -25,19 +25,21 @@ class Requests:
 
     connections: int
     options: str = ""
-    #: Records in each request.
+    #: Records in each batch.
     records: int = 1
     #: Bytes of each value.
     size: int = 100
+    #: Partitions that get a batch in each request.
+    partitions: int = 1
 
     def send(self, run: Run, topic: str, seconds: int) -> ClientResult:
         """Replays the requests. The result counts requests, not records."""
         report = run.json(
             f"bench replay --topic {topic} --clients {self.connections} --threads 1 {self.options} "
             f"--record-bytes {self.size} --batch-bytes {self.size * self.records} "
-            f"--warm-up 0s --duration {seconds}s --disk-mib {2**30}"
+            f"--request-partitions {self.partitions} --warm-up 0s --duration {seconds}s --disk-mib {2**30}"
         )
-        count = report["records"] // self.records
+        count = report["records"] // (self.records * self.partitions)
         return ClientResult(count, report["requests_per_s"], report["p50_ms"], report["p99_ms"])
 
 
@@ -85,6 +87,15 @@ def replay(requests: Requests, run: Run, *, seconds: int = 10) -> Iterator[Measu
     with run.topic({"segment.ms": "2000", "retention.bytes": "1"}) as topic:
         # The warm-up is a run of its own, so that the measured CPU time belongs to the counted requests.
         until("retention deletes", _LIMIT_S, lambda: requests.send(run, topic, _WARM_UP_S) and _has_deleted(run, topic))
+        yield from measure_client(run.cluster, "requests", lambda: requests.send(run, topic, seconds))
+        yield largest_node(run.cluster, "afterwards")
+
+
+def replay_keyed(run: Run, *, seconds: int = 10) -> Iterator[Measurement]:
+    """Replays what a producer with keys sends: one record for each of the 32 partitions that a broker leads."""
+    requests = Requests(12, "--in-flight 2", partitions=32)
+    with run.topic(partitions=3 * requests.partitions) as topic:
+        requests.send(run, topic, _WARM_UP_S)
         yield from measure_client(run.cluster, "requests", lambda: requests.send(run, topic, seconds))
         yield largest_node(run.cluster, "afterwards")
 

@@ -51,6 +51,15 @@ def test_replay_writes_whole_batches_to_every_partition(cli: Cli, acks: str) -> 
 
 
 @pytest.mark.full
+def test_replay_spreads_a_request_over_partitions(cli: Cli) -> None:
+    options = [*_SHORT, "--partitions", 12, "--batch-bytes", 0, "--rate", 300]
+    report = cli.json("bench", "replay", *options, "--request-partitions", 3)
+    equal((report["failed"], report["records"] % 3), (0, 0), "failed records, and those outside whole requests")
+    done = cli.run("bench replay", *options, "--request-partitions", 13, code=1)
+    contains(done.err, ["13 partitions", "leads only"], "more partitions than a broker leads")
+
+
+@pytest.mark.full
 def test_replay_reports_an_error_code(cli: Cli) -> None:
     done = cli.run("bench replay", *_SHORT, "--rate", 1000, "--config", "max.message.bytes=1000", code=1)
     contains(done.err, ["records failed", "MESSAGE_TOO_LARGE"], "a batch over the topic's limit")

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_client::{Producer, Replayer, TopicPartition, TransactionalProducer};
+use ottla_client::{Producer, ReplayRequest, Replayer, TopicPartition, TransactionalProducer};
 use tokio::task::JoinSet;
 
 use crate::{
@@ -63,9 +63,13 @@ impl Bench {
         }
         if bench.plan.workload == Workload::Replay {
             let plan = &bench.plan;
-            let values = (0..plan.request_records).map(|_| bench.payload.next());
+            let values = (0..plan.batch_records).map(|_| bench.payload.next());
+            let request = ReplayRequest {
+                values: values.collect(),
+                partitions: plan.request_partitions,
+            };
             let count = usize::try_from(plan.clients).unwrap_or(usize::MAX);
-            let opening = Replayer::open(&plan.producer, &plan.topic, count, values.collect());
+            let opening = Replayer::open(&plan.producer, &plan.topic, count, &request);
             bench.replayers = opening.await?;
         }
         for client in 0..bench.plan.clients {
@@ -184,7 +188,7 @@ impl Bench {
 
 impl Plan {
     fn request_amount(&self) -> Amount {
-        let records = self.request_records as u64;
+        let records = (self.batch_records * self.request_partitions.get()) as u64;
         let bytes = records.saturating_mul(self.record_bytes as u64);
         Amount { records, bytes }
     }

@@ -1,6 +1,10 @@
 //! Parameters of a benchmark run.
 
-use std::{num::NonZeroU64, sync::Arc, time::Duration};
+use std::{
+    num::{NonZeroU64, NonZeroUsize},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_client::{ConsumerConfig, ProducerConfig, TransactionConfig};
 
@@ -35,8 +39,10 @@ pub struct Plan {
     /// Transaction settings. Each client appends `-` and its index to the transactional id.
     pub transaction: TransactionConfig,
     pub transaction_records: u32,
-    /// Records in each request of a replay.
-    pub request_records: usize,
+    /// Records in each batch of a replay.
+    pub batch_records: usize,
+    /// Partitions that get a batch in each request of a replay.
+    pub request_partitions: NonZeroUsize,
     /// Size of each record value in bytes.
     pub record_bytes: usize,
     /// Target records per second across all clients; `None` is unthrottled.

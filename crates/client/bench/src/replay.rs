@@ -32,7 +32,6 @@ pub(crate) async fn replay(
             && sent.send((due_ns, replayer.send()?, slot)).await.is_ok()
         {
             number += amount.records;
-            run.add_written(amount.records, amount.bytes);
         }
         Ok(())
     };
@@ -40,7 +39,10 @@ pub(crate) async fn replay(
     let receiving = async {
         while let Some((due_ns, response, _slot)) = in_flight.recv().await {
             match response.await {
-                Ok(()) => measured.add(&run, due_ns, run.now_ns(), amount),
+                Ok(()) => {
+                    measured.add(&run, due_ns, run.now_ns(), amount);
+                    run.add_written(amount.records, amount.bytes);
+                }
                 Err(error @ ReplayError::Partition(..)) => {
                     measured.add_failure(amount.records, &error);
                 }

@@ -4,7 +4,14 @@ mod progress;
 mod summary;
 mod topic;
 
-use std::{fs::File, num::NonZeroU64, path::PathBuf, sync::Arc, thread, time::Duration};
+use std::{
+    fs::File,
+    num::{NonZeroU64, NonZeroUsize},
+    path::PathBuf,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
 
 use clap::{Args, ValueEnum};
 use ottla_bench::{Bench, BenchError, Plan, Report};
@@ -41,8 +48,10 @@ Examples:
       requests per second that the brokers can take, from a client that costs almost nothing
   ottla bench replay --clients 64 --record-bytes 100 --batch-bytes 0 --rate 2000
       latency of requests with one record each
+  ottla bench replay --clients 12 -p 96 --request-partitions 32 -s 100 --batch-bytes 0
+      requests with one record for each of 32 partitions, as from a producer with keys
 
-replay sends one batch per request, with as many values as fit in --batch-bytes, at least one. \
+A batch of replay has as many values as fit in --batch-bytes, at least one. \
 Each client is one connection to a leader, and writes to that broker's partitions in turn. \
 It is not idempotent and does not retry.
 
@@ -104,6 +113,9 @@ pub struct BenchArguments {
     /// or 1 for e2e); for replay, requests per connection (default: 1000 with --rate, otherwise 1)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
+    /// Partitions that get a batch in each request; only for replay
+    #[arg(long, value_name = "N", default_value_t = NonZeroUsize::MIN)]
+    request_partitions: NonZeroUsize,
     /// Use this existing topic instead of a temporary one; all workloads but consume write to it
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["partitions", "replication_factor", "config"])]
     topic: Option<String>,
@@ -175,7 +187,8 @@ impl BenchArguments {
             consumer: ConsumerConfig::new(client_config(&self.common.connection)?),
             transaction: self.transaction_config(),
             transaction_records: self.transaction_records,
-            request_records: self.request_records(),
+            batch_records: self.batch_records(),
+            request_partitions: self.request_partitions,
             record_bytes: self.record_bytes,
             rate: self.rate,
             in_flight_max: self.in_flight(),
@@ -197,6 +210,15 @@ impl BenchArguments {
     }
 
     fn request_records(&self) -> usize {
+        self.batch_records() * self.request_partitions.get()
+    }
+
+    fn request_bytes(&self) -> usize {
+        let batch_bytes = self.batching.batch_bytes.max(self.record_bytes);
+        batch_bytes.saturating_mul(self.request_partitions.get())
+    }
+
+    fn batch_records(&self) -> usize {
         let records = self.batching.batch_bytes.checked_div(self.record_bytes);
         records.unwrap_or(0).max(1)
     }
@@ -211,14 +233,19 @@ impl BenchArguments {
     fn check(&self) -> Outcome {
         let message = if self.duration.is_zero() {
             "--duration must be more than zero".to_owned()
+        } else if self.workload != Workload::Replay && self.request_partitions.get() > 1 {
+            "--request-partitions applies only to replay".to_owned()
         } else if self.workload != Workload::Replay {
             return Ok(());
         } else if self.linger.is_some() {
             "--linger does not apply to replay, whose batches are ready-made".to_owned()
         } else if self.in_flight() > REPLAY_IN_FLIGHT_MAX {
             format!("--in-flight is at most {REPLAY_IN_FLIGHT_MAX} for replay")
-        } else if self.batching.batch_bytes.max(self.record_bytes) > REPLAY_BYTES_MAX {
-            format!("--batch-bytes and --record-bytes are at most {REPLAY_BYTES_MAX} for replay")
+        } else if self.request_bytes() > REPLAY_BYTES_MAX {
+            format!(
+                "a request of replay has at most {REPLAY_BYTES_MAX} bytes: lower --batch-bytes, \
+                 --record-bytes or --request-partitions"
+            )
         } else {
             return Ok(());
         };

@@ -88,6 +88,7 @@ pub use ottla_wire::{
 };
 pub use producer::{
     Acks, ConfigError, Delivery, DeliveryError, Producer, ProducerConfig, ProducerRecord,
-    RecordMetadata, ReplayError, Replayer, SendError, TransactionCause, TransactionConfig,
-    TransactionError, TransactionVersion, TransactionalProducer, partition_for_key,
+    RecordMetadata, ReplayError, ReplayRequest, Replayer, SendError, TransactionCause,
+    TransactionConfig, TransactionError, TransactionVersion, TransactionalProducer,
+    partition_for_key,
 };

@@ -27,7 +27,7 @@ use tokio::{
 pub use config::{Acks, ConfigError, ProducerConfig};
 pub use partitioner::partition_for_key;
 pub use record::{Delivery, DeliveryError, ProducerRecord, RecordMetadata, SendError};
-pub use replay::{ReplayError, Replayer};
+pub use replay::{ReplayError, ReplayRequest, Replayer};
 pub use transactional::{
     TransactionCause, TransactionConfig, TransactionError, TransactionVersion,
     TransactionalProducer,

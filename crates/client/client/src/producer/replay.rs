@@ -2,7 +2,7 @@
 //!
 //! It is not idempotent, never retries, and does not follow a change of leader.
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -29,6 +29,15 @@ use crate::{
 /// The age at which the batch gets new timestamps. Segments roll and expire by them.
 const BATCH_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// The contents of each request of a [`Replayer`].
+#[derive(Clone, Debug)]
+pub struct ReplayRequest {
+    /// The values of the records of one batch.
+    pub values: Arc<[Bytes]>,
+    /// The number of partitions that get that batch.
+    pub partitions: NonZeroUsize,
+}
+
 /// One connection, which sends a batch to each partition of its broker in turn.
 pub struct Replayer {
     config: ProducerConfig,
@@ -36,7 +45,7 @@ pub struct Replayer {
     version: i16,
     topic: TopicKey,
     partitions: Vec<i32>,
-    values: Arc<[Bytes]>,
+    request: ReplayRequest,
     batch: Bytes,
     batch_expires: Instant,
     _close: DropGuard,
@@ -54,19 +63,32 @@ pub enum ReplayError {
     /// The partition has no leader, or the leader returned an error.
     #[error("partition {0}: {1}")]
     Partition(i32, ErrorCode),
+    /// A broker leads fewer partitions than [`ReplayRequest::partitions`].
+    #[error(
+        "each request is for {wanted} partitions, but the broker at {address} leads only {led}"
+    )]
+    TooFewPartitions {
+        /// The broker's host and port.
+        address: String,
+        /// The number of the topic's partitions that it leads.
+        led: usize,
+        /// The number of partitions in a request.
+        wanted: NonZeroUsize,
+    },
 }
 
 impl Replayer {
     /// Opens `count` connections: the first to the leader of partition 0, the second to that of
-    /// partition 1, and so on in a circle. Each request holds one batch of these `values`.
+    /// partition 1, and so on in a circle.
     ///
     /// # Errors
-    /// The topic is unknown, a partition has no leader, or a leader is unreachable.
+    /// The topic is unknown, a partition has no leader, or a leader is unreachable or leads too few
+    /// partitions.
     pub async fn open(
         config: &ProducerConfig,
         topic: &str,
         count: usize,
-        values: Arc<[Bytes]>,
+        request: &ReplayRequest,
     ) -> Result<Vec<Replayer>, ReplayError> {
         let cluster = Cluster::new(config.client.clone());
         let _end = cluster.shutdown().clone().drop_guard();
@@ -80,8 +102,7 @@ impl Replayer {
         let mut replayers = Vec::new();
         for index in indexes.iter().cycle().take(count) {
             let first = TopicPartition::new(topic, *index);
-            let values = Arc::clone(&values);
-            replayers.push(Replayer::connect(config, &metadata, &first, &indexes, values).await?);
+            replayers.push(Replayer::connect(config, &metadata, &first, &indexes, request).await?);
         }
         Ok(replayers)
     }
@@ -91,7 +112,7 @@ impl Replayer {
         metadata: &Metadata,
         first: &TopicPartition,
         indexes: &[i32],
-        values: Arc<[Bytes]>,
+        request: &ReplayRequest,
     ) -> Result<Replayer, ReplayError> {
         let leader = metadata.leader(first);
         let Some(node) = leader.and_then(|leader| metadata.brokers.get(&leader)) else {
@@ -101,6 +122,13 @@ impl Replayer {
         let mut partitions = indexes.to_vec();
         let partition = |index| TopicPartition::new(Arc::clone(&first.topic), index);
         partitions.retain(|index| metadata.leader(&partition(*index)) == leader);
+        if partitions.len() < request.partitions.get() {
+            return Err(ReplayError::TooFewPartitions {
+                address: node.address().to_string(),
+                led: partitions.len(),
+                wanted: request.partitions,
+            });
+        }
         let start = partitions.partition_point(|index| *index < first.partition);
         partitions.rotate_left(start);
         let (address, tasks, close) =
@@ -114,7 +142,7 @@ impl Replayer {
             connection,
             topic: TopicKey::Name(StrBytes::from_string(first.topic.to_string())),
             partitions,
-            values,
+            request: request.clone(),
             batch: Bytes::new(),
             batch_expires: Instant::now(),
             _close: close.drop_guard(),
@@ -133,8 +161,12 @@ impl Replayer {
         if now >= self.batch_expires {
             (self.batch, self.batch_expires) = (self.encode_batch(), now + BATCH_AGE_MAX);
         }
-        let (partition, version) = (self.partitions[0], self.version);
-        self.partitions.rotate_left(1);
+        let version = self.version;
+        let count = self.request.partitions.get();
+        let first = self.partitions[0];
+        let with_batch = |partition: &i32| (*partition, self.batch.clone());
+        let partitions = self.partitions[..count].iter().map(with_batch).collect();
+        self.partitions.rotate_left(count);
         let (acks, timeout) = (self.config.acks, self.config.delivery_timeout);
         let request = ProduceRequestData {
             transactional_id: None,
@@ -142,7 +174,7 @@ impl Replayer {
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             topics: vec![ProduceTopicData {
                 topic: self.topic.clone(),
-                partitions: vec![(partition, self.batch.clone())],
+                partitions,
             }],
         };
         let frame = request.encode(version, self.connection.client_id());
@@ -155,20 +187,20 @@ impl Replayer {
             }
             let response = decode_response::<ProduceRequest>(version, bytes);
             let topics = response.map_err(RequestError::from)?.responses;
-            let row = topics
-                .first()
-                .and_then(|topic| topic.partition_responses.first());
-            row.map_or(Err(ErrorCode::UnknownServerError), |row| {
-                check(row.error_code)
+            let rows = topics.first().map(|topic| &topic.partition_responses);
+            let Some(rows) = rows.filter(|rows| rows.len() == count) else {
+                return Err(ReplayError::Partition(first, ErrorCode::UnknownServerError));
+            };
+            rows.iter().try_for_each(|row| {
+                check(row.error_code).map_err(|error| ReplayError::Partition(row.index, error))
             })
-            .map_err(|error| ReplayError::Partition(partition, error))
         })
     }
 
     fn encode_batch(&self) -> Bytes {
         let timestamp = wall_clock_ms();
         let mut builder = BatchBuilder::new(timestamp).codec(self.config.compression);
-        for value in &*self.values {
+        for value in &*self.request.values {
             builder.push(timestamp, None, Some(value), &[]);
         }
         builder.build().freeze()
