@@ -117,17 +117,22 @@ pub struct DrivenClock {
 
 impl Default for DrivenClock {
     fn default() -> DrivenClock {
-        DrivenClock {
-            // Start a year ahead: a deadline mistakenly taken from the system clock has then always
-            // expired, instead of making the simulation depend on real time.
-            origin: Instant::now() + Duration::from_secs(365 * 86_400),
-            monotonic_ms: AtomicU64::new(0),
-            wall_ms: AtomicI64::new(0),
-        }
+        // Start a year ahead: a deadline mistakenly taken from the system clock has then always
+        // expired, instead of making the simulation depend on real time.
+        DrivenClock::starting_at(Instant::now() + Duration::from_secs(365 * 86_400))
     }
 }
 
 impl DrivenClock {
+    /// Creates a clock whose monotonic time zero stands for `origin` in the deadlines of requests.
+    pub fn starting_at(origin: Instant) -> DrivenClock {
+        DrivenClock {
+            origin,
+            monotonic_ms: AtomicU64::new(0),
+            wall_ms: AtomicI64::new(0),
+        }
+    }
+
     /// Sets the virtual monotonic time and wall clock time.
     pub fn set(&self, monotonic: MonotonicMs, wall: WallClockMs) {
         self.monotonic_ms.store(monotonic.0, Ordering::Relaxed);

@@ -1,9 +1,11 @@
 //! The list of measured hot paths.
 
+mod cluster;
 mod groups;
 mod log;
 mod produce;
 mod replicas;
+mod requests;
 
 use anyhow::Result;
 
@@ -66,6 +68,16 @@ pub(crate) const PATHS: &[Path] = &[
         name: "replicate",
         description: "append and two followers' acknowledgements, up to the high watermark",
         prepare: replicas::replicate,
+    },
+    Path {
+        name: "request-single",
+        description: "commit a request of one record through a gateway, a leader and two followers",
+        prepare: || requests::produce(1),
+    },
+    Path {
+        name: "request-keyed",
+        description: "the same with one record for each of 32 partitions",
+        prepare: || requests::produce(32),
     },
     Path {
         name: "locate",

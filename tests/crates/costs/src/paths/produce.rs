@@ -16,7 +16,7 @@ use super::Iteration;
 
 pub(super) const NOW: WallClockMs = WallClockMs(1_700_000_000_000);
 
-const VERSION: i16 = 12;
+pub(super) const VERSION: i16 = 12;
 
 /// Records per batch in paths that clone the batch in every iteration. It is small because
 /// callgrind counts each copied byte as an instruction.
