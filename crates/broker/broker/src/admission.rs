@@ -32,8 +32,7 @@ impl Admission<'_> {
     pub(crate) fn admit(&self, entries: Vec<ProduceEntry>, acks: Acks) -> Arc<Completion> {
         let completion = Completion::new(entries.iter().map(pending));
         let router = &self.bypass.router;
-        let mut by_group: Vec<Vec<ProduceInput>> = Vec::new();
-        by_group.resize_with(router.groups().len(), Vec::new);
+        let mut by_group = router.lists_by_group(entries.len());
         for (slot, entry) in entries.into_iter().enumerate() {
             let rejection = if self.closing {
                 Some(ProduceError::ShuttingDown)

@@ -509,7 +509,7 @@ impl BrokerHandle {
         for handle in hosted.values() {
             let view = handle.view.load();
             snapshot.partition_count += 1;
-            snapshot.log_bytes += view.size_bytes;
+            snapshot.log_bytes += view.size_bytes();
             snapshot.offline_replicas += usize::from(view.failed);
             let damage = view.reader.as_ref().and_then(LogReader::damage);
             snapshot.damaged_replicas += usize::from(damage.is_some());

@@ -156,7 +156,7 @@ impl BrokerHandle {
             .filter(|future| future.log_dir == target.number);
         let missing_bytes = (handle
             .as_ref()
-            .map_or(0, |handle| handle.view.load().size_bytes))
+            .map_or(0, |handle| handle.view.load().size_bytes()))
         .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
         if target.log_dir.failed()
             || !(stays || target.has_room_for(missing_bytes))

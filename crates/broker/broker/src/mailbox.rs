@@ -14,7 +14,7 @@ mod router;
 mod shed;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    collections::BTreeSet,
     future::poll_fn,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     task::Poll,
@@ -24,6 +24,7 @@ use std::{
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use ottla_replication::IndexMap;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{
@@ -45,7 +46,7 @@ const RELAY_DELAY_MAX: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) inputs: Vec<Input>,
-    pub(crate) acks: BTreeMap<(PartitionId, BrokerId), AckInput>,
+    pub(crate) acks: IndexMap<(PartitionId, BrokerId), AckInput>,
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches rejected before they reached the shard. The shard records them before it
     /// handles `produces` (P-9).
@@ -128,7 +129,11 @@ impl Mailbox {
             return Err(produces);
         }
         state.produce_bytes += bytes;
-        state.batch.produces.extend(produces);
+        if queued == 0 {
+            state.batch.produces = produces;
+        } else {
+            state.batch.produces.extend(produces);
+        }
         self.notify_through_relay(state);
         Ok(())
     }
@@ -169,21 +174,18 @@ impl Mailbox {
 
     /// Enqueues follower acknowledgements. Each replaces the queued one for its partition and
     /// follower, unless it has an older broker epoch or subscription id.
-    pub(crate) fn post_acks(&self, acks: impl Iterator<Item = AckInput>) {
+    pub(crate) fn post_acks(&self, acks: impl ExactSizeIterator<Item = AckInput>) {
         let mut state = self.state.lock();
         if state.closed {
             return;
         }
+        state.batch.acks.reserve(acks.len());
         for ack in acks {
             let version = |ack: &AckInput| (ack.report.incarnation, ack.subscription);
-            match state.batch.acks.entry((ack.id, ack.report.broker_id)) {
-                Entry::Occupied(known) if version(known.get()) > version(&ack) => {}
-                Entry::Occupied(mut known) => {
-                    known.insert(ack);
-                }
-                Entry::Vacant(slot) => {
-                    slot.insert(ack);
-                }
+            let key = (ack.id, ack.report.broker_id);
+            let known = state.batch.acks.entry(key).or_insert(ack);
+            if version(known) <= version(&ack) {
+                *known = ack;
             }
         }
         self.notify_through_relay(state);

@@ -193,7 +193,7 @@ impl Mover {
                 return false;
             };
             let (target, view) = (&self.disks[wish.target], handle.view.load());
-            let missing_bytes = view.size_bytes.saturating_sub(wish.size_bytes);
+            let missing_bytes = view.size_bytes().saturating_sub(wish.size_bytes);
             let running = self.running.get(id);
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
             let reason = if target.log_dir.failed() || view.failed {
@@ -256,7 +256,7 @@ impl Mover {
             return true;
         }
         let copied_bytes = running.copy.as_ref().map_or(0, LogCopy::size_bytes);
-        let missing_bytes = handle.view.load().size_bytes.saturating_sub(copied_bytes);
+        let missing_bytes = handle.view.load().size_bytes().saturating_sub(copied_bytes);
         running.progress.on_step(shared.clock.now(), missing_bytes);
         running.failures = if result.is_ok() {
             0
@@ -382,7 +382,7 @@ impl Mover {
                 accepts_logs: disk.accepts_logs()
                     && !is_cordoned(&shared.config, &image, disk.log_dir.path()),
                 replicas: replicas
-                    .map(|handle| (handle.view.load().size_bytes, handle.id))
+                    .map(|handle| (handle.view.load().size_bytes(), handle.id))
                     .collect(),
             })
         };

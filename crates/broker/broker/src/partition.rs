@@ -106,6 +106,8 @@ pub(crate) struct Partition {
     offers: Offers,
     changes: Changes,
     pub(crate) activity: Activity,
+    /// Whether the shard will call [`Partition::finish_round`] at the end of this round.
+    pub(crate) is_touched: bool,
 }
 
 /// Changes in the current shard round that [`Partition::finish_round`] must announce.
@@ -175,6 +177,7 @@ impl Partition {
                 ..Changes::default()
             },
             activity: Activity::Asleep,
+            is_touched: false,
         };
         strays::keep_lost_files(env, &partition.log, lost_files, StrayKind::PossibleLoss);
         partition.refresh_transactions();

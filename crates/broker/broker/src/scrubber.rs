@@ -65,7 +65,10 @@ async fn pass(shared: &Shared, requested: bool) {
     let (config, clock) = (&shared.config, &shared.clock);
     let mut logs: Vec<Arc<PartitionHandle>> = shared.registry.all().values().cloned().collect();
     logs.sort_by(|a, b| (&a.topic, a.id).cmp(&(&b.topic, b.id)));
-    let sizes: Vec<u64> = logs.iter().map(|log| log.view.load().size_bytes).collect();
+    let sizes: Vec<u64> = logs
+        .iter()
+        .map(|log| log.view.load().size_bytes())
+        .collect();
     let total_bytes = sizes.iter().sum();
     let period_ms = if requested {
         0

@@ -64,6 +64,18 @@ struct Location {
     disk: Arc<Disk>,
 }
 
+/// The partitions that have received input in this round, and must publish their changes at its end.
+#[derive(Default)]
+struct Touched(Vec<PartitionId>);
+
+impl Touched {
+    fn add(&mut self, id: PartitionId, partition: &mut Partition) {
+        if !std::mem::replace(&mut partition.is_touched, true) {
+            self.0.push(id);
+        }
+    }
+}
+
 /// The owner of a set of partitions. [`Slots`] has the state of each.
 pub(crate) struct Shard {
     number: usize,
@@ -74,10 +86,9 @@ pub(crate) struct Shard {
     env: Env,
     disks: Arc<Disks>,
     registry: Arc<PartitionRegistry>,
-    /// Partitions are boxed, because partly filled B-tree nodes would otherwise waste memory.
+    /// Partitions are boxed, because the spare capacity of the table would otherwise waste memory.
     slots: Slots<Box<Partition>, Location, deleting::Closed>,
-    /// Partitions that received input in this round and must publish their changes at its end.
-    touched: BTreeSet<PartitionId>,
+    touched: Touched,
     journals: journals::Journals,
     parked: Vec<(SubscribeInput, MonotonicMs)>,
     image: Arc<Image>,
@@ -116,7 +127,7 @@ impl Shard {
                 .plus_ms(env.config.server.storage.log_retention_check_interval_ms),
             env,
             slots: Slots::default(),
-            touched: BTreeSet::new(),
+            touched: Touched::default(),
             journals: journals::Journals::new(disks.len()),
             directories: directories::Directories::default(),
             disks,
@@ -191,7 +202,7 @@ impl Shard {
         self.postpone_produces(now, &mut batch.produces);
         for produce in batch.produces {
             if let Some(partition) = self.slots.hosted_mut(produce.id) {
-                self.touched.insert(produce.id);
+                self.touched.add(produce.id, partition);
                 partition.claim_rejected(now, &mut self.unclaimed);
                 partition.queue(produce);
             } else if let Some(produce) = self.hold_until_open(produce) {
@@ -202,7 +213,7 @@ impl Shard {
                 produce.ticket.complete(Err(error.into()));
             }
         }
-        for id in &self.touched {
+        for id in &self.touched.0 {
             if let Some(partition) = self.slots.hosted_mut(*id)
                 && partition.has_queued()
             {
@@ -232,7 +243,7 @@ impl Shard {
         if let Some(partition) = self.slots.hosted_mut(id) {
             self.env.mailbox.count_visit();
             handle(partition, &self.env);
-            self.touched.insert(id);
+            self.touched.add(id, partition);
         }
     }
 
@@ -248,7 +259,7 @@ impl Shard {
         for (id, partition) in self.slots.all_hosted_mut() {
             self.env.mailbox.count_visit();
             if handle(partition, &self.env) {
-                self.touched.insert(id);
+                self.touched.add(id, partition);
             }
         }
     }
@@ -367,7 +378,7 @@ impl Shard {
     fn on_subscribe(&mut self, now: Now, input: SubscribeInput, until: Option<MonotonicMs>) {
         self.env.mailbox.count_visit();
         let outcome = self.slots.hosted_mut(input.id).map(|partition| {
-            self.touched.insert(input.id);
+            self.touched.add(input.id, partition);
             partition.on_subscribe(&self.env, now, &input)
         });
         if outcome.is_some_and(|outcome| outcome != SubscribeOutcome::Park) {
@@ -432,10 +443,11 @@ impl Shard {
     }
 
     fn finish_round(&mut self, now: Now) {
-        for id in std::mem::take(&mut self.touched) {
+        for id in self.touched.0.drain(..) {
             let Some(partition) = self.slots.hosted_mut(id) else {
                 continue;
             };
+            partition.is_touched = false;
             self.env.mailbox.count_visit();
             self.ticks.wake(id, partition);
             if let Some(deadline) = partition.finish_round(&self.env, now) {

@@ -105,7 +105,7 @@ fn gauges(handle: &PartitionHandle) -> ReplicaGauges {
         log_start_offset: view.first_offset(),
         high_watermark: view.high_watermark,
         log_end_offset: view.log_end_offset,
-        size_bytes: view.size_bytes,
+        size_bytes: view.size_bytes(),
         min_isr: view.min_isr,
     }
 }

@@ -28,7 +28,7 @@ use crate::api::{LeaderHint, NotServed, ReplicaRole, ReplicaStatus};
 use crate::append_condition::VerificationGuard;
 use crate::metrics::{TopicCounters, TopicMetrics};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct View {
     pub(crate) role: ReplicaRole,
     /// Whether the replica's log has failed or was closed.
@@ -45,7 +45,6 @@ pub(crate) struct View {
     pub(crate) flushed_offset: Offset,
     /// How often the log was truncated before these offsets were read.
     pub(crate) truncations: u32,
-    pub(crate) size_bytes: u64,
     pub(crate) epochs: Arc<[EpochStart]>,
     pub(crate) isr: Arc<[BrokerId]>,
     /// The partition epoch of `isr`. Set only on the leader.
@@ -139,6 +138,11 @@ impl View {
         })
     }
 
+    /// Returns the present size of the log, which may have changed since this view.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.reader.as_ref().map_or(0, LogReader::size_bytes)
+    }
+
     /// Returns the offset below which every transaction has a replicated marker (T-8).
     pub(crate) fn last_stable_offset(&self) -> Offset {
         // The transaction state is not refreshed after the log has failed.
@@ -211,14 +215,14 @@ impl View {
             high_watermark: self.high_watermark,
             log_end_offset: self.log_end_offset,
             flushed_offset: self.flushed_offset,
-            size_bytes: self.size_bytes,
+            size_bytes: self.size_bytes(),
             isr: self.isr.to_vec(),
         }
     }
 }
 
-/// The latest view of a partition. The lock is held only to copy a pointer. An `ArcSwap` would
-/// inspect every thread of the process on each store, which happens several times per append.
+/// The latest view of a partition. The lock is held only to copy a pointer or to assign fields. An
+/// `ArcSwap` would inspect every thread of the process on each store, several times per append.
 #[derive(Default)]
 pub(crate) struct PublishedView(Mutex<Arc<View>>);
 
@@ -227,10 +231,10 @@ impl PublishedView {
         Arc::clone(&self.0.lock())
     }
 
-    pub(crate) fn store(&self, view: Arc<View>) {
-        // Dropping a view can close files, so it must happen after the lock is released.
-        let previous = std::mem::replace(&mut *self.0.lock(), view);
-        drop(previous);
+    /// Changes the view in place, or a copy of it while a reader still has it. `change` must not
+    /// block, and so must not drop a [`LogReader`], which can close files.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+        change(Arc::make_mut(&mut self.0.lock()))
     }
 }
 
@@ -393,10 +397,13 @@ impl LogTotals {
     }
 }
 
+/// The keys come from the controller, so a fast hash is safe.
+type Handles = HashMap<PartitionId, Arc<PartitionHandle>, foldhash::fast::RandomState>;
+
 #[derive(Default)]
 pub(crate) struct PartitionRegistry {
     pub(crate) log_totals: LogTotals,
-    partitions: ArcSwap<HashMap<PartitionId, Arc<PartitionHandle>>>,
+    partitions: ArcSwap<Handles>,
     /// A topic's counters live as long as any of its local replicas.
     topics: Mutex<BTreeMap<Arc<str>, Weak<TopicMetrics>>>,
     pub(crate) purgatory_size: AtomicUsize,
@@ -411,7 +418,7 @@ impl PartitionRegistry {
         self.partitions.load().contains_key(&id)
     }
 
-    pub(crate) fn all(&self) -> Arc<HashMap<PartitionId, Arc<PartitionHandle>>> {
+    pub(crate) fn all(&self) -> Arc<Handles> {
         self.partitions.load_full()
     }
 

@@ -24,12 +24,13 @@ impl<V> BrokerMap<V> {
     }
 
     pub fn get(&self, broker: &BrokerId) -> Option<&V> {
-        Some(&self.0[self.position(*broker).ok()?].1)
+        let entry = self.0.iter().find(|(id, _)| id == broker);
+        entry.map(|(_, value)| value)
     }
 
     pub fn get_mut(&mut self, broker: &BrokerId) -> Option<&mut V> {
-        let at = self.position(*broker).ok()?;
-        Some(&mut self.0[at].1)
+        let entry = self.0.iter_mut().find(|(id, _)| id == broker);
+        entry.map(|(_, value)| value)
     }
 
     /// Adds the broker's value, or replaces it.

@@ -38,7 +38,8 @@ struct Pending {
 /// The ISR of one partition, as its leader tracks it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Isr {
-    committed: BTreeSet<BrokerId>,
+    /// In ascending order.
+    committed: Vec<BrokerId>,
     partition_epoch: PartitionEpoch,
     pending: Option<Pending>,
     /// Earliest time for the next ISR proposal.
@@ -60,14 +61,17 @@ impl IsrDelta {
 impl Isr {
     pub(crate) fn new(committed: &[BrokerId], partition_epoch: PartitionEpoch) -> Isr {
         Isr {
-            committed: committed.iter().copied().collect(),
+            committed: BTreeSet::from_iter(committed)
+                .into_iter()
+                .copied()
+                .collect(),
             partition_epoch,
             pending: None,
             hold_until: MonotonicMs(0),
         }
     }
 
-    pub(crate) fn committed(&self) -> &BTreeSet<BrokerId> {
+    pub(crate) fn committed(&self) -> &[BrokerId] {
         &self.committed
     }
 
@@ -153,11 +157,12 @@ impl Isr {
         self.pending = None;
         self.partition_epoch = partition_epoch;
         let isr: BTreeSet<BrokerId> = isr.iter().copied().collect();
+        let before = BTreeSet::from_iter(self.committed.drain(..));
         let delta = IsrDelta {
-            joined: isr.difference(&self.committed).copied().collect(),
-            left: self.committed.difference(&isr).copied().collect(),
+            joined: isr.difference(&before).copied().collect(),
+            left: before.difference(&isr).copied().collect(),
         };
-        self.committed = isr;
+        self.committed.extend(isr);
         delta
     }
 
@@ -173,7 +178,8 @@ impl Isr {
         // An earlier attempt may still be committed, so its members stay in the maximal ISR.
         // Proposing the committed ISR on the same partition epoch resolves this, because only one
         // of the two can succeed.
-        pending.proposed = as_registered(&self.committed, registered);
+        let committed = self.committed.iter().copied().collect();
+        pending.proposed = as_registered(&committed, registered);
         pending.retry_at = Some(now.plus_ms(RETRY_MS));
     }
 

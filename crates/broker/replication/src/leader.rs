@@ -122,8 +122,9 @@ impl Leader {
         self.high_watermark
     }
 
-    pub fn isr(&self) -> Vec<BrokerId> {
-        self.isr.committed().iter().copied().collect()
+    /// Returns the ISR as the controller has committed it, in ascending order.
+    pub fn isr(&self) -> &[BrokerId] {
+        self.isr.committed()
     }
 
     /// Returns the committed ISR plus the replicas that a pending proposal may add (KIP-497).
@@ -372,8 +373,8 @@ impl Leader {
         let mut reached = self.marks.log_end_offset;
         for member in self.isr.maximal() {
             match self.stored_in(member, mode) {
-                Some(stored) => reached = reached.min(stored),
-                None => return,
+                Some(stored) if stored > self.high_watermark => reached = reached.min(stored),
+                Some(_) | None => return,
             }
         }
         for (broker, follower) in self.followers.iter() {

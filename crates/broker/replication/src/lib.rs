@@ -12,6 +12,7 @@ mod age;
 mod broker_map;
 mod effect;
 mod follower;
+mod index_map;
 mod input;
 mod isr;
 mod leader;
@@ -24,6 +25,7 @@ pub mod tail;
 pub use broker_map::BrokerMap;
 pub use effect::{Effect, IsrProposal};
 pub use follower::{Follower, FrameAction};
+pub use index_map::{IndexMap, IndexSet};
 pub use input::{
     Assignment, Fitness, FollowerReport, FrameHeader, FrameKind, IsrResponse, LogMarks, Registered,
     ReportRejected, Settings,

@@ -11,11 +11,14 @@
 //! * An undeleted log that lacks records is not opened again while the partition counts on it (P-39).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
+    hash::{Hash, Hasher},
     ops::RangeBounds,
 };
 
 use ottla_types::{LeaderEpoch, MonotonicMs, PartitionId};
+
+use crate::IndexMap;
 
 /// The state of one partition on a broker. A partition without a slot has no known directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -102,9 +105,11 @@ pub enum Removal {
 }
 
 /// The slots of the partitions that one shard owns.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slots<H, P, C> {
-    all: BTreeMap<PartitionId, Slot<H, P, C>>,
+    all: IndexMap<PartitionId, Slot<H, P, C>>,
+    /// The slots that are hosted, in order, so that those of one topic can be found.
+    hosted: BTreeSet<PartitionId>,
     /// The slots that are not hosted, so that a tick visits no others.
     unsettled: BTreeSet<PartitionId>,
 }
@@ -112,8 +117,18 @@ pub struct Slots<H, P, C> {
 impl<H, P, C> Default for Slots<H, P, C> {
     fn default() -> Self {
         Slots {
-            all: BTreeMap::new(),
+            all: IndexMap::default(),
+            hosted: BTreeSet::new(),
             unsettled: BTreeSet::new(),
+        }
+    }
+}
+
+impl<H: Hash, P: Hash, C: Hash> Hash for Slots<H, P, C> {
+    fn hash<S: Hasher>(&self, state: &mut S) {
+        self.all.len().hash(state);
+        for id in self.hosted.union(&self.unsettled) {
+            self.all.get_key_value(id).hash(state);
         }
     }
 }
@@ -139,6 +154,7 @@ impl<H, P, C: Default> Slots<H, P, C> {
     /// Hosts a replica whose log is open. If it was being removed, it uses its old log again.
     pub fn on_opened(&mut self, id: PartitionId, hosted: H) {
         self.unsettled.remove(&id);
+        self.hosted.insert(id);
         self.all.insert(id, Slot::Hosted(hosted));
     }
 
@@ -157,7 +173,8 @@ impl<H, P, C: Default> Slots<H, P, C> {
     /// Ends a replica that is no longer assigned. Returns it if it was hosted: close it, and pass its
     /// directory to [`Slots::on_closed`] unless its disk has failed.
     pub fn on_unassigned(&mut self, id: PartitionId) -> Option<H> {
-        let removing = match self.all.remove(&id)? {
+        self.hosted.remove(&id);
+        let removing = match self.all.swap_remove(&id)? {
             Slot::Hosted(hosted) => return Some(hosted),
             // The directory may exist, and would block a new topic of the same name.
             Slot::Unopened(unopened) => Removing {
@@ -179,7 +196,7 @@ impl<H, P, C: Default> Slots<H, P, C> {
     /// Forgets a directory that is not hosted, because it was removed or its disk is gone.
     pub fn on_gone(&mut self, id: PartitionId) {
         if self.unsettled.remove(&id) {
-            self.all.remove(&id);
+            self.all.swap_remove(&id);
         }
     }
 
@@ -195,6 +212,7 @@ impl<H, P, C: Default> Slots<H, P, C> {
     }
 
     fn unsettle(&mut self, id: PartitionId, slot: Slot<H, P, C>) {
+        self.hosted.remove(&id);
         self.unsettled.insert(id);
         self.all.insert(id, slot);
     }
@@ -285,8 +303,7 @@ impl<H, P, C> Slots<H, P, C> {
         &self,
         ids: impl RangeBounds<PartitionId>,
     ) -> impl Iterator<Item = PartitionId> {
-        let slots = self.all.range(ids);
-        slots.filter_map(|(id, slot)| slot.hosted().map(|_| *id))
+        self.hosted.range(ids).copied()
     }
 
     pub fn all_hosted_mut(&mut self) -> impl Iterator<Item = (PartitionId, &mut H)> {

@@ -10,8 +10,6 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use ottla_records::BatchHeader;
 use ottla_types::{Offset, WallClockMs};
 
@@ -19,7 +17,7 @@ use self::preallocation::Preallocation;
 use crate::config::{LogConfig, SEGMENT_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
-use crate::files::{Access, File, write_all_at, write_bytes_at};
+use crate::files::{Access, File, write_all_at};
 use crate::index::{
     IndexFiles, Indexes, MemoryIndexes, OFFSET_ENTRY, OffsetEntry, StoredEntries, TIME_ENTRY,
     TimeEntry,
@@ -220,15 +218,9 @@ impl ActiveSegment {
 
     /// Writes batches at the end of the file with a vectored write. The segment's logical end only
     /// advances when they are passed to [`ActiveSegment::index_batch`].
-    pub(crate) fn write(&self, batches: &[Bytes]) -> Result<(), DiskError> {
+    pub(crate) fn write(&self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
         let file = &*self.segment.file;
-        let written = match batches {
-            [one] => write_bytes_at(file, one, self.end.position),
-            many => {
-                let mut slices: Vec<IoSlice<'_>> = many.iter().map(|b| IoSlice::new(b)).collect();
-                write_all_at(file, &mut slices, self.end.position)
-            }
-        };
+        let written = write_all_at(file, batches, self.end.position);
         let Err(error) = written else { return Ok(()) };
         let path = self.path(names::LOG);
         let result = self.state.check_write("append", &path, Err(error));

@@ -164,6 +164,12 @@ impl Log {
         LogReader::new(Arc::clone(&self.shared))
     }
 
+    /// Returns whether `reader` came from this log's [`Log::reader`].
+    #[inline]
+    pub fn is_read_by(&self, reader: &LogReader) -> bool {
+        std::ptr::eq(&*self.shared, reader.shared())
+    }
+
     /// Returns the first records that are known to be corrupt or missing, if any.
     pub fn damage(&self) -> Option<Damage> {
         self.reader().damage()

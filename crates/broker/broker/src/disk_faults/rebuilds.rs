@@ -83,7 +83,7 @@ pub(super) async fn admit(
             let record = image.partition(id);
             let offline = record.filter(|record| record.may_rebuild_on(config.broker_id));
             let (disk, copied_bytes) = match (hosted.get(&id), offline, wishes.rebuilds.get(&id)) {
-                (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes),
+                (Some(handle), ..) => (handle.disk(), handle.view.load().size_bytes()),
                 (None, Some(record), _) => {
                     waiting.push((record.isr().len(), bytes, id));
                     continue;

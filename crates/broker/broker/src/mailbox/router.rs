@@ -5,6 +5,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+use smallvec::SmallVec;
+
 use ottla_types::PartitionId;
 
 use super::{Input, Mailbox, ShardGroup};
@@ -71,6 +73,15 @@ impl Router {
     /// Returns the position of the partition's group in [`Router::groups`].
     pub(crate) fn group_of(&self, id: PartitionId) -> usize {
         group_of(id, self.groups.len())
+    }
+
+    /// Returns an empty list for each group, with room for an even share of `items`.
+    pub(crate) fn lists_by_group<T>(&self, items: usize) -> SmallVec<[Vec<T>; 4]> {
+        let share = items.div_ceil(self.groups.len());
+        self.groups
+            .iter()
+            .map(|_| Vec::with_capacity(share))
+            .collect()
     }
 
     pub(crate) fn groups(&self) -> &[Arc<ShardGroup>] {

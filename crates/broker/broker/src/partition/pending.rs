@@ -150,19 +150,17 @@ impl PendingProduces {
 
     /// Acknowledges every batch that the high watermark has passed (P-1).
     pub(super) fn complete_committed(&mut self, replica: &Replica) {
-        self.complete_ready();
-        if self.is_idle() {
-            return;
+        if !self.ready.is_empty() {
+            self.complete_ready();
         }
-        let high_watermark = replica.high_watermark();
         let Some(leader) = replica.leader() else {
             return;
         };
-        let has_min_isr = leader.has_min_isr();
-        let waiting = &mut self.waiting;
-        let committed = waiting.partition_point(|waiting| waiting.end_offset <= high_watermark);
-        for waiting in waiting.drain(..committed) {
-            let result = if has_min_isr {
+        let is_committed = |batch: &WaitingProduce| batch.end_offset <= replica.high_watermark();
+        while self.waiting.front().is_some_and(is_committed)
+            && let Some(waiting) = self.waiting.pop_front()
+        {
+            let result = if leader.has_min_isr() {
                 Ok(waiting.produced)
             } else {
                 Err(ProduceError::NotEnoughReplicasAfterAppend)

@@ -4,8 +4,8 @@ use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use ottla_link::Report;
 use ottla_metadata::{Image, KnownCommits, LogReport, PartitionRecord, ReportedLog};
-use ottla_replication::{Role, lineage};
-use ottla_storage::Log;
+use ottla_replication::{Leader, Role, lineage};
+use ottla_storage::{Log, LogReader};
 use ottla_types::Offset;
 
 use super::context::Context;
@@ -17,67 +17,73 @@ use crate::{
 /// Bounds the size of a [`LogReport`].
 const UNCOMMITTED_EPOCHS_MAX: usize = 8;
 
-/// Replaces the view that fetches and other readers see.
+/// Updates the view that fetches and other readers see.
 pub(super) fn publish_view(
     cx: Context<'_>,
     transactions: &TransactionView,
     read_replicas: &ReadReplicas,
     has_lost_records: bool,
 ) {
-    let marks = cx.replica.marks();
-    let leader = cx.replica.leader();
-    let role = match cx.replica.role() {
-        Role::Unassigned | Role::Preparing(_) | Role::Failed => ReplicaRole::Offline,
-        Role::Leader(_) => ReplicaRole::Leader,
-        Role::Follower(_) => ReplicaRole::Follower,
-    };
-    let previous = cx.log.handle().view.load();
-    let isr = match leader {
-        Some(leader) => {
-            let isr = leader.isr();
-            if previous.isr[..] == isr[..] {
-                Arc::clone(&previous.isr)
-            } else {
-                isr.into()
-            }
-        }
-        None if previous.isr.is_empty() => Arc::clone(&previous.isr),
-        None => Arc::default(),
-    };
-    let view = View {
-        role,
-        failed: cx.log.is_offline(),
-        is_unwritten: cx.log.is_unwritten(),
-        leader: cx.metadata.leader,
-        leader_epoch: cx.leader_epoch(),
-        epoch_start_offset: leader.map(|leader| leader.epoch_start_offset()),
-        log_start_offset: marks.log_start_offset,
-        high_watermark: cx.replica.high_watermark(),
-        log_end_offset: marks.log_end_offset,
-        flushed_offset: marks.flushed_offset,
-        truncations: cx.log.get().map_or(0, |log| log.truncations()),
-        size_bytes: cx.log.get().map_or(0, Log::size_bytes),
-        epochs: Arc::clone(cx.log.epochs()),
-        isr,
-        partition_epoch: leader.map_or_else(Default::default, |leader| leader.partition_epoch()),
-        min_isr: leader.map_or(1, |leader| leader.min_isr()),
-        reader: (cx.log.get().map(Log::reader)).or_else(|| {
-            cx.log
-                .is_unwritten()
-                .then(|| cx.log.disk().empty_reader.clone())
-        }),
-        has_lost_records,
-        transactions: transactions.clone(),
-        read_replicas: read_replicas.clone(),
-        remote: cx.metadata.remote.get().cloned(),
-    };
-    view.check();
-    cx.log.handle().view.store(Arc::new(view));
-    if cx.replica.high_watermark() > previous.high_watermark && cx.saves_high_watermark() {
+    let mut has_advanced = false;
+    let old_reader = cx.log.handle().view.update(|view| {
+        has_advanced = cx.replica.high_watermark() > view.high_watermark;
+        view.has_lost_records = has_lost_records;
+        view.transactions = transactions.clone();
+        view.read_replicas = read_replicas.clone();
+        update_role(cx, view);
+        update_log(cx, view);
+        view.check();
+        replace_reader(cx, view)
+    });
+    drop(old_reader);
+    if has_advanced && cx.saves_high_watermark() {
         cx.log.disk().moved_high_watermarks.add(cx.log.handle());
     }
     if !cx.log.is_unwritten() && !cx.log.disk().has_new_views.load(SeqCst) {
         cx.log.disk().has_new_views.store(true, SeqCst);
+    }
+}
+
+fn update_role(cx: Context<'_>, view: &mut View) {
+    view.role = match cx.replica.role() {
+        Role::Unassigned | Role::Preparing(_) | Role::Failed => ReplicaRole::Offline,
+        Role::Leader(_) => ReplicaRole::Leader,
+        Role::Follower(_) => ReplicaRole::Follower,
+    };
+    view.leader = cx.metadata.leader;
+    view.leader_epoch = cx.leader_epoch();
+    let leader = cx.replica.leader();
+    view.epoch_start_offset = leader.map(Leader::epoch_start_offset);
+    view.partition_epoch = leader.map(Leader::partition_epoch).unwrap_or_default();
+    view.min_isr = leader.map_or(1, Leader::min_isr);
+    let isr = leader.map(Leader::isr).unwrap_or_default();
+    if *view.isr != *isr {
+        view.isr = isr.into();
+    }
+}
+
+fn update_log(cx: Context<'_>, view: &mut View) {
+    let marks = cx.replica.marks();
+    view.failed = cx.log.is_offline();
+    view.is_unwritten = cx.log.is_unwritten();
+    view.log_start_offset = marks.log_start_offset;
+    view.high_watermark = cx.replica.high_watermark();
+    view.log_end_offset = marks.log_end_offset;
+    view.flushed_offset = marks.flushed_offset;
+    view.truncations = cx.log.get().map_or(0, Log::truncations);
+    view.remote = cx.metadata.remote.get().cloned();
+    if !Arc::ptr_eq(&view.epochs, cx.log.epochs()) {
+        view.epochs = Arc::clone(cx.log.epochs());
+    }
+}
+
+/// Gives the view a reader of the present log. Returns its reader of another log, if it had one.
+fn replace_reader(cx: Context<'_>, view: &mut View) -> Option<LogReader> {
+    match (cx.log.get(), &view.reader) {
+        (Some(log), Some(reader)) if log.is_read_by(reader) => None,
+        (Some(log), _) => view.reader.replace(log.reader()),
+        (None, _) if view.is_unwritten => view.reader.replace(cx.log.disk().empty_reader.clone()),
+        (None, _) => view.reader.take(),
     }
 }
 

@@ -45,7 +45,7 @@ impl Shard {
             let plan = partition.plan_cleaning(&self.env, now);
             // Planning may have rolled the log, and a deferred flush needs ticks.
             if plan.is_some() && partition.has_work() {
-                self.touched.insert(id);
+                self.touched.add(id, partition);
             }
             gauges = gauges.merge(CleanerGauges {
                 uncleanable_partitions: usize::from(partition.is_uncleanable()),

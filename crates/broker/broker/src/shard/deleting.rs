@@ -100,7 +100,6 @@ impl Shard {
             disk: Arc::clone(partition.disk()),
         };
         let Location { topic, disk } = &location;
-        self.touched.remove(&id);
         self.removed.push(id);
         // A log that was opened too late must not be published.
         self.added.pop_if(|handle| handle.id == id);

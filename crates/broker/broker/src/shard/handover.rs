@@ -149,8 +149,8 @@ impl Shard {
                 Arrival::New(opening) => self.enqueue_directory(disk, id, Some(opening)),
                 Arrival::Moved(mut partition) => {
                     partition.activity = Activity::Asleep;
+                    self.touched.add(id, &mut partition);
                     self.slots.on_opened(id, partition);
-                    self.touched.insert(id);
                     moved.push(id);
                 }
             }

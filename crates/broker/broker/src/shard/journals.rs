@@ -3,17 +3,21 @@
 //! # Invariant
 //! No sync waits for another disk.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
+use ottla_replication::IndexSet;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{Shard, overlap::Overlap};
 use crate::{journal::JournalSync, partition::Partition};
 
+/// Emptying a hash table takes time in proportion to its capacity, so a large one is not kept.
+const KEPT_CAPACITY: usize = 256;
+
 #[derive(Clone, Default)]
 struct Queue {
     /// Partitions whose appends wait for the next sync.
-    unsynced: BTreeSet<PartitionId>,
+    unsynced: IndexSet<PartitionId>,
     syncs: Overlap,
 }
 
@@ -73,8 +77,10 @@ impl Shard {
                     partition.filter(|partition| partition.disk().number == disk.number)?;
                 Some((id, partition.begin_commit(&self.env)?))
             };
-            let waiting = std::mem::take(&mut queue.unsynced).into_iter();
-            let commits: Vec<_> = waiting.filter_map(begin).collect();
+            let count = queue.unsynced.len();
+            let mut commits = Vec::with_capacity(count);
+            commits.extend(queue.unsynced.drain(..).filter_map(begin));
+            queue.unsynced.shrink_to(count.max(KEPT_CAPACITY));
             if !commits.is_empty() {
                 return Some(JournalSync {
                     commits,

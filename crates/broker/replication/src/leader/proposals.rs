@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, MonotonicMs};
 
-use super::Leader;
+use super::{Follower, Leader};
 use crate::{Effect, IsrProposal, isr::Members};
 
 impl Leader {
@@ -14,33 +14,40 @@ impl Leader {
             return;
         }
         let committed = self.isr.committed();
+        let recovered = self.recovering && self.high_watermark >= self.epoch_start_offset;
+        let followers = self.followers.iter();
+        let mut joiners = followers
+            .filter(|(broker, follower)| self.is_ready_to_join(now, **broker, follower))
+            .map(|(broker, _)| *broker)
+            .peekable();
+        // This runs for every append and acknowledgement, and almost always ends here.
+        let stays = |member: &BrokerId| !self.must_leave(now, *member) && !self.is_slow(*member);
+        if !recovered && joiners.peek().is_none() && committed.iter().all(stays) {
+            return;
+        }
         let mut proposed: BTreeSet<BrokerId> = committed
             .iter()
             .copied()
             .filter(|member| !self.must_leave(now, *member))
+            .chain(joiners)
             .collect();
-        for (broker, follower) in self.followers.iter() {
-            // To join the ISR, a follower must have reached the high watermark and the start of
-            // this epoch. It must also be well within the lag limit. Otherwise a follower
-            // removed for lagging could rejoin before the high watermark has moved.
-            let reached = self.stored(*broker).is_some_and(|stored| {
-                stored >= self.high_watermark && stored >= self.epoch_start_offset
-            });
-            if !committed.contains(broker)
-                && reached
-                && self.may_join(*broker, follower)
-                && self.unconfirmed_ms(now, *broker) <= self.settings.replica_lag_time_ms_max / 2
-            {
-                proposed.insert(*broker);
-            }
-        }
         self.remove_slow(&mut proposed);
-        let recovered = self.recovering && self.high_watermark >= self.epoch_start_offset;
-        if proposed == *committed && !recovered {
+        if proposed.iter().eq(committed) && !recovered {
             return;
         }
         let isr = self.isr.propose(proposed, &self.registered);
         effects.push(self.proposal(isr));
+    }
+
+    /// To join the ISR, a follower must have reached the high watermark and the start of this epoch
+    /// . It must also be well within the lag limit. Otherwise a follower removed for lagging
+    /// could rejoin before the high watermark has moved.
+    fn is_ready_to_join(&self, now: MonotonicMs, broker: BrokerId, follower: &Follower) -> bool {
+        let required = self.high_watermark.max(self.epoch_start_offset);
+        !self.isr.committed().contains(&broker)
+            && self.stored(broker).is_some_and(|stored| stored >= required)
+            && self.may_join(broker, follower)
+            && self.unconfirmed_ms(now, broker) <= self.settings.replica_lag_time_ms_max / 2
     }
 
     /// Removes demoted followers, the furthest behind first, as long as enough members remain (P-24).

@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use smallvec::SmallVec;
 
 use ottla_format::{JOURNAL_BLOCK, JOURNAL_BLOCK_V2};
 use ottla_types::{Level, Offset};
@@ -30,7 +31,7 @@ pub(crate) struct JournalEntry {
     pub(crate) segment: Arc<LinkedSegment>,
     /// The position of the first batch in the segment file.
     pub(crate) position: u64,
-    pub(crate) batches: Vec<Bytes>,
+    pub(crate) batches: SmallVec<[Bytes; 4]>,
     pub(crate) bytes: usize,
 }
 
@@ -133,7 +134,7 @@ mod tests {
         let entry = JournalEntry {
             segment: LinkedSegment::new(key, segment, dir.path().into()),
             position: 3,
-            batches: vec![Bytes::from_static(b"batch")],
+            batches: smallvec::smallvec![Bytes::from_static(b"batch")],
             bytes: 5,
         };
         let block = encode(1, &[&entry], &mut [0xff; 2 * PAGE_BYTES]).to_vec();

@@ -4,7 +4,10 @@
 //! * An append is atomic: after a failure, partially written batches are truncated (S-7).
 //! * The returned bytes are identical to those in the file, so they can be sent to followers.
 
+use std::io::IoSlice;
+
 use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 
 use ottla_records::{BatchError, BatchHeader, TimestampType};
 use ottla_types::{LeaderEpoch, Offset, WallClockMs};
@@ -172,10 +175,6 @@ impl Log {
         now: WallClockMs,
     ) -> Result<(), AppendError> {
         let start = self.log_end_offset();
-        let bytes: Vec<Bytes> = prepared
-            .iter()
-            .map(|prepared| prepared.bytes.clone())
-            .collect();
         let (mut from, mut pending) = (0, Pending::default());
         // A copy of the producer state for rollback, taken only if the append spans segments.
         let mut before = None;
@@ -185,7 +184,7 @@ impl Log {
                     before = Some(self.producers.current().clone());
                 }
                 let written = self
-                    .write_run(&prepared[from..at], &bytes[from..at])
+                    .write_run(&prepared[from..at])
                     .and_then(|()| self.roll(now));
                 written.map_err(|error| self.undo(start, before.take(), error))?;
                 (from, pending) = (at, Pending::default());
@@ -193,14 +192,14 @@ impl Log {
             pending.bytes += batch.header.size_bytes() as u64;
             pending.batches += 1;
         }
-        let written = self.write_run(&prepared[from..], &bytes[from..]);
+        let written = self.write_run(&prepared[from..]);
         written.map_err(|error| self.undo(start, before, error))?;
         self.segments.active_mut().publish();
         Ok(())
     }
 
     /// Writes batches to the active segment and updates leader epochs, producer state and indexes.
-    fn write_run(&mut self, prepared: &[PreparedBatch], bytes: &[Bytes]) -> Result<(), DiskError> {
+    fn write_run(&mut self, prepared: &[PreparedBatch]) -> Result<(), DiskError> {
         let Some(first) = prepared.first().map(|batch| batch.header.first_offset()) else {
             return Ok(());
         };
@@ -210,7 +209,9 @@ impl Log {
             "{}: a batch at {first} would repeat offsets below the log end {end}",
             self.dir.path().display()
         );
-        let written = self.segments.write(&self.config, bytes);
+        let slices = prepared.iter().map(|batch| IoSlice::new(&batch.bytes));
+        let mut slices: SmallVec<[_; 8]> = slices.collect();
+        let written = self.segments.write(&self.config, &mut slices);
         if matches!(written, Err(DiskError::NoSpace)) {
             // Only a sync of the segment removes the partial write for good. A replay would keep it,
             // and recovery would then cut off the segments after it.
@@ -218,7 +219,7 @@ impl Log {
         }
         written?;
         self.journaling
-            .keep(&self.config, self.segments.active().end(), bytes);
+            .keep(&self.config, self.segments.active().end(), prepared);
         for PreparedBatch { header, marker, .. } in prepared {
             if let Some(epoch) = header.leader_epoch() {
                 // A gap left by compaction belongs to the epoch of the batch after it.

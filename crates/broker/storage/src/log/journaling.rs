@@ -3,12 +3,11 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use ottla_mutants::{Mutant, active};
 use ottla_types::Offset;
 
 use super::partition_dir::PartitionDir;
+use super::prepare::PreparedBatch;
 use crate::config::LogConfig;
 use crate::error::DiskError;
 use crate::files::is_no_space;
@@ -119,7 +118,7 @@ impl Journaling {
 
     /// Keeps batches that were just written at `end` of the active segment for the next commit.
     #[inline]
-    pub(super) fn keep(&mut self, config: &LogConfig, end: SegmentEnd, batches: &[Bytes]) {
+    pub(super) fn keep(&mut self, config: &LogConfig, end: SegmentEnd, batches: &[PreparedBatch]) {
         if matches!(self.tail, Tail::Empty) {
             self.tail = Tail::Small {
                 offset: end.offset,
@@ -130,18 +129,20 @@ impl Journaling {
         let Tail::Small { bytes, entries, .. } = &mut self.tail else {
             return;
         };
-        let added: usize = batches.iter().map(Bytes::len).sum();
+        let added: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+        let batches = batches.iter().map(|batch| batch.bytes.clone());
         *bytes += added;
         if !self.journal.config.accepts(config, *bytes) {
             self.tail = Tail::Bypassed;
         } else if let Some(entry) = entries.last_mut().filter(|_| end.position > 0) {
-            entry.batches.extend_from_slice(batches);
+            entry.batches.extend(batches);
             entry.bytes += added;
         } else if let Some(link) = &self.link {
+            entries.reserve_exact(1);
             entries.push(JournalEntry {
                 segment: Arc::clone(link.newest()),
                 position: end.position,
-                batches: batches.to_vec(),
+                batches: batches.collect(),
                 bytes: added,
             });
         }

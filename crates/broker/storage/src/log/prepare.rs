@@ -72,7 +72,7 @@ pub(super) fn prepare_as_follower(
     log: LogView<'_>,
     mut latest: Option<LeaderEpoch>,
 ) -> Result<Vec<PreparedBatch>, AppendError> {
-    let mut prepared = Vec::new();
+    let mut prepared = Vec::with_capacity(records.len());
     let mut expected = log.end_offset();
     let all = records
         .iter()

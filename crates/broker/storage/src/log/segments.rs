@@ -5,10 +5,9 @@
 //! * The name of the [`ActiveFile`] follows the active segment, once that is durable (S-24).
 //! * Readers see a change only once the log has published a new [`Segments::snapshot`].
 
+use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
-
-use bytes::Bytes;
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
@@ -182,7 +181,11 @@ impl Segments {
     /// Writes batches to the active segment, which is preallocated first if it is empty. See
     /// [`ActiveSegment::write`].
     #[inline]
-    pub(super) fn write(&mut self, config: &LogConfig, batches: &[Bytes]) -> Result<(), DiskError> {
+    pub(super) fn write(
+        &mut self,
+        config: &LogConfig,
+        batches: &mut [IoSlice<'_>],
+    ) -> Result<(), DiskError> {
         if config.preallocate && self.active.end().position == 0 {
             self.active.allocate(config.segment_bytes_max());
         }

@@ -1,0 +1,9 @@
+//! Hash tables for the data path, where searching a B-tree for each batch would be the largest cost.
+//!
+//! Their order depends only on the insertions and removals, so a simulation can still be replayed.
+
+/// A hash map that iterates in the order of insertion.
+pub type IndexMap<K, V> = indexmap::IndexMap<K, V, foldhash::fast::RandomState>;
+
+/// A hash set that iterates in the order of insertion.
+pub type IndexSet<T> = indexmap::IndexSet<T, foldhash::fast::RandomState>;
