@@ -194,8 +194,11 @@ fn rpc_messages() -> Vec<Seed> {
             ..Default::default()
         }],
         credit_bytes: 5,
+        ack_block: vec![1; 73].into(),
     };
     let leader = replication::LeaderMessage {
+        block: [&[1; 57][..], &[0; 3]].concat().into(),
+        block_records: vec![BatchBuilder::new(1).build().freeze()],
         frames: vec![replication::Frame {
             topic_id: topic_id.clone(),
             records: vec![BatchBuilder::new(1).build().freeze()],

@@ -207,6 +207,7 @@ impl Parts {
         let shared = &self.shared;
         let shard = |number, siblings, member| {
             let env = Env {
+                outgoing: Default::default(),
                 config: Arc::clone(&shared.config),
                 clock: shared.clock.clone(),
                 metrics: Arc::clone(&shared.metrics),

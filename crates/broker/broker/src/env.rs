@@ -7,7 +7,7 @@ use ottla_link::Link;
 
 use crate::{
     cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk_choice::DiskChoice,
-    mailbox::Mailbox, metrics::BrokerMetrics, replica_fetcher::Fetchers,
+    mailbox::Mailbox, metrics::BrokerMetrics, outgoing::Outgoing, replica_fetcher::Fetchers,
     replica_stream::FollowerStreams, role_log::RoleLog, throttle::ReplicationThrottle,
     worker_pool::WorkerPool,
 };
@@ -25,6 +25,7 @@ pub(crate) struct Env {
     pub(crate) held_batches: Budget,
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,
+    pub(crate) outgoing: Outgoing,
     pub(crate) link: Link,
     pub(crate) role_log: RoleLog,
     pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,

@@ -4,18 +4,21 @@
 mod follower;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     pin::{Pin, pin},
     time::Duration,
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, Sleep},
 };
 
+use ottla_replication::{IndexMap, KEPT_CAPACITY};
 use ottla_rpc::{
+    block::{Encoding, Entry},
     convert,
     replication::{Frame, FrameError, LeaderMessage},
 };
@@ -27,6 +30,9 @@ pub(crate) use follower::{CreditGuard, Outbound, SendQueue};
 pub(crate) const PING_LANE: u32 = 2;
 /// Maximum bytes of records and producer state in one message, unless a single frame is larger.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// A message of this size is sent before the end of its shard round, so that the followers write while
+/// the leader does.
+const EARLY_SEND_BYTES: usize = 256 << 10;
 /// Minimum delay after a message before sending one that only updates high watermarks and log start
 /// offsets.
 const MARKS_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,11 +40,24 @@ const MARKS_INTERVAL: Duration = Duration::from_millis(5);
 /// at most one unread subscription response per partition.
 const CONTROL_FRAMES_MAX: usize = 1 << 20;
 
+/// A message that is still being filled. Its entries apply after its frames.
+#[derive(Default)]
+struct Draft {
+    frames: Vec<Frame>,
+    entries: Vec<Entry>,
+    /// The batches of `entries`.
+    records: Vec<Bytes>,
+    /// The size of all its records and producer state.
+    bytes: usize,
+}
+
 #[derive(Default)]
 struct LaneState {
-    frames: VecDeque<(Frame, usize)>,
+    drafts: VecDeque<Draft>,
+    /// The number of frames in `drafts`.
+    frame_count: usize,
     /// The latest unsent high watermark and log start offset of each partition.
-    marks: BTreeMap<PartitionId, Frame>,
+    marks: IndexMap<PartitionId, Entry>,
     /// Bytes of records and producer state for which the follower has not returned credit.
     used: usize,
     /// Partitions that are blocked until flow-control credit returns.
@@ -48,12 +67,56 @@ struct LaneState {
     closed: bool,
 }
 
+impl LaneState {
+    /// Returns whether a partition may send `bytes` of records. If not, it waits for credit.
+    fn admit(&mut self, id: PartitionId, bytes: usize, window: usize) -> bool {
+        if self.closed {
+            return false;
+        }
+        if self.used > 0 && self.used.saturating_add(bytes) > window {
+            if !self.waiting.contains(&id) {
+                self.waiting.push(id);
+            }
+            return false;
+        }
+        // The records come with newer offsets than the queued ones.
+        self.marks.swap_remove(&id);
+        true
+    }
+
+    /// Takes credit for `bytes`, and returns a message with room for them at the end of the queue.
+    fn reserve(&mut self, bytes: usize) -> &mut Draft {
+        let is_full = |draft: &Draft| draft.bytes > 0 && draft.bytes + bytes > MESSAGE_BYTES_MAX;
+        if self.drafts.back().is_none_or(is_full) {
+            self.drafts.push_back(Draft::default());
+        }
+        self.used += bytes;
+        let draft = self.drafts.back_mut().expect("the queue is not empty");
+        draft.bytes += bytes;
+        draft
+    }
+
+    fn push_frame(&mut self, frame: Frame, bytes: usize) {
+        // In the same message, the frame would overtake the entries.
+        if self
+            .drafts
+            .back()
+            .is_some_and(|draft| !draft.entries.is_empty())
+        {
+            self.drafts.push_back(Draft::default());
+        }
+        self.reserve(bytes).frames.push(frame);
+        self.frame_count += 1;
+    }
+}
+
 /// The leader's send queue for one replica stream to one follower.
 pub(crate) struct Lane {
     pub(crate) number: u64,
     pub(crate) follower: BrokerId,
     pub(crate) incarnation: BrokerEpoch,
     window: usize,
+    encoding: Encoding,
     state: Mutex<LaneState>,
     notify: Notify,
 }
@@ -64,12 +127,14 @@ impl Lane {
         follower: BrokerId,
         incarnation: BrokerEpoch,
         window: usize,
+        encoding: Encoding,
     ) -> Lane {
         Lane {
             number,
             follower,
             incarnation,
             window,
+            encoding,
             state: Mutex::new(LaneState::default()),
             notify: Notify::new(),
         }
@@ -92,22 +157,38 @@ impl Lane {
     /// blocked partition is notified when credit returns.
     pub(crate) fn push_data(&self, frame: Frame, bytes: usize, id: PartitionId) -> bool {
         let mut state = self.state.lock();
-        if state.closed {
+        if !state.admit(id, bytes, self.window) {
             return false;
         }
-        if state.used > 0 && state.used.saturating_add(bytes) > self.window {
-            if !state.waiting.contains(&id) {
-                state.waiting.push(id);
-            }
-            return false;
-        }
-        state.used += bytes;
-        // The data frame carries newer offsets than the queued offset-only frame.
-        state.marks.remove(&id);
-        state.frames.push_back((frame, bytes));
+        state.push_frame(frame, bytes);
         drop(state);
-        self.notify.notify_one();
+        self.wake();
         true
+    }
+
+    /// Like [`Lane::push_data`], for batches at the log end, of `bytes` in all. They may wait for those
+    /// of other partitions until the caller calls [`Lane::wake`].
+    pub(crate) fn push_batches(&self, entry: Entry, batches: &[Bytes], bytes: usize) -> bool {
+        let mut state = self.state.lock();
+        if !state.admit(entry.subscription.id, bytes, self.window) {
+            return false;
+        }
+        let draft = state.reserve(bytes);
+        draft.records.extend_from_slice(batches);
+        draft.entries.push(Entry {
+            record_buffers: batches.len(),
+            ..entry
+        });
+        if draft.bytes >= EARLY_SEND_BYTES {
+            drop(state);
+            self.wake();
+        }
+        true
+    }
+
+    /// Makes the stream's task send what is queued.
+    pub(crate) fn wake(&self) {
+        self.notify.notify_one();
     }
 
     /// Returns whether any flow-control credit is left.
@@ -122,30 +203,27 @@ impl Lane {
         if state.closed {
             return;
         }
-        if state.frames.len() >= CONTROL_FRAMES_MAX {
+        if state.frame_count >= CONTROL_FRAMES_MAX {
             drop(state);
             self.close(); // The follower keeps subscribing without reading the responses.
             return;
         }
         let bytes = frame.producers.len();
-        state.used += bytes;
-        state.frames.push_back((frame, bytes));
+        state.push_frame(frame, bytes);
         drop(state);
         self.notify.notify_one();
     }
 
     /// Queues a high watermark and log start offset update, replacing the partition's unsent one.
-    pub(crate) fn push_marks(&self, id: PartitionId, frame: Frame) {
+    /// Returns whether the caller must call [`Lane::wake`], because the sender has no timer.
+    #[must_use]
+    pub(crate) fn push_marks(&self, entry: Entry) -> bool {
         let mut state = self.state.lock();
         if state.closed {
-            return;
+            return false;
         }
-        let is_first = state.marks.is_empty() && state.marks_due.is_none();
-        state.marks.insert(id, frame);
-        drop(state);
-        if is_first {
-            self.notify.notify_one();
-        }
+        state.marks.insert(entry.subscription.id, entry);
+        state.marks_due.is_none()
     }
 
     /// Rejects a subscription to a partition that this broker does not host.
@@ -181,7 +259,7 @@ impl Lane {
     pub(crate) fn close(&self) -> bool {
         let mut state = self.state.lock();
         let was_closed = std::mem::replace(&mut state.closed, true);
-        state.frames.clear();
+        state.drafts.clear();
         state.marks.clear();
         drop(state);
         self.notify.notify_one();
@@ -195,7 +273,7 @@ impl Lane {
         if state.closed {
             return Ok(None);
         }
-        if state.frames.is_empty() {
+        if state.drafts.is_empty() {
             // An idle stream sends offset updates immediately. A busy one batches them for
             // `MARKS_INTERVAL`.
             state.marks_due.take_if(|due| *due <= now);
@@ -203,20 +281,16 @@ impl Lane {
                 return Err(state.marks_due);
             }
         }
-        let mut frames = Vec::new();
-        let mut bytes = 0;
-        while let Some((_, size)) = state.frames.front() {
-            if bytes > 0 && bytes + size > MESSAGE_BYTES_MAX {
-                break;
-            }
-            if let Some((frame, size)) = state.frames.pop_front() {
-                bytes += size;
-                frames.push(frame);
-            }
-        }
-        frames.extend(std::mem::take(&mut state.marks).into_values());
+        let mut draft = state.drafts.pop_front().unwrap_or_default();
+        state.frame_count -= draft.frames.len();
+        draft.entries.extend(state.marks.values());
+        state.marks.clear();
+        state.marks.shrink_to(KEPT_CAPACITY);
         state.marks_due = Some(now + MARKS_INTERVAL);
-        Ok(Some(LeaderMessage { frames }))
+        drop(state);
+        let message =
+            LeaderMessage::new(self.encoding, draft.frames, &draft.entries, draft.records);
+        Ok(Some(message))
     }
 
     /// Waits for the next message. `timer` is reused, because postponing it costs next to nothing.
@@ -236,23 +310,49 @@ impl Lane {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
-
-    use ottla_types::{PartitionIndex, TopicId};
+    use ottla_rpc::block::Subscription;
+    use ottla_types::{Offset, PartitionIndex, TopicId};
 
     use super::*;
 
+    fn lane() -> Lane {
+        Lane::new(1, BrokerId(2), BrokerEpoch::ZERO, 100, Encoding::Blocks)
+    }
+
+    fn entry() -> Entry {
+        Entry {
+            subscription: Subscription {
+                id: PartitionId {
+                    topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
+                    partition: PartitionIndex(0),
+                },
+                leader_epoch: LeaderEpoch::ZERO,
+                number: 1,
+            },
+            high_watermark: Offset::ZERO,
+            log_start_offset: Offset::ZERO,
+            confirm: 0,
+            record_buffers: 0,
+        }
+    }
+
+    #[test]
+    fn a_frame_does_not_overtake_the_batches_before_it() {
+        let lane = lane();
+        for _ in 0..2 {
+            lane.push_control(Frame::default());
+            assert!(lane.push_batches(entry(), &["a".into()], 1));
+        }
+        for _ in 0..2 {
+            let message = lane.take(Instant::now()).unwrap().unwrap();
+            assert_eq!((message.frames.len(), message.block_records.len()), (1, 1));
+        }
+    }
+
     #[test]
     fn offset_updates_wake_only_a_sender_without_a_timer() {
-        let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
-        let id = PartitionId {
-            topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
-            partition: PartitionIndex(0),
-        };
-        let wakes = || {
-            lane.push_marks(id, Frame::default());
-            lane.notify.notified().now_or_never().is_some()
-        };
+        let lane = lane();
+        let wakes = || lane.push_marks(entry());
         let (now, is_sent) = (Instant::now(), |at| lane.take(at).is_ok());
         let due = now + MARKS_INTERVAL;
         assert!(wakes() && is_sent(now));
@@ -264,7 +364,7 @@ mod tests {
 
     #[test]
     fn producer_state_counts_towards_the_size_of_a_message_and_the_window() {
-        let lane = Lane::new(1, BrokerId(2), BrokerEpoch::saturating(1), 100);
+        let lane = lane();
         let frame = Frame {
             producers: vec![0; MESSAGE_BYTES_MAX].into(),
             ..Frame::default()

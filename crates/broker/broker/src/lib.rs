@@ -48,6 +48,7 @@ mod maintenance;
 mod metrics;
 mod moves;
 mod offsets;
+mod outgoing;
 mod partition;
 mod produce_future;
 mod recovery;

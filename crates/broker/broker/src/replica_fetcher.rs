@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //! * Each received frame returns its flow-control credit exactly once, on its own stream, when its
-//!   [`CreditGuard`] is released or dropped.
+//!   [`crate::lane::CreditGuard`] is released or dropped.
 //! * A stream belongs to one broker epoch. Re-registering opens a new stream.
 
 mod decode;
@@ -22,7 +22,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
@@ -30,19 +29,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use ottla_rpc::{
-    convert,
-    replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
+    block::{Encoding, Progress},
+    replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
 use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup};
-use ottla_types::{BrokerId, PartitionId, with_causes};
+use ottla_types::{BrokerId, Level, with_causes};
 
 use crate::{
-    lane::{CreditGuard, Outbound, SendQueue},
+    lane::{Outbound, SendQueue},
     mailbox::{FrameInput, Input, Router},
 };
-
-use decode::frame_header;
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
@@ -202,11 +199,10 @@ impl Fetchers {
         self.send(leader, |outbound| outbound.subscribes.push(subscribe));
     }
 
-    /// Queues an acknowledgement, replacing any unsent one for the same partition.
-    pub(crate) fn ack(&self, leader: BrokerId, id: PartitionId, ack: Ack) {
-        self.send(leader, |outbound| {
-            outbound.acks.insert(id, ack);
-        });
+    /// Queues acknowledgements. Each replaces any unsent one for the same partition.
+    pub(crate) fn acknowledge(&self, leader: BrokerId, acks: &[Progress]) {
+        let by_id = acks.iter().map(|ack| (ack.subscription.id, *ack));
+        self.send(leader, |outbound| outbound.acks.extend(by_id));
     }
 
     fn send(&self, leader: BrokerId, change: impl FnOnce(&mut Outbound)) {
@@ -283,6 +279,11 @@ impl Fetchers {
             leader_incarnation: broker.incarnation,
             cluster_id: image.cluster_id.clone().unwrap_or_default(),
             broker_epoch: epoch,
+            encoding: if image.level() >= Level::V3 {
+                Encoding::Blocks
+            } else {
+                Encoding::Messages
+            },
         })
     }
 
@@ -334,7 +335,7 @@ impl Fetchers {
     }
 
     async fn serve(&self, link: &Arc<Link>, lane: u32, target: &Target) -> Result<(), StreamError> {
-        let out = Arc::new(SendQueue::new(lane));
+        let out = Arc::new(SendQueue::new(lane, target.encoding));
         let hello = self.hello(link.leader, lane, target);
         out.with(|outbound| outbound.hello = Some(hello));
         let outbound = futures::stream::unfold(Arc::clone(&out), |out| async move {
@@ -349,7 +350,7 @@ impl Fetchers {
         loop {
             tokio::select! {
                 message = inbound.message() => match message {
-                    Ok(Some(message)) => self.receive(link.leader, &out, message),
+                    Ok(Some(message)) => self.receive(link.leader, &out, message)?,
                     Ok(None) => {
                         session.broke();
                         break;
@@ -380,6 +381,7 @@ impl Fetchers {
             follower_broker_epoch: target.broker_epoch,
             leader_id: leader.get(),
             lane,
+            blocks: target.encoding == Encoding::Blocks,
         }
     }
 
@@ -399,38 +401,35 @@ impl Fetchers {
         }
     }
 
-    fn receive(&self, leader: BrokerId, out: &Arc<SendQueue>, message: LeaderMessage) {
-        let mut by_group: Vec<Vec<FrameInput>> = Vec::new();
-        by_group.resize_with(self.router.groups().len(), Vec::new);
+    fn receive(
+        &self,
+        leader: BrokerId,
+        out: &Arc<SendQueue>,
+        message: LeaderMessage,
+    ) -> Result<(), StreamError> {
+        let entries = message
+            .entries()
+            .ok_or("the leader sent a malformed block")?;
+        let mut by_group = self
+            .router
+            .lists_by_group(message.frames.len() + entries.len());
+        let mut route = |input: FrameInput| by_group[self.router.group_of(input.id)].push(input);
         for frame in message.frames {
-            let bytes: usize = frame.records.iter().map(Bytes::len).sum();
-            let credit = CreditGuard {
-                bytes: u64::try_from(bytes + frame.producers.len()).unwrap_or(0),
-                out: Arc::downgrade(out),
-            };
-            let Ok(id) = convert::partition_id(&frame.topic_id, frame.partition) else {
-                continue;
-            };
-            let Some(header) = frame_header(&frame) else {
-                continue;
-            };
-            by_group[self.router.group_of(id)].push(FrameInput {
-                id,
-                leader,
-                header,
-                cleaner_marks: decode::cleaner_marks(&frame),
-                leader_log: decode::leader_log(&frame),
-                records: frame.records,
-                confirm: frame.confirm,
-                producers: frame.producers,
-                credit,
-            });
+            if let Some(input) = decode::frame(leader, out, frame) {
+                route(input);
+            }
+        }
+        let mut records = message.block_records.into_iter();
+        for entry in &entries {
+            let own = records.by_ref().take(entry.record_buffers).collect();
+            route(decode::entry(leader, out, entry, own));
         }
         for (group, frames) in by_group.into_iter().enumerate() {
             if !frames.is_empty() {
                 self.router.groups()[group].post(Input::Frames(frames));
             }
         }
+        Ok(())
     }
 }
 
@@ -440,6 +439,7 @@ struct Target {
     leader_incarnation: uuid::Uuid,
     cluster_id: String,
     broker_epoch: i64,
+    encoding: Encoding,
 }
 
 /// Guard for a connected replica stream. Dropping it closes the send queue and notifies the shards.

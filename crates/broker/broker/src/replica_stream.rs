@@ -26,8 +26,9 @@ use tracing::{debug, info};
 use ottla_link::MetadataCache;
 use ottla_replication::FollowerReport;
 use ottla_rpc::{
+    block::{Encoding, Progress},
     convert,
-    replication::{Ack, FollowerMessage, Hello, LeaderMessage, Subscribe},
+    replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{Messages, Replicate},
 };
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
@@ -104,7 +105,12 @@ impl FollowerStreams {
             self.catch_up_window
         };
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let lane = Arc::new(Lane::new(number, follower, incarnation, window));
+        let encoding = if hello.blocks {
+            Encoding::Blocks
+        } else {
+            Encoding::Messages
+        };
+        let lane = Arc::new(Lane::new(number, follower, incarnation, window, encoding));
         let mut lanes = self.lanes.lock();
         let slot = (follower, hello.lane);
         if lanes
@@ -159,17 +165,13 @@ impl FollowerStreams {
                 self.router.of(id).post(Input::Credit { id, follower });
             }
         }
-        for subscribe in message.subscribe {
-            self.receive_subscribe(lane, &subscribe);
+        for subscribe in &message.subscribe {
+            self.receive_subscribe(lane, subscribe);
         }
-        if message.acks.is_empty() {
-            return;
-        }
-        let mut by_group: Vec<Vec<AckInput>> = vec![Vec::new(); self.router.groups().len()];
-        for ack in &message.acks {
-            if let Some(input) = ack_input(lane, ack) {
-                by_group[self.router.group_of(input.id)].push(input);
-            }
+        let acks = message.progress();
+        let mut by_group = self.router.lists_by_group(acks.len());
+        for ack in &acks {
+            by_group[self.router.group_of(ack.subscription.id)].push(ack_input(lane, ack));
         }
         for (group, acks) in by_group.into_iter().enumerate() {
             if !acks.is_empty() {
@@ -214,24 +216,23 @@ impl FollowerStreams {
     }
 }
 
-fn ack_input(lane: &Lane, ack: &Ack) -> Option<AckInput> {
-    Some(AckInput {
-        id: convert::partition_id(&ack.topic_id, ack.partition).ok()?,
-        subscription: ack.subscription,
+fn ack_input(lane: &Lane, ack: &Progress) -> AckInput {
+    AckInput {
+        id: ack.subscription.id,
+        subscription: ack.subscription.number,
         report: FollowerReport {
             broker_id: lane.follower,
             incarnation: lane.incarnation,
-            leader_epoch: LeaderEpoch::new(ack.leader_epoch)?,
-
-            log_end_offset: Offset::new(ack.log_end_offset)?,
-            flushed_offset: Offset::new(ack.flushed_offset)?,
-            log_start_offset: ack.log_start_offset.and_then(Offset::new),
+            leader_epoch: ack.subscription.leader_epoch,
+            log_end_offset: ack.log_end_offset,
+            flushed_offset: ack.flushed_offset,
+            log_start_offset: ack.log_start_offset,
             no_space: ack.no_space,
             stalled: ack.stalled,
         },
         confirm: ack.confirm,
-        serves_from: ack.serves_from.and_then(Offset::new),
-    })
+        serves_from: ack.serves_from,
+    }
 }
 
 #[derive(Clone)]

@@ -149,10 +149,13 @@ impl Shard {
         if end.is_some() {
             return end;
         }
+        // The followers can write while this round ends.
+        self.env.outgoing.send(&self.env.peers.fetchers);
         if now.at >= self.next_tick {
             self.tick(now);
         }
         self.finish_round(now);
+        self.env.outgoing.send(&self.env.peers.fetchers);
         if !self.leaving.is_empty() {
             self.hand_over();
         }

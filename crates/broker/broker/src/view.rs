@@ -274,8 +274,6 @@ impl Waiter {
 /// The part of a local partition that other threads can access: its view and its waiting fetches.
 pub(crate) struct PartitionHandle {
     pub(crate) id: PartitionId,
-    /// The topic id, encoded for replication messages.
-    pub(crate) topic_id: bytes::Bytes,
     pub(crate) topic: Arc<str>,
     /// The number of the disk that holds the log.
     disk: AtomicUsize,
@@ -310,7 +308,6 @@ impl PartitionHandle {
     ) -> PartitionHandle {
         PartitionHandle {
             id,
-            topic_id: ottla_rpc::convert::uuid_bytes(id.topic_id.uuid()),
             topic,
             disk: AtomicUsize::new(disk),
             topic_metrics,

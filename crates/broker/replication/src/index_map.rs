@@ -7,3 +7,6 @@ pub type IndexMap<K, V> = indexmap::IndexMap<K, V, foldhash::fast::RandomState>;
 
 /// A hash set that iterates in the order of insertion.
 pub type IndexSet<T> = indexmap::IndexSet<T, foldhash::fast::RandomState>;
+
+/// The capacity that a table keeps for its next use. Emptying it takes time in proportion to that.
+pub const KEPT_CAPACITY: usize = 256;

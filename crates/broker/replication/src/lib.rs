@@ -25,7 +25,7 @@ pub mod tail;
 pub use broker_map::BrokerMap;
 pub use effect::{Effect, IsrProposal};
 pub use follower::{Follower, FrameAction};
-pub use index_map::{IndexMap, IndexSet};
+pub use index_map::{IndexMap, IndexSet, KEPT_CAPACITY};
 pub use input::{
     Assignment, Fitness, FollowerReport, FrameHeader, FrameKind, IsrResponse, LogMarks, Registered,
     ReportRejected, Settings,

@@ -4,6 +4,7 @@
 //! A [`Connector`] opens connections and a [`Gate`] admits them; both apply TLS and SASL below gRPC.
 
 mod balancer;
+pub mod block;
 mod connect;
 mod connection;
 pub mod convert;

@@ -40,7 +40,9 @@ fn records(credit: u64) -> LeaderMessage {
         ..Frame::default()
     };
     LeaderMessage {
-        frames: vec![frame; 2],
+        block: "block".into(),
+        block_records: frame.records.clone(),
+        frames: vec![frame],
     }
 }
 

@@ -16,12 +16,16 @@ pub fn run(input: &[u8]) {
     };
     match selector % 12 {
         0 => {
-            for subscribe in round_trip::<replication::FollowerMessage>(body).subscribe {
+            let message = round_trip::<replication::FollowerMessage>(body);
+            drop(message.progress());
+            for subscribe in message.subscribe {
                 convert(&subscribe.topic_id, subscribe.partition);
             }
         }
         1 => {
-            for frame in round_trip::<replication::LeaderMessage>(body).frames {
+            let message = round_trip::<replication::LeaderMessage>(body);
+            drop(message.entries());
+            for frame in message.frames {
                 convert(&frame.topic_id, frame.partition);
             }
         }

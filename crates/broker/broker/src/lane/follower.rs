@@ -1,11 +1,18 @@
 //! The follower's send queue on a replica stream: subscriptions, acknowledgements and credit.
 
-use std::{collections::BTreeMap, sync::Weak};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use ottla_rpc::replication::{Ack, FollowerMessage, Hello, Subscribe};
+use ottla_replication::IndexMap;
+use ottla_rpc::{
+    block::{Encoding, Progress},
+    replication::{FollowerMessage, Hello, Subscribe},
+};
 use ottla_types::PartitionId;
 
 /// On the live stream, less flow-control credit than this is sent with the next acknowledgement
@@ -17,24 +24,28 @@ const CREDIT_FLUSH_BYTES: u64 = 1 << 20;
 pub(crate) struct Outbound {
     pub(crate) hello: Option<Hello>,
     pub(crate) subscribes: Vec<Subscribe>,
-    pub(crate) acks: BTreeMap<PartitionId, Ack>,
-    credit: u64,
+    pub(crate) acks: IndexMap<PartitionId, Progress>,
     pub(crate) closed: bool,
 }
 
-#[derive(Default)]
 pub(crate) struct SendQueue {
     /// Whether this is the live stream, which also carries acknowledgements.
     is_live: bool,
+    encoding: Encoding,
+    /// The bytes of flow-control credit to return with the next message.
+    credit: AtomicU64,
     outbound: Mutex<Outbound>,
     notify: Notify,
 }
 
 impl SendQueue {
-    pub(crate) fn new(lane: u32) -> SendQueue {
+    pub(crate) fn new(lane: u32, encoding: Encoding) -> SendQueue {
         SendQueue {
             is_live: lane == 0,
-            ..SendQueue::default()
+            encoding,
+            credit: AtomicU64::new(0),
+            outbound: Mutex::default(),
+            notify: Notify::new(),
         }
     }
 
@@ -44,10 +55,8 @@ impl SendQueue {
     }
 
     pub(crate) fn return_credit(&self, bytes: u64) {
-        let mut outbound = self.outbound.lock();
-        outbound.credit += bytes;
-        let may_wait = self.is_live && outbound.credit < CREDIT_FLUSH_BYTES;
-        drop(outbound);
+        let credit = self.credit.fetch_add(bytes, Ordering::SeqCst) + bytes;
+        let may_wait = self.is_live && credit < CREDIT_FLUSH_BYTES;
         if !may_wait {
             self.notify.notify_one();
         }
@@ -55,7 +64,7 @@ impl SendQueue {
 
     /// Sends any flow-control credit that is still waiting for an acknowledgement to carry it.
     pub(crate) fn flush_credit(&self) {
-        if self.outbound.lock().credit > 0 {
+        if self.credit.load(Ordering::SeqCst) > 0 {
             self.notify.notify_one();
         }
     }
@@ -74,33 +83,41 @@ impl SendQueue {
     /// Takes all queued items as one message, or returns `None` if the queue is empty.
     pub(crate) fn take(&self) -> Option<FollowerMessage> {
         let mut outbound = self.outbound.lock();
+        let credit_bytes = self.credit.swap(0, Ordering::SeqCst);
         let idle = outbound.hello.is_none()
             && outbound.subscribes.is_empty()
             && outbound.acks.is_empty()
-            && outbound.credit == 0;
+            && credit_bytes == 0;
+        let acks = std::mem::take(&mut outbound.acks).into_values();
         (!idle).then(|| FollowerMessage {
-            padding: bytes::Bytes::new(),
             hello: outbound.hello.take(),
             subscribe: std::mem::take(&mut outbound.subscribes),
-            acks: std::mem::take(&mut outbound.acks).into_values().collect(),
-            credit_bytes: std::mem::take(&mut outbound.credit),
+            credit_bytes,
+            ..FollowerMessage::with_progress(self.encoding, acks)
         })
     }
 }
 
 /// Returns a frame's flow-control credit to the leader when dropped.
+#[derive(Default)]
 pub(crate) struct CreditGuard {
-    pub(crate) bytes: u64,
-    pub(crate) out: Weak<SendQueue>,
+    bytes: u64,
+    /// `None` if there is no credit to return.
+    out: Option<Arc<SendQueue>>,
 }
 
 impl CreditGuard {
+    pub(crate) fn new(bytes: usize, out: &Arc<SendQueue>) -> CreditGuard {
+        CreditGuard {
+            bytes: bytes as u64,
+            out: (bytes > 0).then(|| Arc::clone(out)),
+        }
+    }
+
     /// Returns the credit now instead.
     pub(crate) fn release(&mut self) {
-        if self.bytes > 0
-            && let Some(out) = self.out.upgrade()
-        {
-            out.return_credit(std::mem::take(&mut self.bytes));
+        if let Some(out) = self.out.take() {
+            out.return_credit(self.bytes);
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct FrameInput {
     pub(crate) id: PartitionId,
     pub(crate) leader: BrokerId,
     pub(crate) header: FrameHeader,
-    pub(crate) records: Vec<Bytes>,
+    pub(crate) records: FrameRecords,
     /// The leader's compaction offsets if the records are from its compacted range, otherwise zero.
     pub(crate) cleaner_marks: CleanerMarks,
     /// The leader's latest leadership confirmation round.
@@ -79,6 +79,9 @@ pub(crate) struct FrameInput {
     /// Returns the frame's flow-control credit when the frame is dropped.
     pub(crate) credit: CreditGuard,
 }
+
+/// Buffers of one or more whole batches each.
+pub(crate) type FrameRecords = smallvec::SmallVec<[Bytes; 2]>;
 
 pub(crate) struct RecoveredLog {
     pub(crate) id: PartitionId,

@@ -4,7 +4,10 @@ use tracing::{info, warn};
 
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{Effect, FrameHeader, FrameKind, Replica, lineage};
-use ottla_rpc::replication as rpc;
+use ottla_rpc::{
+    block::{Progress, Subscription},
+    convert, replication as rpc,
+};
 use ottla_storage::{AppendError, Log};
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -82,7 +85,7 @@ impl FollowerState {
             marks.log_end_offset,
         );
         let message = rpc::Subscribe {
-            topic_id: cx.log.handle().topic_id.clone(),
+            topic_id: convert::uuid_bytes(cx.log.id().topic_id.uuid()),
             partition: cx.log.id().partition.get(),
             leader_epoch: leader_epoch.get(),
             subscription,
@@ -149,24 +152,25 @@ impl FollowerState {
             return;
         }
         let marks = cx.replica.marks();
-        let ack = rpc::Ack {
-            topic_id: cx.log.handle().topic_id.clone(),
-            partition: cx.log.id().partition.get(),
-            leader_epoch: follower.leader_epoch().get(),
-            subscription: follower.subscription(),
-            log_end_offset: marks.log_end_offset.get(),
+        let ack = Progress {
+            subscription: Subscription {
+                id: cx.log.id(),
+                leader_epoch: follower.leader_epoch(),
+                number: follower.subscription(),
+            },
+            log_end_offset: marks.log_end_offset,
             flushed_offset: if active(Mutant::ReportBeforeFlush) {
-                marks.log_end_offset.get()
+                marks.log_end_offset
             } else {
-                marks.flushed_offset.get()
+                marks.flushed_offset
             },
             no_space: self.no_space,
             stalled: self.note_demotion(cx),
             confirm: self.confirm_seen,
-            serves_from: serves_from.map(Offset::get),
-            log_start_offset: Some(persisted_start.get()),
+            serves_from,
+            log_start_offset: Some(persisted_start),
         };
-        cx.env.peers.fetchers.ack(leader, cx.log.id(), ack);
+        cx.env.outgoing.add_ack(leader, ack);
     }
 
     /// Handles a failed append of the leader's records. Returns the milliseconds after which to

@@ -276,8 +276,7 @@ impl Leading {
             return;
         }
         for session in self.sessions.values() {
-            let frame = self.source(cx).frame(session.subscription());
-            session.lane().push_marks(cx.log.id(), frame);
+            session.send_marks(self.source(cx));
         }
     }
 

@@ -14,7 +14,10 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 use bytes::Bytes;
 
 use ottla_budget::Tenant;
-use ottla_rpc::replication as rpc;
+use ottla_rpc::{
+    block::{Entry, Subscription},
+    replication as rpc,
+};
 use ottla_storage::{ReadError, without_waiting};
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, Offset};
 
@@ -43,16 +46,22 @@ pub(super) struct Source<'a> {
 impl Source<'_> {
     /// Builds a replication frame with the leader's current offsets and no records.
     pub(super) fn frame(self, subscription: u64) -> rpc::Frame {
+        self.entry(subscription).to_frame()
+    }
+
+    /// Like [`Source::frame`], for a block.
+    fn entry(self, subscription: u64) -> Entry {
         let cx = self.cx;
-        rpc::Frame {
-            topic_id: cx.log.handle().topic_id.clone(),
-            partition: cx.log.id().partition.get(),
-            leader_epoch: cx.leader_epoch().get(),
-            subscription,
-            high_watermark: cx.replica.high_watermark().get(),
-            log_start_offset: cx.replica.marks().log_start_offset.get(),
+        Entry {
+            subscription: Subscription {
+                id: cx.log.id(),
+                leader_epoch: cx.leader_epoch(),
+                number: subscription,
+            },
+            high_watermark: cx.replica.high_watermark(),
+            log_start_offset: cx.replica.marks().log_start_offset,
             confirm: self.round,
-            ..rpc::Frame::default()
+            record_buffers: 0,
         }
     }
 }
@@ -200,13 +209,18 @@ impl Session {
         self.advance(cx);
     }
 
+    /// Sends the current high watermark and log start offset.
+    pub(super) fn send_marks(&self, source: Source<'_>) {
+        if self.lane.push_marks(source.entry(self.subscription)) {
+            source.cx.env.outgoing.add_lane(&self.lane);
+        }
+    }
+
     fn send_live(&mut self, source: Source<'_>, batches: &[Bytes], next: Offset) {
         let bytes: usize = batches.iter().map(Bytes::len).sum();
-        let frame = rpc::Frame {
-            records: batches.to_vec(),
-            ..source.frame(self.subscription)
-        };
-        if self.lane.push_data(frame, bytes, source.cx.log.id()) {
+        let entry = source.entry(self.subscription);
+        if self.lane.push_batches(entry, batches, bytes) {
+            source.cx.env.outgoing.add_lane(&self.lane);
             self.sent(source.cx.env, next, bytes);
             source.cx.env.metrics.replication_bytes_out.add_len(bytes);
         } else {

@@ -1,14 +1,67 @@
-//! Converts protobuf replication frames into inputs for the replication state machine.
+//! Converts the frames and block entries of a leader into inputs for a shard.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use ottla_records::batches;
 use ottla_replication::{FrameHeader, FrameKind, tail::LeaderLog};
-use ottla_rpc::replication::Frame;
+use ottla_rpc::{block::Entry, convert, replication::Frame};
 use ottla_storage::CleanerMarks;
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::{BrokerId, LeaderEpoch, Offset};
+
+use crate::{
+    lane::{CreditGuard, SendQueue},
+    mailbox::{FrameInput, FrameRecords},
+};
+
+/// Converts a frame from the stream of `out`. Returns `None`, and its credit, if it is malformed.
+pub(super) fn frame(leader: BrokerId, out: &Arc<SendQueue>, frame: Frame) -> Option<FrameInput> {
+    let bytes: usize = frame.records.iter().map(Bytes::len).sum();
+    let credit = CreditGuard::new(bytes + frame.producers.len(), out);
+    Some(FrameInput {
+        id: convert::partition_id(&frame.topic_id, frame.partition).ok()?,
+        leader,
+        header: frame_header(&frame)?,
+        cleaner_marks: cleaner_marks(&frame),
+        leader_log: leader_log(&frame),
+        records: frame.records.into(),
+        confirm: frame.confirm,
+        producers: frame.producers,
+        credit,
+    })
+}
+
+/// Converts an entry of a block from the stream of `out`.
+#[inline]
+pub(super) fn entry(
+    leader: BrokerId,
+    out: &Arc<SendQueue>,
+    entry: &Entry,
+    records: FrameRecords,
+) -> FrameInput {
+    FrameInput {
+        id: entry.subscription.id,
+        leader,
+        header: FrameHeader {
+            leader_epoch: entry.subscription.leader_epoch,
+            subscription: entry.subscription.number,
+            high_watermark: entry.high_watermark,
+            log_start_offset: entry.log_start_offset,
+            kind: data_kind(&records, None).unwrap_or(FrameKind::Rejected),
+        },
+        cleaner_marks: CleanerMarks::default(),
+        leader_log: None,
+        credit: CreditGuard::new(records.iter().map(Bytes::len).sum(), out),
+        records,
+        confirm: entry.confirm,
+        producers: Bytes::new(),
+    }
+}
 
 /// Extracts a frame's epoch, offsets and kind. Malformed batches count as a rejection, so that the
 /// follower resubscribes. CRCs are checked later, on append.
-pub(super) fn frame_header(frame: &Frame) -> Option<FrameHeader> {
+fn frame_header(frame: &Frame) -> Option<FrameHeader> {
     let kind = if frame.error != 0 {
         FrameKind::Rejected
     } else if frame.diverging {
@@ -18,10 +71,11 @@ pub(super) fn frame_header(frame: &Frame) -> Option<FrameHeader> {
         }
     } else if frame.out_of_range {
         FrameKind::OutOfRange
-    } else if frame.records.is_empty() {
-        FrameKind::Marks
     } else {
-        data_kind(frame).unwrap_or(FrameKind::Rejected)
+        let from = frame
+            .compacted
+            .map(|compacted| Offset::saturating(compacted.from_offset));
+        data_kind(&frame.records, from).unwrap_or(FrameKind::Rejected)
     };
     Some(FrameHeader {
         leader_epoch: LeaderEpoch::new(frame.leader_epoch)?,
@@ -34,7 +88,7 @@ pub(super) fn frame_header(frame: &Frame) -> Option<FrameHeader> {
 
 /// Returns the leader's compaction offsets, which are zero unless the frame is from its compacted
 /// range.
-pub(super) fn cleaner_marks(frame: &Frame) -> CleanerMarks {
+fn cleaner_marks(frame: &Frame) -> CleanerMarks {
     let compacted = frame.compacted.unwrap_or_default();
     CleanerMarks {
         purged: Offset::saturating(compacted.purged_offset),
@@ -44,7 +98,7 @@ pub(super) fn cleaner_marks(frame: &Frame) -> CleanerMarks {
 }
 
 /// Returns the description of the leader's log that comes with a divergence.
-pub(super) fn leader_log(frame: &Frame) -> Option<LeaderLog> {
+fn leader_log(frame: &Frame) -> Option<LeaderLog> {
     let log = frame.leader_log.as_ref()?;
     Some(LeaderLog {
         last_epoch: log.last_epoch.and_then(LeaderEpoch::new),
@@ -53,11 +107,15 @@ pub(super) fn leader_log(frame: &Frame) -> Option<LeaderLog> {
     })
 }
 
-fn data_kind(frame: &Frame) -> Option<FrameKind> {
+/// Records from a compacted range also cover the offset gap between `from` and their first batch.
+fn data_kind(records: &[Bytes], from: Option<Offset>) -> Option<FrameKind> {
+    if records.is_empty() {
+        return Some(FrameKind::Marks);
+    }
     let mut first = None;
     let mut next = Offset::ZERO;
     let mut batch_epoch = LeaderEpoch::ZERO;
-    for element in &frame.records {
+    for element in records {
         for batch in batches(element) {
             let (header, _) = batch.ok()?;
             first.get_or_insert(header.first_offset());
@@ -65,10 +123,6 @@ fn data_kind(frame: &Frame) -> Option<FrameKind> {
             batch_epoch = batch_epoch.max(header.leader_epoch().unwrap_or_default());
         }
     }
-    // A frame from a compacted range also covers the offset gap before its first batch.
-    let from = frame
-        .compacted
-        .map(|compacted| Offset::saturating(compacted.from_offset));
     Some(FrameKind::Data {
         base_offset: first?.min(from.or(first)?),
         next_offset: next,

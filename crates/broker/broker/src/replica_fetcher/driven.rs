@@ -53,7 +53,7 @@ impl Fetchers {
 
     /// Opens the follower's end of a stream that the leader has accepted.
     pub(crate) fn up(self: &Arc<Self>, call: Call) -> Uplink {
-        let out = Arc::new(SendQueue::new(call.lane));
+        let out = Arc::new(SendQueue::new(call.lane, call.target.encoding));
         Uplink {
             fetchers: Arc::clone(self),
             session: self.begin(&call.link, call.lane, &out),
@@ -69,7 +69,8 @@ impl Uplink {
 
     pub fn receive(&self, message: LeaderMessage) {
         let (leader, out) = (self.session.link.leader, &self.session.out);
-        self.fetchers.receive(leader, out, message);
+        let received = self.fetchers.receive(leader, out, message);
+        received.expect("a simulated network corrupts no message");
     }
 
     /// Returns whether to keep the stream open: a partition still follows that leader, and neither

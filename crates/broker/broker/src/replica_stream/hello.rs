@@ -100,6 +100,7 @@ pub(super) mod tests {
 
     pub(in crate::replica_stream) fn hello() -> Hello {
         Hello {
+            blocks: true,
             cluster_id: "ours".to_owned(),
             follower_id: 2,
             follower_broker_epoch: 7,

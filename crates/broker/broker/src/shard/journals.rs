@@ -5,14 +5,11 @@
 
 use std::sync::Arc;
 
-use ottla_replication::IndexSet;
+use ottla_replication::{IndexSet, KEPT_CAPACITY};
 use ottla_types::{MonotonicMs, PartitionId};
 
 use super::{Shard, overlap::Overlap};
 use crate::{journal::JournalSync, partition::Partition};
-
-/// Emptying a hash table takes time in proportion to its capacity, so a large one is not kept.
-const KEPT_CAPACITY: usize = 256;
 
 #[derive(Clone, Default)]
 struct Queue {

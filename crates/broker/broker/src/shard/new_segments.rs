@@ -129,15 +129,15 @@ mod tests {
                 log_start_offset: Offset::ZERO,
                 kind: FrameKind::Marks,
             },
-            records: Vec::from_iter(has_records.then(|| batch(id, (7, 0)).batch.freeze())),
+            records: has_records
+                .then(|| batch(id, (7, 0)).batch.freeze())
+                .into_iter()
+                .collect(),
             cleaner_marks: Default::default(),
             confirm: 0,
             leader_log: None,
             producers: Default::default(),
-            credit: CreditGuard {
-                bytes: 0,
-                out: Default::default(),
-            },
+            credit: CreditGuard::default(),
         }
     }
 

@@ -66,15 +66,12 @@ fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start:
             log_start_offset: start,
             kind,
         },
-        records,
+        records: records.into(),
         cleaner_marks: Default::default(),
         confirm: 0,
         leader_log: None,
         producers: Default::default(),
-        credit: CreditGuard {
-            bytes: 0,
-            out: Default::default(),
-        },
+        credit: CreditGuard::default(),
     };
     rig.shard.env.mailbox.post(Input::Frames(vec![frame]));
     rig.settle();
@@ -138,7 +135,13 @@ fn subscribe(rig: &mut Rig, subscription: u64) -> u64 {
         },
         last_epoch: None,
         needs_producers: false,
-        lane: Arc::new(Lane::new(1, PEER, BrokerEpoch::ZERO, 1 << 20)),
+        lane: Arc::new(Lane::new(
+            1,
+            PEER,
+            BrokerEpoch::ZERO,
+            1 << 20,
+            ottla_rpc::block::Encoding::Blocks,
+        )),
     };
     rig.shard.env.mailbox.post(Input::Subscribe(input));
     rig.settle();

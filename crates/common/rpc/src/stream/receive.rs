@@ -80,7 +80,12 @@ impl<M: Message + Default> Messages<M> {
             return Ok(None);
         };
         self.next_bytes = None;
-        let message = M::decode((&mut self.arrived).take(bytes));
+        let message = if self.arrived.chunk().len() >= bytes {
+            // One buffer is much faster to decode than a list of them.
+            M::decode(self.arrived.copy_to_bytes(bytes))
+        } else {
+            M::decode((&mut self.arrived).take(bytes))
+        };
         let message = message.map_err(|error| Status::internal(format!("malformed: {error}")))?;
         Ok(Some(message))
     }

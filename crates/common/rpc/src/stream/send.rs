@@ -21,6 +21,8 @@ const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// The protobuf keys (field number and length-delimited wire type) of the fields that hold records.
 const KEY_FRAMES: u8 = 1 << 3 | 2;
+const KEY_BLOCK: u8 = 2 << 3 | 2;
+const KEY_BLOCK_RECORDS: u8 = 3 << 3 | 2;
 const KEY_RECORDS: u8 = 7 << 3 | 2;
 
 /// An encoded message that references its large fields instead of copying them.
@@ -31,13 +33,15 @@ pub(super) struct Encoded {
 }
 
 impl Encoded {
-    fn put(&mut self, bytes: Bytes) {
+    fn put_field(&mut self, key: u8, bytes: Bytes) -> Result<(), EncodeError> {
+        self.put_key(key, bytes.len())?;
         if bytes.len() <= COPIED_BYTES_MAX {
-            self.open.put(bytes);
+            self.open.extend_from_slice(&bytes);
         } else {
             self.pieces.push(self.open.split().freeze());
             self.pieces.push(bytes);
         }
+        Ok(())
     }
 
     fn put_key(&mut self, key: u8, len: usize) -> Result<(), EncodeError> {
@@ -55,6 +59,11 @@ impl Encoded {
 pub(super) trait Outgoing: Message {
     /// Encodes the message like [`Message::encode`], except that the field order may differ.
     fn put_into(self, encoded: &mut Encoded) -> Result<(), EncodeError>;
+
+    /// Returns the bytes of records that [`Outgoing::put_into`] does not copy.
+    fn referenced_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl Outgoing for FollowerMessage {
@@ -64,15 +73,26 @@ impl Outgoing for FollowerMessage {
 }
 
 impl Outgoing for LeaderMessage {
+    fn referenced_bytes(&self) -> usize {
+        let in_frames = self.frames.iter().flat_map(|frame| &frame.records);
+        let sizes = in_frames.chain(&self.block_records).map(Bytes::len);
+        sizes.filter(|size| *size > COPIED_BYTES_MAX).sum()
+    }
+
     fn put_into(self, encoded: &mut Encoded) -> Result<(), EncodeError> {
         for mut frame in self.frames {
             encoded.put_key(KEY_FRAMES, frame.encoded_len())?;
             let records = std::mem::take(&mut frame.records);
             frame.encode(&mut encoded.open)?;
             for bytes in records {
-                encoded.put_key(KEY_RECORDS, bytes.len())?;
-                encoded.put(bytes);
+                encoded.put_field(KEY_RECORDS, bytes)?;
             }
+        }
+        if !self.block.is_empty() {
+            encoded.put_field(KEY_BLOCK, self.block)?;
+        }
+        for bytes in self.block_records {
+            encoded.put_field(KEY_BLOCK_RECORDS, bytes)?;
         }
         Ok(())
     }
@@ -136,7 +156,8 @@ where
 fn encode(message: impl Outgoing, encoded: &mut Encoded) -> Result<(), Status> {
     let len = u32::try_from(message.encoded_len());
     let len = len.map_err(|_| Status::out_of_range("a message of more than 4 GiB"))?;
-    encoded.open.reserve(PREFIX_BYTES);
+    let copied_bytes = len as usize - message.referenced_bytes();
+    encoded.open.reserve(PREFIX_BYTES + copied_bytes);
     encoded.open.put_u8(0); // The gRPC compression flag.
     encoded.open.put_u32(len);
     let put = message.put_into(encoded);
@@ -159,6 +180,8 @@ mod tests {
         };
         let small = Bytes::from_static(b"small");
         let message = LeaderMessage {
+            block: "block".into(),
+            block_records: vec!["batch".into()],
             frames: vec![
                 frame(&[&small, &large, &small]),
                 Frame::default(),
