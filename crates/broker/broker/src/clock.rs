@@ -76,6 +76,22 @@ impl Clock {
         WallClockMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 
+    /// Returns when periodic work is next due: see [`ottla_tasks::next_tick`].
+    pub(crate) fn next_tick(&self, period: Duration) -> Instant {
+        match self {
+            Clock::System(_) => ottla_tasks::next_tick(period),
+            Clock::Driven(clock) => {
+                let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+                clock.instant_at(MonotonicMs((clock.now().0 + 1).next_multiple_of(period_ms)))
+            }
+        }
+    }
+
+    /// Sleeps until [`Clock::next_tick`].
+    pub(crate) async fn tick(&self, period: Duration) {
+        self.sleep_until(self.next_tick(period)).await;
+    }
+
     pub async fn sleep(&self, duration: Duration) {
         match self.instant().checked_add(duration) {
             Some(deadline) => self.sleep_until(deadline).await,

@@ -76,7 +76,7 @@ pub(crate) async fn maintain(
             }
         }
         let _ = clock
-            .timeout_at(clock.instant() + INTERVAL, disk.journal_work.notified())
+            .timeout_at(clock.next_tick(INTERVAL), disk.journal_work.notified())
             .await;
     }
 }

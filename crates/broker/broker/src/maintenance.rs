@@ -49,7 +49,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             checkpoint(&shared, &disk, &mut written).await;
             recount_strays(&disk);
         }
-        let out_of_space = clock.timeout_at(clock.instant() + INTERVAL, disk.space.became_full());
+        let out_of_space = clock.timeout_at(clock.next_tick(INTERVAL), disk.space.became_full());
         if out_of_space.await.is_ok() {
             limits.on_write_rejected(clock.now());
         }
@@ -77,8 +77,10 @@ pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
             };
             has_more.then(|| budget.charge(begun, timer.micros()))
         };
-        let pause = disk.io_pool.run(step).await.flatten().unwrap_or(INTERVAL);
-        clock.sleep(pause).await;
+        match disk.io_pool.run(step).await.flatten() {
+            Some(pause) => clock.sleep(pause).await,
+            None => clock.tick(INTERVAL).await,
+        }
     }
 }
 

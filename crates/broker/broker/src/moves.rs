@@ -106,7 +106,7 @@ pub(crate) async fn run(
                 PAUSE
             };
             let changed = disk_choice.wishes_changed.notified();
-            let _ = clock.timeout_at(clock.instant() + pause, changed).await;
+            let _ = clock.timeout_at(clock.next_tick(pause), changed).await;
         }
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod ping;
 
 use std::{
     collections::HashMap,
+    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -24,7 +25,10 @@ use std::{
 
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -33,7 +37,7 @@ use ottla_rpc::{
     replication::{FollowerMessage, Hello, LeaderMessage, Subscribe},
     stream::{HTTP2_FRAME_BYTES_MAX, Messages, replicate},
 };
-use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup};
+use ottla_tasks::{Backoff, RepeatedFailure, Task, TaskGroup, next_tick};
 use ottla_types::{BrokerId, Level, with_causes};
 
 use crate::{
@@ -45,8 +49,9 @@ const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 const BACK_OFF_MAX: Duration = Duration::from_millis(100);
 /// The least timeout of TCP, and of the response to a hello.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// How often a replica stream checks that it is still needed and matches the current metadata.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a replica stream checks that it is still needed and matches both registrations, besides
+/// after each change of the metadata.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a leader is suspected dead after its stream breaks. The controller fences a dead broker
 /// within this time.
 const SUSPECT_FOR: Duration = Duration::from_secs(3);
@@ -244,12 +249,10 @@ impl Fetchers {
     async fn run(&self, link: Arc<Link>, lane: u32) {
         let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         while !self.shutdown.is_cancelled() {
+            // Created before the check, so that it misses no notification.
+            let acquired = link.wake.notified();
             if link.wanted.load(Ordering::SeqCst) == 0 {
-                tokio::select! {
-                    () = self.shutdown.cancelled() => return,
-                    () = link.wake.notified() => {}
-                    () = tokio::time::sleep(CHECK_INTERVAL) => {}
-                }
+                self.shutdown.run_until_cancelled(acquired).await;
                 continue;
             }
             let connected = match self.target(link.leader) {
@@ -344,34 +347,34 @@ impl Fetchers {
         let mut inbound = self.open(link.leader, target, Box::pin(outbound)).await?;
         info!(leader = %link.leader, lane, address = %target.address, "replica stream up");
         let session = self.begin(link, lane, &out);
-        // Use an interval, because a sleep would restart with every message and never fire on a
-        // busy stream.
-        let mut check = tokio::time::interval(CHECK_INTERVAL);
+        let mut outdated = pin!(self.until_outdated(link, &out, target));
         loop {
-            tokio::select! {
-                message = inbound.message() => match message {
-                    Ok(Some(message)) => self.receive(link.leader, &out, message)?,
-                    Ok(None) => {
-                        session.broke();
-                        break;
-                    }
-                    Err(error) => {
-                        link.errors.lock().record(link.leader, lane, &error);
-                        session.broke();
-                        break;
-                    }
-                },
-                _ = check.tick() => {
-                    out.flush_credit();
-                    let unwanted = link.wanted.load(Ordering::SeqCst) == 0;
-                    if unwanted || self.target(link.leader).as_ref() != Some(target) {
-                        break;
-                    }
+            let message = tokio::select! {
+                message = inbound.message() => message,
+                () = &mut outdated => return Ok(()),
+            };
+            match message {
+                Ok(Some(message)) => self.receive(link.leader, &out, message)?,
+                Ok(None) => break,
+                Err(error) => {
+                    link.errors.lock().record(link.leader, lane, &error);
+                    break;
                 }
             }
         }
-        drop(session);
+        session.broke();
         Ok(())
+    }
+
+    /// Waits until no replica needs the stream to `target`, or either broker has registered again.
+    async fn until_outdated(&self, link: &Link, out: &SendQueue, target: &Target) {
+        let mut changes = self.controller_link.metadata().changes();
+        while link.wanted.load(Ordering::SeqCst) > 0
+            && self.target(link.leader).as_ref() == Some(target)
+        {
+            let _ = timeout_at(next_tick(CHECK_INTERVAL), changes.changed()).await;
+            out.flush_credit();
+        }
     }
 
     fn hello(&self, leader: BrokerId, lane: u32, target: &Target) -> Hello {

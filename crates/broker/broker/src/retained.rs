@@ -44,7 +44,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let mut first_seen = BTreeMap::<Deletion, (MonotonicMs, String)>::new();
     let mut pressure = Pressure::default();
     while !disk.is_dropped.load(Ordering::SeqCst) {
-        shared.clock.sleep(INTERVAL).await;
+        shared.clock.tick(INTERVAL).await;
         // Before that, the image may lack the topics of the logs on disk.
         if handle.state() != BrokerState::Running {
             continue;

@@ -368,7 +368,7 @@ impl<S: StateMachine> Runtime<S> {
         if self.next_poll <= now {
             self.refresh_roles();
             self.tailer.needs_update = true;
-            self.next_poll = now.plus_ms(interval);
+            self.next_poll = now.plus_ms(interval - now.0 % interval);
         }
         self.next_poll = self.next_poll.min(now.plus_ms(interval));
     }

@@ -62,7 +62,7 @@ impl<S: StateMachine> Service<S> {
         shutdown: CancellationToken,
         send: impl FnMut(S::Outbound) -> BoxFuture<'static, S::Completion> + Send + 'static,
     ) -> Service<S> {
-        let clock = Clock(Instant::now());
+        let clock = Clock::new();
         let runtime = Runtime::on_broker(&broker, config, clock.now(broker.time()));
         let (pauses, pause_requests) = mpsc::channel(1);
         let (handle, requests) = Handle::new(broker.clone(), &runtime);
@@ -292,6 +292,12 @@ fn fetch(broker: BrokerHandle, request: FetchRequest) -> BoxFuture<'static, Vec<
 struct Clock(Instant);
 
 impl Clock {
+    /// Starts at a common tick, so that the runtime's polls fall together with other periodic work.
+    fn new() -> Clock {
+        let second = Duration::from_secs(1);
+        Clock(ottla_tasks::next_tick(second) - second)
+    }
+
     fn now(&self, time: ClusterTime) -> Now {
         Now {
             monotonic: MonotonicMs(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)),

@@ -65,6 +65,11 @@ impl EventFile {
         }
     }
 
+    /// Returns whether [`EventFile::save`] has nothing to write. It does not touch the disk.
+    pub fn is_current(&self) -> bool {
+        self.bytes.is_some() && self.events.after(self.written).is_empty()
+    }
+
     /// Writes the events that the file lacks, and returns the number of bytes that took.
     ///
     /// # Errors

@@ -12,6 +12,7 @@ mod group;
 mod panics;
 mod supervisor;
 mod task;
+mod ticks;
 mod timeout;
 
 pub use backoff::Backoff;
@@ -20,4 +21,5 @@ pub use group::TaskGroup;
 pub use panics::{catch_panic, catch_panics_on_this_thread, panics_are_caught};
 pub use supervisor::{Supervisor, TaskStatus};
 pub use task::Task;
+pub use ticks::next_tick;
 pub use timeout::AdaptiveTimeout;

@@ -96,7 +96,7 @@ pub(crate) async fn keep_current(config: Arc<ServerConfig>, controller: Controll
                 }
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep_until(ottla_tasks::next_tick(POLL_INTERVAL)).await;
     }
 }
 

@@ -54,7 +54,7 @@ use crate::{
 
 use state::{BrokerRole, NodeState};
 
-const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for stopping the roles that are already running after another role fails to start.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of accepted replication connections queued between the gateway and the broker.
@@ -510,7 +510,7 @@ async fn wait_for_rejection(broker: &BrokerHandle) -> String {
         if let Some(reason) = broker.start_error() {
             return reason;
         }
-        tokio::time::sleep(REJECTION_POLL_INTERVAL).await;
+        tokio::time::sleep_until(ottla_tasks::next_tick(REJECTION_POLL_INTERVAL)).await;
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) async fn watch_disk(shared: Arc<Shared>, disk: Arc<Disk>) {
             start_probe(&shared, &disk);
         }
         check(&shared, &disk);
-        shared.clock.sleep(interval).await;
+        shared.clock.tick(interval).await;
         checks += 1;
     }
     disk.failed.notify_one();

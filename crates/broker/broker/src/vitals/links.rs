@@ -16,9 +16,9 @@ use crate::{
     replica_fetcher::{Fetchers, ping::Pinger},
 };
 
-/// The pause after each ping. A ping waits for at least the rest of a longer stop of its peer.
+/// The interval between pings. A ping waits for at least the rest of a longer stop of its peer.
 const INTERVAL_MIN_MS: u64 = 150;
-/// In a large cluster the pause grows by this for each broker, up to a slot.
+/// In a large cluster the interval grows by this for each broker, up to a slot.
 const INTERVAL_PER_BROKER_MS: u64 = 20;
 /// The slowest ping in this time counts, so that a peer which stops in every second is slow.
 const SLOT_MS: u64 = 1_000;
@@ -98,7 +98,7 @@ async fn ping_forever(shared: &Shared, fetchers: &Fetchers, peer: BrokerId) {
             record(Gauge::end);
         }
         let brokers = shared.image.load().brokers.len() as u64;
-        let pause_ms = (brokers * INTERVAL_PER_BROKER_MS).clamp(INTERVAL_MIN_MS, SLOT_MS);
-        clock.sleep(Duration::from_millis(pause_ms)).await;
+        let interval_ms = (brokers * INTERVAL_PER_BROKER_MS).clamp(INTERVAL_MIN_MS, SLOT_MS);
+        clock.tick(Duration::from_millis(interval_ms)).await;
     }
 }

@@ -62,7 +62,7 @@ pub(crate) async fn watch_load(shared: Arc<Shared>) {
         *shared.gauges.load.lock() = load;
         shared
             .clock
-            .sleep(Duration::from_millis(PROBE_INTERVAL_MS))
+            .tick(Duration::from_millis(PROBE_INTERVAL_MS))
             .await;
     }
 }

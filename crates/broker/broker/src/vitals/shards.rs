@@ -87,7 +87,7 @@ pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Membe
                 flushes.end(slot);
             }
         }
-        clock.sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
+        clock.tick(Duration::from_millis(PROBE_INTERVAL_MS)).await;
     }
 }
 

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio::{
+    runtime::Handle,
+    task::spawn_blocking,
+    time::{sleep, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use ottla_events::EventFile;
-use ottla_tasks::Task;
+use ottla_tasks::{Task, next_tick};
 
 use super::Node;
 
@@ -49,6 +53,10 @@ impl Node {
 async fn save_until(mut file: EventFile, stop: &CancellationToken) {
     let mut has_failed = false;
     loop {
+        while file.is_current() && !stop.is_cancelled() {
+            stop.run_until_cancelled(sleep_until(next_tick(SAVE_INTERVAL)))
+                .await;
+        }
         let is_last = stop.is_cancelled();
         let Ok((saved, returned)) = spawn_blocking(move || (file.save(), file)).await else {
             error!("saving the history of events panicked, so it stays in memory");

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
 use ottla_broker::{BrokerHandle, BrokerState, Staleness};
@@ -19,7 +19,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) async fn log_changes(state: Arc<NodeState>) {
     let (mut grace, mut warned) = (START_GRACE, None::<(Instant, Duration)>);
     loop {
-        sleep(POLL_INTERVAL).await;
+        sleep_until(ottla_tasks::next_tick(POLL_INTERVAL)).await;
         let broker = state.broker().map(BrokerHandle::state);
         if broker == Some(BrokerState::ShuttingDown) {
             return;
