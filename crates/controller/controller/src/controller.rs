@@ -130,7 +130,9 @@ impl Controller {
         config.check().map_err(StartError::Config)?;
 
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
+            // A second worker would be woken for most messages, and would not help during a long
+            // command either: it would soon wait for the lock of the metadata.
+            .worker_threads(1)
             .max_blocking_threads(64)
             .thread_name("ottla-control")
             .enable_all()

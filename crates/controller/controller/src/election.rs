@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
 use ottla_metadata::sessions::Dial;
+use ottla_tasks::next_tick;
 use ottla_types::BrokerId;
 
 use crate::{
@@ -54,14 +55,18 @@ pub(crate) struct Elections {
 impl Elections {
     /// Sends raft heartbeats whenever this controller is the leader, and pings while they stall.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(self.timing.heartbeat);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks =
+            tokio::time::interval_at(next_tick(self.timing.heartbeat), self.timing.heartbeat);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut changes = self.quorum.changes();
         let mut pings = FuturesUnordered::new();
         loop {
+            let leads = changes.borrow_and_update().role == Role::Leader;
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 Some(_) = pings.next() => continue,
-                _ = ticks.tick() => {}
+                Ok(()) = changes.changed(), if !leads => continue,
+                _ = ticks.tick(), if leads => {}
             }
             let state = self.quorum.state();
             if state.role == Role::Leader && !self.quorum.has_resigned(state.term) {
@@ -113,14 +118,19 @@ impl Elections {
             let may_campaign = matches!(state.role, Role::Follower | Role::Candidate)
                 && state.is_voter(self.quorum.me())
                 && !self.resigning.is_cancelled();
-            let at = if alone {
+            let (lease_end, _) = self.contact.ends();
+            // The lease is usually renewed in time, and the time of an election is costly to find.
+            let awaits_renewal = !alone && lease_end > Instant::now();
+            let at = if awaits_renewal {
+                lease_end
+            } else if alone || !may_campaign {
                 not_before
             } else {
                 self.election_time().max(not_before)
             };
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                () = tokio::time::sleep_until(at), if may_campaign => {}
+                () = tokio::time::sleep_until(at), if may_campaign => if awaits_renewal { continue },
                 () = self.contact.changed(), if may_campaign => continue,
                 changed = changes.changed() => {
                     if changed.is_err() { return }

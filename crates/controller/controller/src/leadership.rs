@@ -40,7 +40,7 @@ const ACTIVATION_LIMIT: Duration = Duration::from_secs(10);
 const RESTORE_LIMIT: Duration = Duration::from_secs(120);
 /// The records in one command of a restore. Even the largest configs then fit a command.
 const RESTORED_RECORDS_MAX: usize = 200;
-/// The interval at which a raft leader checks that a majority still responds.
+/// The interval at which a raft leader checks for a majority whose response is late.
 const CHECK: Duration = Duration::from_millis(50);
 
 /// One continuous period in which this node is the active controller.
@@ -107,11 +107,13 @@ impl Leadership {
                 period = Some((active, tasks));
                 continue;
             }
+            let is_secure = period.is_some() && state.leads_within(limit / 2);
+            let pause = if is_secure { limit / 2 } else { CHECK };
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 changed = changes.changed() => if changed.is_err() { break },
                 Ok(()) = resignations.changed() => {}
-                () = tokio::time::sleep(CHECK), if state.role == Role::Leader => {}
+                () = tokio::time::sleep(pause), if state.role == Role::Leader => {}
             }
         }
         end(&publish, period.take()).await;

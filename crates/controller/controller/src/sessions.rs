@@ -23,13 +23,13 @@ use ottla_metadata::{
     sessions::{Action, Beat, ControllerNode, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
 use ottla_rpc::controller::FenceCause;
-use ottla_tasks::{Task, TaskGroup};
+use ottla_tasks::{Task, TaskGroup, next_tick};
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
 use crate::{
     clock::Clocks, cluster::Cluster, election::Elections, leadership::Active, peers::Peers,
-    raft::Quorum,
+    raft::Quorum, vitals::PING_INTERVAL,
 };
 
 /// Pause between connection attempts to one broker.
@@ -46,6 +46,9 @@ const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
 /// For how long another voter must have had more links. By then the broker at the end of the missing
 /// link is fenced, so the handover delays no failover.
 const OUTREACH_CONFIRMATION: Duration = Duration::from_secs(3);
+
+/// How often the driver checks a handicap or a missing link while it lasts.
+const CONFIRMATION_CHECK: Duration = Duration::from_millis(50);
 
 /// The longest time that an admin response waits for all brokers to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(250);
@@ -125,9 +128,12 @@ impl SessionHub {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
         let (mut handicapped_since, mut outreached_since) = (None, None);
+        let mut synced_index = None;
         loop {
-            index.mark_unchanged();
-            self.sync();
+            let applied = *index.borrow_and_update();
+            if synced_index.replace(applied) != Some(applied) {
+                self.sync();
+            }
             let now = now();
             self.with(|sessions| sessions.paused(now.saturating_duration_since(deadline)));
             let extension = self.peers.extension();
@@ -155,6 +161,11 @@ impl SessionHub {
                 .with(|sessions| sessions.next_deadline(now))
                 .unwrap_or(now)
                 .min(now + self.limits.session / CHECKS_PER_SESSION);
+            let link_check = match handicapped_since.or(outreached_since) {
+                Some(_) => CONFIRMATION_CHECK,
+                None => PING_INTERVAL,
+            };
+            deadline = deadline.min(next_tick(link_check).into_std());
             tokio::select! {
                 () = active.ended.cancelled() => break,
                 () = self.wake.notified() => {}
@@ -434,8 +445,12 @@ impl SessionHub {
     }
 
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
-        self.during(period, |sessions| sessions.beat(id, epoch, beat, now()));
-        self.notify();
+        // Waking every stream for every heartbeat would take time in the square of the brokers.
+        if self.during(period, |sessions| sessions.beat(id, epoch, beat, now())) == Some(true) {
+            self.notify();
+        } else if self.with(|sessions| sessions.needs_attention(now())) == Some(true) {
+            self.wake.notify_one();
+        }
     }
 
     pub(crate) fn report(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {

@@ -11,13 +11,14 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
 use ottla_rpc::{
     convert::{self, Malformed},
     raft::{PingReply, PingRequest},
 };
+use ottla_tasks::next_tick;
 use ottla_types::BrokerId;
 
 use crate::{
@@ -26,8 +27,8 @@ use crate::{
     raft::Quorum,
 };
 
-/// The pause after each ping.
-const PING_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between pings.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection that works at all delivers a response within this time.
 const PING_LIMIT: Duration = Duration::from_secs(10);
 
@@ -47,7 +48,7 @@ pub(crate) async fn ping_voters(quorum: Arc<Quorum>, peers: Arc<Peers>) {
         }
         match pings.next().await {
             Some(voter) => drop(pinged.remove(&voter)),
-            None => sleep(PING_INTERVAL).await,
+            None => sleep_until(next_tick(PING_INTERVAL)).await,
         }
     }
 }
@@ -69,7 +70,7 @@ async fn ping_and_pause(peers: &Peers, voter: BrokerId) -> BrokerId {
         Ok(Ok(report)) => (peers.links.lock()).on_response(voter, report, Instant::now()),
         Ok(Err(_)) | Err(_) => peers.links.lock().on_failure(voter),
     }
-    sleep(PING_INTERVAL).await;
+    sleep_until(next_tick(PING_INTERVAL)).await;
     voter
 }
 
@@ -98,13 +99,13 @@ fn report(reply: PingReply) -> Result<VoterReport, Malformed> {
 pub(crate) async fn probe_disk(quorum: Arc<Quorum>, peers: Arc<Peers>, directory: PathBuf) {
     let mut file = None;
     loop {
-        sleep(Duration::from_millis(DISK_SLOT_MS)).await;
+        sleep_until(next_tick(Duration::from_millis(DISK_SLOT_MS))).await;
         if other_voters(&quorum, &peers).is_empty() {
             continue;
         }
         peers.links.lock().on_disk_probe(Instant::now());
         #[cfg(test)]
-        sleep(quorum.sync_delay()).await;
+        tokio::time::sleep(quorum.sync_delay()).await;
         let (open, path) = (file.take(), directory.join(PROBE_FILE));
         let probe = tokio::task::spawn_blocking(move || write_and_sync(open, &path));
         // A disk that fails has responded too, and raft's next write reports the error.

@@ -48,6 +48,20 @@ pub struct DetectorSettings {
     pub confirmation: Duration,
 }
 
+impl DetectorSettings {
+    /// Returns whether any probe takes so long that its disk, shard or link could be found slow.
+    pub(crate) fn has_slow_probe(&self, vitals: &Vitals) -> bool {
+        let limit_ms = self
+            .disks
+            .floor_ms
+            .min(self.links.floor_ms)
+            .min(self.disks.hang_ms);
+        let disks = vitals.disks.iter().map(|disk| &disk.reading);
+        let mut readings = disks.chain(vitals.links.values()).chain([&vitals.shards]);
+        readings.any(|reading| reading.typical_ms() >= limit_ms)
+    }
+}
+
 impl Image {
     /// Returns the detector's limits, or `None` until the cluster has formed. With the confirmation,
     /// a probe may hang for as long as a broker may be silent: `session`.

@@ -238,18 +238,35 @@ impl Sessions {
         }
     }
 
-    pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) {
-        if let Some(session) = self.current(id, epoch) {
+    /// Records a heartbeat. Returns false if it only prolongs a live session, which makes nothing due
+    /// and changes no broker's status.
+    pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) -> bool {
+        let limits = self.limits;
+        self.current(id, epoch).is_some_and(|session| {
+            let is_news = !session.is_live(&limits, now) || session.beat.as_ref() != Some(&beat);
             session.heard(now);
             session.beat = Some(beat);
-        }
+            is_news
+        })
     }
 
     /// Records what a broker has measured, which it sends with each heartbeat.
     pub fn report(&mut self, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {
+        let settings = self.detector_settings;
         if let Some(session) = self.current(id, epoch) {
+            session.has_slow_probe =
+                settings.is_some_and(|settings| settings.has_slow_probe(&vitals));
             session.vitals = Some(vitals);
         }
+    }
+
+    /// Returns whether [`Sessions::due`] should be called now instead of at the next periodic check,
+    /// because a broker has reported a slow probe or has missed heartbeats.
+    pub fn needs_attention(&self, now: Instant) -> bool {
+        let is_suspect = |session: &Session| {
+            session.has_slow_probe || (session.is_expected() && !session.is_live(&self.limits, now))
+        };
+        now >= self.next_round && self.brokers.values().any(is_suspect)
     }
 
     /// Returns the links on which a ping has had a response, and none has since waited for a whole

@@ -36,7 +36,7 @@ impl Formation {
         loop {
             tokio::select! {
                 () = ended.cancelled() => return,
-                () = tokio::time::sleep(ROUND) => {}
+                () = tokio::time::sleep_until(ottla_tasks::next_tick(ROUND)) => {}
             }
             // Stay cancellable: a membership change that another leader overwrites may never
             // return.

@@ -144,10 +144,11 @@ impl Quorum {
         // Wait for raft to respond, so that the first report to a peer reflects the stored state.
         let running = raft.is_initialized().await;
         running.map_err(|error| QuorumStartError::Raft(error.to_string()))?;
-        publish_state(&raft, &publish);
+        publish_state(&raft, &publish, config.quorum.lease);
         cluster.read(|image, _| shared.freshness.lock().apply_requests(&image.quorum));
         let (failures, failed) = mpsc::channel(1);
-        let following = follow_metrics(raft.clone(), publish, failed, shutdown);
+        let following =
+            follow_metrics(raft.clone(), publish, config.quorum.lease, failed, shutdown);
         tasks.spawn(Task::vital_until_done("raft_state", following).stops_itself());
         Ok(Quorum {
             raft,
@@ -171,6 +172,7 @@ impl Quorum {
         self.shared.state()
     }
 
+    /// Returns a receiver that is notified of every change but the timely renewal of a leader's lease.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
         self.shared.state.clone()
     }
@@ -463,10 +465,17 @@ impl Quorum {
     }
 }
 
-fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>) {
+fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>, lease: Duration) {
     let mut state = QuorumState::of(&raft.metrics().borrow_watched(), &publish.borrow());
     state.last_log = raft.data_metrics().borrow_watched().last_log;
-    publish.send_replace(Arc::new(state));
+    publish.send_if_modified(|published| {
+        let acked = std::mem::replace(&mut state.quorum_acked, published.quorum_acked);
+        let regains_lease = acked.is_some() && !published.leads_within(lease);
+        let is_news = state != **published || regains_lease;
+        state.quorum_acked = acked;
+        *published = Arc::new(state);
+        is_news
+    });
 }
 
 /// Republishes openraft's metrics as the quorum state. This is their only reader, because borrowing
@@ -474,12 +483,13 @@ fn publish_state(raft: &Raft, publish: &watch::Sender<Arc<QuorumState>>) {
 async fn follow_metrics(
     raft: Raft,
     publish: watch::Sender<Arc<QuorumState>>,
+    lease: Duration,
     mut failed: mpsc::Receiver<ControllerFailure>,
     shutdown: CancellationToken,
 ) {
     let mut metrics = raft.metrics();
     loop {
-        publish_state(&raft, &publish);
+        publish_state(&raft, &publish, lease);
         // openraft can report a failed state machine as a plain stop.
         let has_stopped = publish.borrow().role == Role::Stopped;
         if has_stopped && !shutdown.is_cancelled() && publish.borrow().failure.is_none() {

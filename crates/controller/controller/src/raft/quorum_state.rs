@@ -39,7 +39,7 @@ impl Role {
     }
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QuorumState {
     pub(crate) role: Role,
     pub(crate) term: u64,

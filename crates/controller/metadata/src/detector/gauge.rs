@@ -77,6 +77,8 @@ pub struct Gauge {
     /// The number of the newest slot, counted from the clock's origin.
     newest: Option<u64>,
     began: Option<MonotonicMs>,
+    /// The statistics of `slots`, which are read more often than they change.
+    recent: Option<Recent>,
 }
 
 impl Gauge {
@@ -87,6 +89,7 @@ impl Gauge {
             slots: VecDeque::new(),
             newest: None,
             began: None,
+            recent: None,
         }
     }
 
@@ -104,8 +107,9 @@ impl Gauge {
         let began_in = began.0 / self.slot_ms;
         let previous = self.newest.replace(number);
         // It counts where it began too. Stops that end near the boundaries would otherwise skip slots.
-        if previous == Some(began_in) {
-            self.slots[0] = self.slots[0].max(took_ms);
+        if previous == Some(began_in) && took_ms > self.slots[0] {
+            self.slots[0] = took_ms;
+            self.recent = self.summarize();
         }
         if previous == Some(number) {
             return;
@@ -117,6 +121,7 @@ impl Gauge {
             self.slots.push_front(took_ms);
         }
         self.slots.truncate(HISTORY_SLOTS);
+        self.recent = self.summarize();
     }
 
     /// Ends the present probe without a measurement.
@@ -131,12 +136,12 @@ impl Gauge {
 
     pub fn read(&self, now: MonotonicMs) -> Reading {
         Reading {
-            recent: self.recent(),
+            recent: self.recent,
             waiting_ms: self.began.map_or(0, |began| now.ms_since(began)),
         }
     }
 
-    fn recent(&self) -> Option<Recent> {
+    fn summarize(&self) -> Option<Recent> {
         let mut all = Vec::from_iter(self.slots.iter().copied());
         let mut run = all[..all.len().min(RUN_SLOTS)].to_vec();
         // The newest slot may have its slow probe still to come, so a run may also end before it.
@@ -189,7 +194,7 @@ mod tests {
                 gauge.end(MonotonicMs(ended_ms));
             }
         }
-        assert_eq!(gauge.recent().unwrap().least_ms, 200);
+        assert_eq!(gauge.recent.unwrap().least_ms, 200);
     }
 
     #[test]
@@ -200,7 +205,7 @@ mod tests {
                 gauge.begin(now);
                 now = now.plus_ms(300_u64.saturating_sub((now.0 + phase_ms) % 1_000));
                 gauge.end(now);
-                let least_ms = gauge.recent().unwrap().least_ms;
+                let least_ms = gauge.recent.unwrap().least_ms;
                 assert!(now.0 < 8_000 || least_ms >= 150, "{phase_ms}, {now:?}");
                 now = now.plus_ms(150);
             }

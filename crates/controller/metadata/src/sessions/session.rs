@@ -37,6 +37,8 @@ pub(super) struct Session {
     pub(super) beat: Option<Beat>,
     /// `None` until a heartbeat has reported them.
     pub(super) vitals: Option<Vitals>,
+    /// Whether any probe in `vitals` is slow enough to matter to the detector.
+    pub(super) has_slow_probe: bool,
     /// As committed.
     pub(super) demotions: Vec<Demotion>,
     /// The demotions that it should have, if the detector's latest round has judged it.
@@ -73,6 +75,7 @@ impl Session {
             is_fencing_doubtful: false,
             beat: None,
             vitals: None,
+            has_slow_probe: false,
             demotions: Vec::new(),
             verdict: None,
             healthy: BTreeSet::new(),
@@ -97,6 +100,7 @@ impl Session {
         }
         if record.fenced {
             self.vitals = None;
+            self.has_slow_probe = false;
         }
         let healthy = record.directory_ids.iter();
         self.healthy = healthy

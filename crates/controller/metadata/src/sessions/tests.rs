@@ -456,3 +456,37 @@ fn shutdown_after_a_controller_failover_waits_for_other_brokers() {
     assert_eq!((due.len(), due[0].action), (1, Action::BeginShutdown));
     assert_eq!(sessions.live(now).len(), 2);
 }
+
+#[test]
+fn only_a_changed_or_late_heartbeat_is_news() {
+    let now = start();
+    let mut sessions = two(now);
+    let mut is_news = |index, at| {
+        sessions.beat(
+            BrokerId(1),
+            epoch(5),
+            beat(index, true, false),
+            now + ms(at),
+        )
+    };
+    assert!(is_news(10, 0));
+    assert!(!is_news(10, 200));
+    assert!(is_news(11, 400));
+    assert!(is_news(11, 1_900), "the broker may be elected again");
+}
+
+#[test]
+fn a_slow_probe_or_a_silent_broker_needs_attention_before_the_periodic_check() {
+    let now = start();
+    let mut sessions = two(now);
+    let mut formed = image([broker(1, 5, false), broker(2, 6, false)]);
+    formed.cluster_id = Some("c".to_owned());
+    sessions.sync(&formed, 10, now);
+    let mut vitals = Vitals::default();
+    sessions.report(BrokerId(1), epoch(5), vitals.clone());
+    assert!(!sessions.needs_attention(now));
+    assert!(sessions.needs_attention(now + ms(1_300)));
+    vitals.shards.waiting_ms = 100;
+    sessions.report(BrokerId(1), epoch(5), vitals);
+    assert!(sessions.needs_attention(now));
+}
