@@ -35,7 +35,7 @@ def main() -> int:
         [(m.name, simulated.get(m.name, ""), on_processes.get(m.name, ""), m.what) for m in wanted],
     )
     if not arguments.only:
-        unseen = [m.name for m in wanted if m.name not in simulated and m.name not in on_processes]
+        unseen = [m.name for m in wanted if not (m.is_scripted or m.name in simulated or m.name in on_processes)]
         violations += [f"no test covers {name}" for name in unseen]
     if arguments.page:
         page.update(arguments.page, simulated, on_processes)

@@ -13,6 +13,8 @@ class Mutant:
     live: tuple[str, ...] = ()
     #: Ids of the verifier rules or broker checks that count as detecting this bug.
     rules: tuple[str, ...] = ()
+    #: Whether only `just scenario --features mutants` runs it.
+    is_scripted: bool = False
 
 
 _LOST = ("K-1", "K-3", "K-4")
@@ -76,6 +78,10 @@ MUTANTS = (
     Mutant("MU-62", "a replay does not create the segment of a roll that a power loss has undone"),
     Mutant("MU-63", "a roll records its segment as durable too early, and a replay skips it if it is missing"),
     Mutant("MU-64", "followers lose their eligibility to a leader that is down and not yet fenced"),
+    Mutant("MU-65", "a sync of a segment leaves its tail in memory", is_scripted=True),
+    Mutant("MU-66", "a tail is kept in memory without reserved disk space", is_scripted=True),
+    Mutant("MU-67", "a batch with acks=1 is acknowledged from memory", is_scripted=True),
+    Mutant("MU-68", "a follower reports batches that are only in its memory", is_scripted=True),
 )
 
 

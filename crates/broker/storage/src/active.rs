@@ -5,15 +5,18 @@
 
 mod index_files;
 mod preallocation;
+mod reservation;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_mutants::{Mutant, active};
 use ottla_records::BatchHeader;
 use ottla_types::{Offset, WallClockMs};
 
 use self::preallocation::Preallocation;
+use self::reservation::Reservation;
 use crate::config::{LogConfig, SEGMENT_BYTES_MAX};
 use crate::dir_state::DirState;
 use crate::error::DiskError;
@@ -69,6 +72,7 @@ pub(crate) struct ActiveSegment {
     index_files: [Option<Arc<dyn File>>; 2],
     /// Set while disk space beyond the written size is preallocated.
     allocated: Option<Preallocation>,
+    reservation: Reservation,
 }
 
 impl ActiveSegment {
@@ -117,6 +121,7 @@ impl ActiveSegment {
             times_written: 0,
             index_files: [None, None],
             allocated: None,
+            reservation: Reservation::None,
         }
     }
 
@@ -135,7 +140,8 @@ impl ActiveSegment {
     }
 
     pub(crate) fn release_preallocated(&mut self) {
-        if self.allocated.take().is_some() && !self.state.failed() {
+        let was_reserved = self.reservation.end();
+        if (self.allocated.take().is_some() || was_reserved) && !self.state.failed() {
             let result = self.segment.file.set_size(self.end.position);
             // An I/O error takes the log directory offline, so later calls will report it.
             let _ = self
@@ -216,9 +222,31 @@ impl ActiveSegment {
         u64::from(seed) % jitter
     }
 
+    /// Like [`ActiveSegment::write`], but keeps the batches, of `bytes` in all, in memory. Returns false
+    /// if they must be written instead.
+    pub(crate) fn append_to_tail(
+        &mut self,
+        config: &LogConfig,
+        batches: &[IoSlice<'_>],
+        bytes: usize,
+    ) -> bool {
+        let file = &*self.segment.file;
+        let range = self.end.position..self.end.position + bytes as u64;
+        let has_space = active(Mutant::TailWithoutReservation)
+            || self
+                .reservation
+                .cover(&self.state, file, range, config.segment_bytes_max());
+        has_space && file.append_to_tail(batches, self.end.position)
+    }
+
+    /// Writes the batches that are only in memory. An error takes the log directory offline.
+    pub(crate) fn write_tail(&self) -> Result<(), DiskError> {
+        self.state.write_tail(&self.dir, &*self.segment.file)
+    }
+
     /// Writes batches at the end of the file with a vectored write. The segment's logical end only
     /// advances when they are passed to [`ActiveSegment::index_batch`].
-    pub(crate) fn write(&self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
+    pub(crate) fn write(&mut self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
         let file = &*self.segment.file;
         let written = write_all_at(file, batches, self.end.position);
         let Err(error) = written else { return Ok(()) };
@@ -227,6 +255,7 @@ impl ActiveSegment {
         if matches!(result, Err(DiskError::NoSpace)) && file.size().ok() != Some(self.end.position)
         {
             // Remove the partial write, so that the file ends with a complete batch (S-7).
+            self.reservation.end();
             let removed = file.set_size(self.end.position);
             let removed = self.state.check_write("truncate", &path, removed);
             self.state.check_removal(&path, removed)?;
@@ -300,8 +329,8 @@ impl ActiveSegment {
         self.segment.publish_end(self.end);
         if self.indexes.offset_count() - self.offsets_written >= BUFFERED_ENTRIES_MAX {
             // Errors can be ignored: indexes can be rebuilt, and a fatal error has already taken
-            // the log directory offline.
-            let _ = self.write_indexes();
+            // the log directory offline. After a kill, no entry may point beyond the file.
+            let _ = self.write_tail().and_then(|()| self.write_indexes());
         }
     }
 
@@ -391,6 +420,8 @@ impl ActiveSegment {
     pub(crate) fn seal(&mut self) -> Arc<Segment> {
         // Publish the final end, because readers keep this handle if the index write fails.
         self.segment.publish_end(self.end);
+        // An error takes the log directory offline.
+        let _ = self.write_tail();
         self.release_preallocated();
         self.push_latest_time();
         if self.end.position == 0 {

@@ -108,6 +108,9 @@ pub struct JournalConfig {
     /// A segment's writeback is started each time it gains this many journaled bytes. Syncs wait
     /// for the disk meanwhile, so small writes keep their latency low.
     pub writeback_bytes: usize,
+    /// A log keeps its tail in memory after this many small appends in a row. For fewer, reserving disk
+    /// space would cost more than it saves.
+    pub tail_after_appends: u32,
     /// Time after which the journal no longer has a copy of a record.
     pub retention_ms: u64,
 }
@@ -120,6 +123,7 @@ impl JournalConfig {
             files_max: bytes / FILE_BYTES,
             entry_bytes_max: 128 << 10,
             writeback_bytes: 256 << 10,
+            tail_after_appends: 64,
             retention_ms: 60_000,
         }
     }

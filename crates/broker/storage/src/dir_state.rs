@@ -267,6 +267,16 @@ impl DirState {
         self.ensure_online()
     }
 
+    /// Writes the bytes of a segment in `dir` that are only in memory. An error is like that of a sync.
+    pub(crate) fn write_tail(
+        &self,
+        dir: &Path,
+        file: &dyn crate::files::File,
+    ) -> Result<(), DiskError> {
+        self.ensure_online()?;
+        self.check_sync("write", dir, file.write_tail())
+    }
+
     /// Classifies the result of an fsync. Any error, even a full disk, takes the log directory
     /// offline, because dirty pages may be lost (S-6). The exception is a lack of file
     /// descriptors, where the fsync never ran.

@@ -161,6 +161,32 @@ pub trait File: fmt::Debug + Send + Sync {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Sets disk space aside for a byte range, so that no write within it fails for lack of space. The
+    /// file's size stays the same, and a truncation ends the reservation.
+    ///
+    /// # Errors
+    /// The file system is full, or cannot promise that.
+    fn reserve(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Appends `slices` at the end of the file, `position`, but only in this process's memory. Their
+    /// space must be [reserved](File::reserve). Returns false if they must be written instead.
+    ///
+    /// Every call but [`File::descriptor`] behaves as if they had been written.
+    fn append_to_tail(&self, _slices: &[IoSlice<'_>], _position: u64) -> bool {
+        false
+    }
+    /// Returns the first position that may be only in memory, if there is one.
+    fn tail_position(&self) -> Option<u64> {
+        None
+    }
+    /// Writes the bytes that are only in memory.
+    ///
+    /// # Errors
+    /// As for [`File::sync`].
+    fn write_tail(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Makes the file's data and size durable, like `fdatasync`.
     ///
     /// # Errors

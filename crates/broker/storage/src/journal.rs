@@ -1,8 +1,8 @@
 //! The write-ahead journal of a log directory: one fsync makes the appends of many logs durable.
 //!
-//! An append is written to its segment as usual. A commit then copies it to a pre-written journal
-//! file and syncs only that file. Segments are synced in the background, which frees the journal
-//! files for reuse (ADR 23, ADR 61).
+//! An append goes to its segment, or to that segment's tail in memory. A commit then copies it to a
+//! pre-written journal file and syncs only that file. Segments are synced in the background, which frees
+//! the journal files for reuse (ADR 23, ADR 61, ADR 68).
 //!
 //! # Invariants
 //! * An entry is replayed only while its [`Link`] covers its segment, and journaled bytes do not change
@@ -106,6 +106,8 @@ struct DirtySegment {
     sequence: u64,
     /// Bytes journaled since the segment's writeback was last started.
     bytes: usize,
+    /// The time of its first entry since maintenance last wrote its tail.
+    tail_since: Option<MonotonicMs>,
 }
 
 impl Journal {
@@ -187,7 +189,9 @@ impl Journal {
                 segment: Arc::clone(&entry.segment),
                 sequence: current.sequence,
                 bytes: 0,
+                tail_since: None,
             });
+            dirty.tail_since.get_or_insert(now);
             dirty.bytes += entry.bytes;
             state.needs_maintenance |= dirty.bytes >= self.config.writeback_bytes;
         }

@@ -70,8 +70,8 @@ pub use error::{
 pub use files::{Access, DiskSpace, Entry, File, Files, IoCounts, Lock, OsFiles, RemovedFile};
 pub use journal::JournalStats;
 pub use log::{
-    Appended, Commit, CommitDone, DeletedSegment, FlushDone, FlushJob, Log, OldPages, Recovery,
-    Retention,
+    Appended, Commit, CommitDone, CountsWhen, DeletedSegment, FlushDone, FlushJob, Log, OldPages,
+    Recovery, Retention,
 };
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,

@@ -64,6 +64,7 @@ mod recovery_floor;
 mod retention;
 mod segments;
 mod start_file;
+mod tail;
 mod truncate;
 mod unsaved;
 mod view;
@@ -75,6 +76,7 @@ pub use open::Recovery;
 pub(crate) use open_inputs::{Marks, OpenLog};
 pub use page_cache::OldPages;
 pub use retention::{DeletedSegment, Retention};
+pub use tail::CountsWhen;
 
 /// A partition log. Only its owner modifies it; other threads read through [`Log::reader`].
 #[derive(Debug)]
@@ -88,6 +90,7 @@ pub struct Log {
     start: LogStart,
     flushed: FlushState,
     journaling: Journaling,
+    tail: tail::TailState,
     epochs: LeaderEpochs,
     producers: ProducerState,
     planner: CleaningPlanner,
@@ -118,6 +121,10 @@ impl Log {
     pub fn set_config(&mut self, config: LogConfig) {
         self.flushed
             .set_counts_flushed_only(config.counts_flushed_only());
+        if !config.counts_flushed_only() {
+            // An error takes the log directory offline, so later calls will report it.
+            let _ = self.write_unflushed();
+        }
         self.config = config;
     }
 

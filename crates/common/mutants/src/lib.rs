@@ -136,6 +136,14 @@ pub enum Mutant {
     DirectoryChangesAssumedInOrder,
     /// MU-64: followers lose their eligibility to a leader that is down and not yet fenced.
     AbsentLeaderKeepsIsr,
+    /// MU-65: a sync of a segment leaves its tail in memory.
+    SyncSkipsTail,
+    /// MU-66: a tail is kept in memory without reserved disk space.
+    TailWithoutReservation,
+    /// MU-67: a batch with acks=1 is acknowledged from memory.
+    LeaderAckFromTail,
+    /// MU-68: a follower reports batches that are only in its memory.
+    FollowerReportsTail,
 }
 
 /// Returns whether the injected bug is enabled: never, without the `mutants` feature.

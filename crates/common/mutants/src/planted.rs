@@ -20,7 +20,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
     /// All mutants, ordered by number.
-    pub const ALL: [Mutant; 58] = [
+    pub const ALL: [Mutant; 62] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
         Mutant::ReportBeforeFlush,
@@ -79,6 +79,10 @@ impl Mutant {
         Mutant::RolledSegmentNotReplayed,
         Mutant::DirectoryChangesAssumedInOrder,
         Mutant::AbsentLeaderKeepsIsr,
+        Mutant::SyncSkipsTail,
+        Mutant::TailWithoutReservation,
+        Mutant::LeaderAckFromTail,
+        Mutant::FollowerReportsTail,
     ];
 
     /// Returns the number in the mutant's name, such as 4 for MU-4.
@@ -142,6 +146,10 @@ impl Mutant {
             Mutant::RolledSegmentNotReplayed => 62,
             Mutant::DirectoryChangesAssumedInOrder => 63,
             Mutant::AbsentLeaderKeepsIsr => 64,
+            Mutant::SyncSkipsTail => 65,
+            Mutant::TailWithoutReservation => 66,
+            Mutant::LeaderAckFromTail => 67,
+            Mutant::FollowerReportsTail => 68,
         }
     }
 }

@@ -70,6 +70,8 @@ pub struct Params {
     pub min_isr: usize,
     /// Whether topics use flush mode `page` (acknowledge before fsync) instead of `ack`.
     pub page: bool,
+    /// Whether logs keep their tails in memory, which not every file system allows.
+    pub keeps_tails: bool,
     pub segment_bytes: u64,
     pub lag_ms_max: u64,
     /// The controller's `broker.session.timeout.ms`.
@@ -136,6 +138,7 @@ impl Params {
                 mix.replicas().min(2)
             },
             page: has(Feature::PageMode),
+            keeps_tails: !seed.is_multiple_of(5),
             segment_bytes: 2_048 << rng.below(if has(Feature::SizeRetention) { 3 } else { 6 }),
             lag_ms_max: rng.between(1_000, 6_000),
             window_bytes: 2_048 << rng.below(8),

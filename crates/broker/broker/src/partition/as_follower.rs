@@ -6,7 +6,7 @@ use tracing::warn;
 
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{Effect, FrameAction, FrameHeader, FrameKind};
-use ottla_storage::{Log, LogError};
+use ottla_storage::{CountsWhen, Log, LogError};
 use ottla_types::{BrokerId, FlushMode, LeaderEpoch, Offset};
 
 use super::{
@@ -62,7 +62,9 @@ impl Partition {
             // The leader would count the removed or corrupt records as replicated.
             return self.finish_truncation(env, now);
         }
-        if let Err(error) = self.log_start.persist_lowered(&self.log) {
+        // A leader in flush mode `page` counts the log end offset of the subscription.
+        let written = self.log.get_mut().map_or(Ok(()), Log::write_unflushed);
+        if let Err(error) = written.and_then(|()| self.log_start.persist_lowered(&self.log)) {
             self.on_log_error(env, &error);
             self.replica.back_off(now.at, BACK_OFF_MS);
             return;
@@ -176,6 +178,13 @@ impl Partition {
             return Err(CopyError::DiskFull);
         }
         self.open_log(env)?;
+        if let Some(log) = self.log.get_mut() {
+            log.set_counts_when(if self.metadata.leader_flushes {
+                CountsWhen::Flushed
+            } else {
+                CountsWhen::Appended
+            });
+        }
         let log_start_offset = self.replica.marks().log_start_offset;
         let appended = copied.append_to(&mut self.log, log_start_offset, now.wall);
         match &appended {

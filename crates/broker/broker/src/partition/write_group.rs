@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 
+use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchHeader, next_sequence};
-use ottla_storage::{AppendError, Appended, Log};
+use ottla_storage::{AppendError, Appended, CountsWhen, Log};
 use ottla_types::LeaderEpoch;
 
 use super::{
@@ -13,7 +14,10 @@ use super::{
     transactions::{MarkerId, Transactions},
 };
 use crate::{
-    api::ProduceError, append_condition::AppendCondition, completion::Ticket, mailbox::ProduceInput,
+    api::{Acks, ProduceError},
+    append_condition::AppendCondition,
+    completion::Ticket,
+    mailbox::ProduceInput,
 };
 
 /// Size at which the batches collected in a round are written with one vectored write.
@@ -102,6 +106,12 @@ impl WriteGroup {
             }
             return None;
         };
+        let all_wait = tickets.iter().all(|(ticket, _)| ticket.acks == Acks::All);
+        log.set_counts_when(if all_wait || active(Mutant::LeaderAckFromTail) {
+            CountsWhen::Flushed
+        } else {
+            CountsWhen::Appended
+        });
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
         if let Ok(appended) = &outcome {
             for (at, id) in markers {

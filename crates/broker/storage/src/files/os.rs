@@ -19,6 +19,11 @@ use super::{Access, DiskSpace, Entry, File, Files, Lock, PAGE_BYTES, uncached::U
 use crate::meta::META;
 use crate::nonblocking::may_wait;
 
+// The types of file systems, as in statfs(2).
+const EXT4: i128 = 0xef53;
+const XFS: i128 = 0x5846_5342;
+const BTRFS: i128 = 0x9123_683e;
+
 /// Number of log directories that this process has locked. They share its limit on open files.
 static LOCKED_DIRS: AtomicUsize = AtomicUsize::new(0);
 
@@ -120,8 +125,8 @@ impl Files for OsFiles {
     }
 
     fn file_system_sync(&self, path: &Path) -> Option<super::FileSystemSync> {
-        /// ext4, XFS and Btrfs. Others, such as FUSE, may ignore `syncfs`.
-        const TRUSTED: [i128; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
+        /// Others, such as FUSE, may ignore `syncfs`.
+        const TRUSTED: [i128; 3] = [EXT4, XFS, BTRFS];
         let dir = fs::File::open(path).ok()?;
         if !TRUSTED.contains(&rustix::fs::fstatfs(&dir).ok()?.f_type.into()) {
             return None;
@@ -196,6 +201,20 @@ impl File for OsFile {
 
     fn set_size(&self, size: u64) -> io::Result<()> {
         self.0.set_len(size)
+    }
+
+    fn reserve(&self, range: Range<u64>) -> io::Result<()> {
+        // A copy-on-write file system needs new space for every write.
+        if ![EXT4, XFS].contains(&rustix::fs::fstatfs(&self.0)?.f_type.into()) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let bytes = range.end - range.start;
+        Ok(rustix::fs::fallocate(
+            &self.0,
+            FallocateFlags::KEEP_SIZE,
+            range.start,
+            bytes,
+        )?)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {

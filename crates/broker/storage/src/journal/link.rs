@@ -40,7 +40,7 @@ pub(super) struct SegmentKey {
 pub(crate) struct LinkedSegment {
     pub(super) key: SegmentKey,
     pub(super) file: Arc<dyn File>,
-    dir: Arc<Path>,
+    pub(super) dir: Arc<Path>,
     /// Whether the file's directory entry is known to be durable.
     has_durable_name: AtomicBool,
 }

@@ -56,7 +56,7 @@ impl Journal {
                 continue;
             };
             let first = SegmentKey { link, base_offset };
-            // The writes of this process are still in the page cache.
+            // The writes of this process are still in the page cache, or in a tail that opening writes.
             let previous = (id != self.id).then(|| self.read_previous()).transpose()?;
             let journal = previous.as_ref().and_then(|previous| previous.get(&id));
             let stored = journal.map_or(&[][..], |journal| journal.entries_of(link));

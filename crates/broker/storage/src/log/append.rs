@@ -211,7 +211,7 @@ impl Log {
         );
         let slices = prepared.iter().map(|batch| IoSlice::new(&batch.bytes));
         let mut slices: SmallVec<[_; 8]> = slices.collect();
-        let written = self.segments.write(&self.config, &mut slices);
+        let written = self.store(&mut slices);
         if matches!(written, Err(DiskError::NoSpace)) {
             // Only a sync of the segment removes the partial write for good. A replay would keep it,
             // and recovery would then cut off the segments after it.

@@ -8,7 +8,7 @@ use ottla_types::Offset;
 
 use super::partition_dir::PartitionDir;
 use super::prepare::PreparedBatch;
-use crate::config::LogConfig;
+use crate::config::{JournalConfig, LogConfig};
 use crate::error::DiskError;
 use crate::files::is_no_space;
 use crate::journal::{Journal, JournalEntry, Link};
@@ -23,12 +23,12 @@ pub(super) struct Journaling {
     retired: Vec<Arc<Link>>,
     /// No batch at or above this offset has a journal entry that could be replayed.
     end_offset: Offset,
-    tail: Tail,
+    pending: Pending,
 }
 
 /// The appends that no commit or flush has taken yet.
 #[derive(Debug, Default)]
-enum Tail {
+enum Pending {
     #[default]
     Empty,
     Small {
@@ -48,7 +48,7 @@ impl Journaling {
             link: None,
             retired: Vec::new(),
             end_offset: Offset::ZERO,
-            tail: Tail::default(),
+            pending: Pending::default(),
         }
     }
 
@@ -74,14 +74,14 @@ impl Journaling {
     /// Stops journaling to the current link, because the active segment is sealed or replaced.
     pub(super) fn retire_link(&mut self) {
         self.retired.extend(self.link.take().map(Arc::new));
-        self.tail = Tail::default();
+        self.pending = Pending::default();
     }
 
     /// Goes on with `segment`, which a roll has started.
     pub(super) fn on_rolled(&mut self, segment: &Segment) {
         match &mut self.link {
             Some(link) => link.extend_to(segment),
-            None => self.tail = Tail::default(),
+            None => self.pending = Pending::default(),
         }
     }
 
@@ -113,27 +113,36 @@ impl Journaling {
     /// Returns whether the kept entries hold all batches from `from` on.
     #[inline]
     pub(super) fn has_entries_from(&self, from: Offset) -> bool {
-        matches!(&self.tail, Tail::Small { offset, entries, .. } if *offset <= from && !entries.is_empty())
+        matches!(&self.pending, Pending::Small { offset, entries, .. } if *offset <= from && !entries.is_empty())
+    }
+
+    pub(super) fn config(&self) -> &JournalConfig {
+        &self.journal.config
+    }
+
+    /// Returns whether an append of `bytes` is likely to be made durable by the journal.
+    pub(super) fn would_keep(&self, config: &LogConfig, bytes: usize) -> bool {
+        self.link.is_some() && self.journal.config.accepts(config, bytes)
     }
 
     /// Keeps batches that were just written at `end` of the active segment for the next commit.
     #[inline]
     pub(super) fn keep(&mut self, config: &LogConfig, end: SegmentEnd, batches: &[PreparedBatch]) {
-        if matches!(self.tail, Tail::Empty) {
-            self.tail = Tail::Small {
+        if matches!(self.pending, Pending::Empty) {
+            self.pending = Pending::Small {
                 offset: end.offset,
                 bytes: 0,
                 entries: Vec::new(),
             };
         }
-        let Tail::Small { bytes, entries, .. } = &mut self.tail else {
+        let Pending::Small { bytes, entries, .. } = &mut self.pending else {
             return;
         };
         let added: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
         let batches = batches.iter().map(|batch| batch.bytes.clone());
         *bytes += added;
         if !self.journal.config.accepts(config, *bytes) {
-            self.tail = Tail::Bypassed;
+            self.pending = Pending::Bypassed;
         } else if let Some(entry) = entries.last_mut().filter(|_| end.position > 0) {
             entry.batches.extend(batches);
             entry.bytes += added;
@@ -151,9 +160,9 @@ impl Journaling {
     /// Returns the entries for a commit up to `end_offset`. See [`Journaling::has_entries_from`].
     pub(super) fn take_entries(&mut self, end_offset: Offset) -> Option<Vec<JournalEntry>> {
         self.end_offset = end_offset;
-        match std::mem::take(&mut self.tail) {
-            Tail::Small { entries, .. } => Some(entries),
-            Tail::Empty | Tail::Bypassed => None,
+        match std::mem::take(&mut self.pending) {
+            Pending::Small { entries, .. } => Some(entries),
+            Pending::Empty | Pending::Bypassed => None,
         }
     }
 
@@ -161,10 +170,10 @@ impl Journaling {
     /// that later appends can use the journal. Returns whether it created a link in `dir`.
     #[must_use]
     pub(super) fn bypass(&mut self, dir: &PartitionDir, segment: &Segment) -> bool {
-        let tail = std::mem::take(&mut self.tail);
+        let pending = std::mem::take(&mut self.pending);
         // A flush succeeds without a link, and the next one tries again.
         if self.link.is_none()
-            && matches!(tail, Tail::Small { .. })
+            && matches!(pending, Pending::Small { .. })
             && self.journal.request()
             && let Ok(link) = self.journal.link(dir.path(), segment)
         {

@@ -5,7 +5,6 @@
 //! * The name of the [`ActiveFile`] follows the active segment, once that is durable (S-24).
 //! * Readers see a change only once the log has published a new [`Segments::snapshot`].
 
-use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -176,20 +175,6 @@ impl Segments {
     /// Copies the list for the readers.
     pub(super) fn snapshot(&self, generation: u64, log_start_offset: Offset) -> Snapshot {
         Snapshot::new(generation, self.iter().cloned().collect(), log_start_offset)
-    }
-
-    /// Writes batches to the active segment, which is preallocated first if it is empty. See
-    /// [`ActiveSegment::write`].
-    #[inline]
-    pub(super) fn write(
-        &mut self,
-        config: &LogConfig,
-        batches: &mut [IoSlice<'_>],
-    ) -> Result<(), DiskError> {
-        if config.preallocate && self.active.end().position == 0 {
-            self.active.allocate(config.segment_bytes_max());
-        }
-        self.active.write(batches)
     }
 
     pub(super) fn hold_early_rolls(&mut self, is_held: bool) {

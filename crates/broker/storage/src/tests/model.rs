@@ -6,8 +6,8 @@ use ottla_types::Offset;
 use proptest::prelude::*;
 
 use super::support::{NOW, TestLog, batch, config, epoch, idempotent, offset};
-use crate::LogConfig;
 use crate::testing::Faults;
+use crate::{CountsWhen, LogConfig};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -146,13 +146,13 @@ impl Model {
     }
 
     /// Checks that the recovered log is a prefix of the model and includes all durable records.
-    fn crashed(&mut self, rig: &mut TestLog, power_cut: bool) {
+    fn crashed(&mut self, rig: &mut TestLog, may_lose_unflushed: bool) {
         let end = rig.log.log_end_offset();
         assert!(
             end >= self.durable.max(self.log_start),
             "S-1: durable records were lost"
         );
-        if !power_cut {
+        if !may_lose_unflushed {
             assert_eq!(end, self.end(), "P-11: a kill loses nothing");
         }
         self.batches.retain(|b| header(b).next_offset() <= end);
@@ -179,7 +179,7 @@ impl Model {
     }
 }
 
-fn run(steps: Vec<Step>, config: LogConfig) {
+fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
     let mut rig = TestLog::new(config);
     let mut model = Model {
         batches: Vec::new(),
@@ -192,6 +192,7 @@ fn run(steps: Vec<Step>, config: LogConfig) {
     };
     let (mut flush, mut commits) = (None, Vec::new());
     for step in steps {
+        rig.log.set_counts_when(counts_when);
         if std::env::var_os("OTTLA_TEST_TRACE").is_some() {
             println!(
                 "{:?} {}..{} flushed {} {step:?}",
@@ -322,8 +323,10 @@ fn run(steps: Vec<Step>, config: LogConfig) {
             }
             Step::Kill => {
                 (flush, commits) = (None, Vec::new());
+                let written = rig.log.written_offset();
                 rig = rig.kill();
-                model.crashed(&mut rig, false);
+                assert!(rig.log.log_end_offset() >= written, "P-11");
+                model.crashed(&mut rig, counts_when == CountsWhen::Flushed);
             }
             Step::PowerCut { seed, calls } => {
                 (flush, commits) = (None, Vec::new());
@@ -385,6 +388,11 @@ proptest! {
 
     #[test]
     fn s1_log_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
-        run(steps, LogConfig { retention_ms: Some(1000), ..config() });
+        run(steps, LogConfig { retention_ms: Some(1000), ..config() }, CountsWhen::Appended);
+    }
+
+    #[test]
+    fn s1_log_with_a_tail_in_memory_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
+        run(steps, LogConfig { retention_ms: Some(1000), ..config() }, CountsWhen::Flushed);
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn use_journal(cluster: &mut Cluster, id: PartitionId) {
     assert!(cluster.broker(1).metrics_snapshot().journal.writes > 0);
 }
 
-fn single_node() -> Scenario {
+pub(crate) fn single_node() -> Scenario {
     Scenario::default()
         .with(Feature::OneReplica)
         .tune(|params| params.brokers = 1)

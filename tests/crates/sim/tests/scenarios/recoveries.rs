@@ -130,7 +130,9 @@ fn place_coordinator(cluster: &mut Cluster, replicas: &[i32]) -> PartitionId {
 #[test]
 fn a_forced_promotion_that_meets_full_disks_truncates_once_they_have_space() {
     for full in [&[3][..], &[1, 2, 3]] {
-        Scenario::default().run_on_standby(|cluster| {
+        // A truncation would free the space that is reserved for a tail.
+        let scenario = Scenario::default().tune(|params| params.keeps_tails = false);
+        scenario.run_on_standby(|cluster| {
             let id = PartitionId {
                 partition: PartitionIndex(1),
                 ..cluster.partition_of(OUTPUT_TOPIC)

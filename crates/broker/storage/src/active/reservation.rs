@@ -1,0 +1,57 @@
+//! Reserves disk space for a segment's tail, so that a full disk still fails an append before its
+//! acknowledgement (S-7).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::preallocation::Preallocation;
+use crate::dir_state::DirState;
+use crate::files::File;
+
+/// Each reservation is an eighth of the segment so far, within these bounds. Small ones would
+/// fragment a large file.
+const STEP_BYTES_MIN: u64 = 256 << 10;
+const STEP_BYTES_MAX: u64 = 4 << 20;
+
+/// The space beyond the end of an active segment.
+#[derive(Debug, Default)]
+pub(super) enum Reservation {
+    #[default]
+    None,
+    /// No write below `end` can fail for lack of space.
+    Held { end: u64, _charge: Preallocation },
+    /// The last attempt failed. The next waits until the segment has grown beyond `until`.
+    Refused { until: u64 },
+}
+
+impl Reservation {
+    /// Returns whether `range` is reserved, after an attempt to reserve it if one is due.
+    #[inline]
+    pub(super) fn cover(
+        &mut self,
+        state: &Arc<DirState>,
+        file: &dyn File,
+        range: Range<u64>,
+        segment_bytes: u64,
+    ) -> bool {
+        match *self {
+            Reservation::Held { end, .. } if range.end <= end => return true,
+            Reservation::Refused { until } if range.end <= until => return false,
+            Reservation::None | Reservation::Held { .. } | Reservation::Refused { .. } => {}
+        }
+        let step = (range.start / 8).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+        let end = (range.start + step).min(segment_bytes).max(range.end);
+        *self = Reservation::Refused { until: end };
+        let charge = Preallocation::charge(state, end - range.start);
+        let Some(_charge) = charge.filter(|_| file.reserve(range.start..end).is_ok()) else {
+            return false;
+        };
+        *self = Reservation::Held { end, _charge };
+        true
+    }
+
+    /// Forgets the reservation, because the file is truncated. Returns whether it held any space.
+    pub(super) fn end(&mut self) -> bool {
+        matches!(std::mem::take(self), Reservation::Held { .. })
+    }
+}

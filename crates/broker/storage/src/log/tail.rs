@@ -1,0 +1,87 @@
+//! Decides which appends stay in memory instead of being written to their segment at once (ADR 68).
+//!
+//! # Invariant
+//! A batch in memory counts for no acknowledgement until the journal or a flush has made it durable.
+//! Killing the process then loses no more than a power loss would.
+
+use std::io::IoSlice;
+
+use ottla_types::Offset;
+
+use super::Log;
+use crate::error::{DiskError, LogError};
+
+/// Copying a larger append costs about as much as writing it.
+const APPEND_BYTES_MAX: usize = 8 << 10;
+
+/// From when on the batches of an append may count towards an acknowledgement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CountsWhen {
+    /// As with acks=1, or a leader in flush mode `page`. They must survive the end of the process.
+    #[default]
+    Appended,
+    Flushed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TailState {
+    counts_when: CountsWhen,
+    /// The appends in a row that could have stayed in memory.
+    small_appends: u32,
+    /// Whether the last append stayed in memory. If not, the file has all earlier ones too.
+    is_in_use: bool,
+}
+
+impl Log {
+    /// Sets when the following appends count.
+    #[inline]
+    pub fn set_counts_when(&mut self, counts_when: CountsWhen) {
+        self.tail.counts_when = counts_when;
+    }
+
+    /// Returns an offset below which the records would survive the end of this process.
+    #[inline]
+    pub fn written_offset(&self) -> Offset {
+        if self.tail.is_in_use {
+            self.flushed.offset()
+        } else {
+            self.log_end_offset()
+        }
+    }
+
+    /// Advances [`Log::written_offset`] to the log end offset.
+    ///
+    /// # Errors
+    /// The log directory has failed (S-6).
+    pub fn write_unflushed(&mut self) -> Result<(), LogError> {
+        if self.written_offset() < self.log_end_offset() {
+            self.segments.active().write_tail()?;
+            self.tail.is_in_use = false;
+        }
+        Ok(())
+    }
+
+    /// Adds batches to the active segment's file or to its tail.
+    pub(super) fn store(&mut self, batches: &mut [IoSlice<'_>]) -> Result<(), DiskError> {
+        let bytes = batches.iter().map(|batch| batch.len()).sum();
+        let is_small = self.tail.counts_when == CountsWhen::Flushed
+            && bytes <= APPEND_BYTES_MAX
+            && self.journaling.would_keep(&self.config, bytes);
+        self.tail.small_appends = if is_small {
+            self.tail.small_appends.saturating_add(1)
+        } else {
+            0
+        };
+        let active = self.segments.active_mut();
+        if self.config.preallocate && active.end().position == 0 {
+            active.allocate(self.config.segment_bytes_max());
+        }
+        let is_kept = self.tail.small_appends > self.journaling.config().tail_after_appends
+            && active.append_to_tail(&self.config, batches, bytes);
+        if !is_kept {
+            active.write(batches)?;
+        }
+        self.tail.is_in_use = is_kept;
+        Ok(())
+    }
+}
