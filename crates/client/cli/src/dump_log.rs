@@ -109,6 +109,7 @@ pub(crate) fn run(arguments: &DumpLogArguments) -> Outcome {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let dumped = dump_files(arguments, &mut out);
     out.flush()?;
+    crate::journal::warn_of_newer_records(arguments.files.iter().map(PathBuf::as_path));
     dumped
 }
 

@@ -30,6 +30,7 @@ mod failure;
 mod group;
 mod healthcheck;
 mod items;
+mod journal;
 #[cfg(test)]
 mod manual;
 mod mirror;

@@ -80,6 +80,7 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
         }
     }
     bar.finish_and_clear();
+    crate::journal::warn_of_newer_records(segments.iter().map(|segment| segment.path.as_path()));
     match format {
         Format::Json => print_json(&report)?,
         Format::Table => print(&text(&report))?,
