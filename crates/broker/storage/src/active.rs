@@ -141,12 +141,21 @@ impl ActiveSegment {
 
     pub(crate) fn release_preallocated(&mut self) {
         let was_reserved = self.reservation.end();
-        if (self.allocated.take().is_some() || was_reserved) && !self.state.failed() {
+        let holds_space = self.allocated.take().is_some() || was_reserved;
+        // `size` reopens the file. A truncation that finds no descriptor would fail the directory.
+        if holds_space && !self.state.failed() && self.segment.file.size().is_ok() {
             let result = self.segment.file.set_size(self.end.position);
             // An I/O error takes the log directory offline, so later calls will report it.
             let _ = self
                 .state
                 .check_write("truncate", &self.path(names::LOG), result);
+        }
+    }
+
+    /// Returns the space that is reserved for the tail, unless the whole segment is preallocated.
+    pub(crate) fn release_reservation(&mut self) {
+        if self.allocated.is_none() {
+            self.release_preallocated();
         }
     }
 

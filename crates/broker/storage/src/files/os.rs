@@ -204,8 +204,8 @@ impl File for OsFile {
     }
 
     fn reserve(&self, range: Range<u64>) -> io::Result<()> {
-        // A copy-on-write file system needs new space for every write.
-        if ![EXT4, XFS].contains(&rustix::fs::fstatfs(&self.0)?.f_type.into()) {
+        // Where blocks can be shared, a write may need new space after all. On XFS, `cp` shares them.
+        if i128::from(rustix::fs::fstatfs(&self.0)?.f_type) != EXT4 {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let bytes = range.end - range.start;

@@ -87,6 +87,11 @@ impl Journal {
                 newest,
             });
         }
+        for link in &links {
+            // Frees the space that was reserved for a tail. If that fails, it only stays in use.
+            let file = &link.newest.file;
+            let _ = file.size().and_then(|size| file.set_size(size));
+        }
         Ok(links)
     }
 

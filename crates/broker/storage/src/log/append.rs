@@ -276,6 +276,7 @@ impl Log {
         self.ensure_writable()?;
         // An idle log may never be flushed, so also remove an obsolete `recovery-floor` file here.
         self.flushed.remove_obsolete_floor(&self.dir)?;
+        self.release_idle_tail();
         if !self.segments.active().is_old(&self.config, now.0, now) {
             return Ok(false);
         }

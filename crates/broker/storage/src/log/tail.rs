@@ -30,6 +30,8 @@ pub(super) struct TailState {
     small_appends: u32,
     /// Whether the last append stayed in memory. If not, the file has all earlier ones too.
     is_in_use: bool,
+    /// The log end offset at the last call of [`Log::release_idle_tail`].
+    checked_end: Offset,
 }
 
 impl Log {
@@ -59,6 +61,15 @@ impl Log {
             self.tail.is_in_use = false;
         }
         Ok(())
+    }
+
+    /// Returns the tail's disk space if nothing was appended since the last call.
+    pub(super) fn release_idle_tail(&mut self) {
+        let end = self.log_end_offset();
+        if std::mem::replace(&mut self.tail.checked_end, end) == end {
+            self.tail.small_appends = 0;
+            self.segments.active_mut().release_reservation();
+        }
     }
 
     /// Adds batches to the active segment's file or to its tail.
