@@ -162,10 +162,16 @@ impl DrivenBroker {
         }
     }
 
-    /// Lets a shard process its mailbox and expired timers.
+    /// Lets a shard process its mailbox and expired timers, or only acknowledgements as a network
+    /// thread would.
     pub fn step(&mut self, shard: usize) {
+        let mailbox = self.parts.shared.router.mailbox(shard);
+        if let Some(acks) = mailbox.take_lone_acks() {
+            self.shards[shard].count_acks(acks);
+            return;
+        }
         // Only `stop` posts an input that ends a shard.
-        let _ = self.shards[shard].step(self.parts.shared.router.mailbox(shard).take());
+        let _ = self.shards[shard].step(mailbox.take());
         let syncs = std::iter::from_fn(|| self.shards[shard].begin_sync());
         self.syncs.lock().extend(syncs);
     }

@@ -88,21 +88,13 @@ impl Broker {
         let first_subscription = parts.shared.clock.wall().0.unsigned_abs() << 20;
         let mut shards = Vec::new();
         for shard in parts.shards(first_subscription) {
-            shards.extend(shard.spawn()?);
+            shards.extend(shard.spawn(&parts.tasks)?);
         }
         let stop_link = CancellationToken::new();
         parts.register(Uuid::new_v4());
         parts.shared.link.start(stop_link.clone())?;
 
         let tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
-
-        for mailbox in parts.shared.router.all() {
-            let mailbox = Arc::clone(mailbox);
-            parts.tasks.spawn(Task::restarted("wake_relay", move || {
-                let mailbox = Arc::clone(&mailbox);
-                async move { mailbox.relay_wakes().await }
-            }));
-        }
         for task in tasks {
             parts.tasks.spawn(task);
         }

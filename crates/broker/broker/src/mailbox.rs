@@ -41,12 +41,25 @@ const REJECTED_MAX: usize = 16_384;
 const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
 /// After this long, further messages do not wait for a relay whose thread may be busy.
 const RELAY_DELAY_MAX: Duration = Duration::from_millis(1);
+/// The most acknowledgements that a network thread handles itself, which takes well under a millisecond.
+const RELAYED_ACKS_MAX: usize = 256;
+
+/// The latest acknowledgement of each partition and follower.
+pub(crate) type QueuedAcks = IndexMap<(PartitionId, BrokerId), AckInput>;
+
+/// What a round of acknowledgements has done to the time of the shard's next timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NextTimer {
+    Unchanged,
+    /// The shard's threads would sleep past it.
+    Earlier,
+}
 
 /// All messages that a shard takes from its mailbox for one round.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) inputs: Vec<Input>,
-    pub(crate) acks: IndexMap<(PartitionId, BrokerId), AckInput>,
+    pub(crate) acks: QueuedAcks,
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches rejected before they reached the shard. The shard records them before it
     /// handles `produces` (P-9).
@@ -67,8 +80,10 @@ fn size_of_all(produces: &[ProduceInput]) -> usize {
 struct State {
     batch: Batch,
     produce_bytes: usize,
-    /// Whether one of the shard's threads is running a round.
+    /// Whether a thread is running a round.
     is_turn_taken: bool,
+    /// Whether the shard's timers need a round, even without messages.
+    is_timer_due: bool,
     /// Whether a thread has been woken for the queued messages.
     is_waking: bool,
     /// Whether [`Mailbox::relay_wakes`] is running.
@@ -79,10 +94,29 @@ struct State {
 }
 
 impl State {
+    fn needs_round(&self) -> bool {
+        !self.is_turn_taken && (self.is_timer_due || !self.batch.is_empty())
+    }
+
     fn take(&mut self) -> Batch {
         self.produce_bytes = 0;
-        (self.is_waking, self.relayed_at) = (false, None);
+        self.is_timer_due = false;
+        self.is_waking = false;
+        self.relayed_at = None;
         std::mem::take(&mut self.batch)
+    }
+
+    /// Takes the acknowledgements, if they are few and the shard has no other work.
+    fn take_lone_acks(&mut self) -> Option<QueuedAcks> {
+        let batch = &mut self.batch;
+        let is_idle = !self.is_turn_taken && !self.is_waking && !self.is_timer_due;
+        let are_alone = batch.inputs.is_empty() && batch.produces.is_empty();
+        let are_few = (1..=RELAYED_ACKS_MAX).contains(&batch.acks.len());
+        if !(is_idle && are_alone && are_few) {
+            return None;
+        }
+        self.relayed_at = None;
+        Some(std::mem::take(&mut batch.acks))
     }
 }
 
@@ -192,9 +226,7 @@ impl Mailbox {
     }
 
     fn notify(&self, mut state: MutexGuard<'_, State>) {
-        let wake = !state.is_turn_taken
-            && !state.batch.is_empty()
-            && !std::mem::replace(&mut state.is_waking, true);
+        let wake = state.needs_round() && !std::mem::replace(&mut state.is_waking, true);
         drop(state);
         if wake {
             self.wake.notify_one();
@@ -215,7 +247,9 @@ impl Mailbox {
 
     /// Wakes the shard for network tasks, but only after the other ready tasks have run. A thread
     /// that is woken at once often preempts them, and then runs a round for a single request.
-    pub(crate) async fn relay_wakes(&self) {
+    ///
+    /// If only acknowledgements are queued, it takes the turn and calls `count_acks` instead (ADR 69).
+    pub(crate) async fn relay_wakes(&self, count_acks: impl Fn(QueuedAcks) -> NextTimer) {
         struct Stop<'a>(&'a Mailbox);
         impl Drop for Stop<'_> {
             fn drop(&mut self) {
@@ -232,7 +266,14 @@ impl Mailbox {
             // poll the sockets, which costs a system call.
             poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
             futures::pending!();
-            self.notify(self.state.lock());
+            let mut state = self.state.lock();
+            if let Some(acks) = state.take_lone_acks() {
+                state.is_turn_taken = true;
+                let next_timer = MutexGuard::unlocked(&mut state, || count_acks(acks));
+                state.is_timer_due |= next_timer == NextTimer::Earlier;
+                state.is_turn_taken = false;
+            }
+            self.notify(state);
         }
     }
 
@@ -244,18 +285,16 @@ impl Mailbox {
         if !state.closed {
             state.batch.inputs.extend(completion);
         }
-        let (deadline, mut is_due) = (Instant::now() + timeout, false);
+        let mut deadline = Instant::now() + timeout;
         while !state.closed {
-            if !state.is_turn_taken && (is_due || !state.batch.is_empty()) {
+            if state.needs_round() {
                 state.is_turn_taken = true;
                 return Some(state.take());
             }
-            let deadline = if is_due {
-                Instant::now() + STANDBY_INTERVAL
-            } else {
-                deadline
-            };
-            is_due |= self.wake.wait_until(&mut state, deadline).timed_out();
+            if self.wake.wait_until(&mut state, deadline).timed_out() {
+                state.is_timer_due = true;
+                deadline = Instant::now() + STANDBY_INTERVAL;
+            }
         }
         None
     }
@@ -332,6 +371,11 @@ impl Mailbox {
         self.state.lock().take()
     }
 
+    /// Takes the acknowledgements that [`Mailbox::relay_wakes`] would handle itself.
+    pub(crate) fn take_lone_acks(&self) -> Option<QueuedAcks> {
+        self.state.lock().take_lone_acks()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().batch.is_empty()
     }
@@ -382,9 +426,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_late_acknowledgement_of_an_old_lane_does_not_hide_a_newer_one() {
-        let ack = |incarnation, subscription, log_end| AckInput {
+    fn ack(incarnation: i64, subscription: u64, log_end: i64) -> AckInput {
+        AckInput {
             id: produce(0).id,
             subscription,
             report: ottla_replication::FollowerReport {
@@ -399,7 +442,54 @@ mod tests {
             },
             confirm: 0,
             serves_from: None,
+        }
+    }
+
+    /// Runs a relay for an acknowledgement and what `post` adds. Returns whether it called `count_acks`.
+    fn relay_ack(mailbox: &Mailbox, post: impl Fn(), count_acks: impl Fn() -> NextTimer) -> bool {
+        let has_counted = std::cell::Cell::new(false);
+        let mut relay = std::pin::pin!(mailbox.relay_wakes(|_| {
+            has_counted.set(true);
+            count_acks()
+        }));
+        let mut poll = || futures::FutureExt::now_or_never(&mut relay);
+        poll();
+        mailbox.post_acks([ack(1, 1, 1)].into_iter());
+        post();
+        poll();
+        poll();
+        has_counted.get()
+    }
+
+    #[test]
+    fn the_relay_counts_acknowledgements_only_while_the_shard_has_no_other_work() {
+        let counts = |post: fn(&Mailbox)| {
+            let mailbox = Mailbox::new(100, 10);
+            relay_ack(&mailbox, || post(&mailbox), || NextTimer::Unchanged)
         };
+        assert!(counts(|_| {}));
+        assert!(!counts(|mailbox| drop(mailbox.admit(vec![produce(1)]))));
+        assert!(!counts(|mailbox| mailbox.post(Input::SpaceChanged)));
+        assert!(!counts(|mailbox| mailbox.state.lock().is_turn_taken = true));
+    }
+
+    #[test]
+    fn the_relay_wakes_the_shard_for_what_comes_up_during_its_round() {
+        let wakes = |round: fn(&Mailbox) -> NextTimer| {
+            let mailbox = Mailbox::new(100, 10);
+            assert!(relay_ack(&mailbox, || {}, || round(&mailbox)));
+            mailbox.state.lock().is_waking
+        };
+        assert!(!wakes(|_| NextTimer::Unchanged));
+        assert!(wakes(|_| NextTimer::Earlier));
+        assert!(wakes(|mailbox| {
+            mailbox.post(Input::SpaceChanged);
+            NextTimer::Unchanged
+        }));
+    }
+
+    #[test]
+    fn a_late_acknowledgement_of_an_old_lane_does_not_hide_a_newer_one() {
         let mailbox = Mailbox::new(100, 10);
         let taken = |acks: &[AckInput]| {
             mailbox.post_acks(acks.iter().copied());
@@ -444,7 +534,7 @@ mod tests {
     async fn the_shard_is_woken_after_the_ready_tasks_or_when_the_relay_fails() {
         let mailbox = Mailbox::new(100, 10);
         let is_woken = || mailbox.state.lock().is_waking;
-        let mut relay = Box::pin(mailbox.relay_wakes());
+        let mut relay = Box::pin(mailbox.relay_wakes(|_| NextTimer::Unchanged));
         assert!(futures::poll!(&mut relay).is_pending());
         assert!(mailbox.admit(vec![produce(1)]).is_ok());
         for _ in 0..2 {

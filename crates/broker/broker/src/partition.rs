@@ -270,10 +270,15 @@ impl Partition {
         }
     }
 
-    /// Finishes a shard round: starts a flush, notifies peers, publishes the view, sends responses
-    /// and wakes fetches. Returns the deadline of the next retry, if any.
+    /// Finishes a shard round: starts a flush, and then does [`Partition::announce_changes`].
     pub(crate) fn finish_round(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         self.start_flush_in_mode_ack(env);
+        self.announce_changes(env, now)
+    }
+
+    /// Notifies peers, publishes the view, sends responses and wakes fetches, without a call to the
+    /// disk. Returns the deadline of the next retry, if any.
+    pub(crate) fn announce_changes(&mut self, env: &Env, now: Now) -> Option<MonotonicMs> {
         if std::mem::take(&mut self.changes.marks) {
             let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
             self.leading.send_marks(cx);

@@ -32,13 +32,14 @@ use std::{
 
 use ottla_metadata::Image;
 use ottla_replication::slot::{Retry, Slots};
+use ottla_storage::without_waiting;
 use ottla_types::{MonotonicMs, PartitionId};
 
 use crate::{
     api::{NotServed, ProduceError},
     disk::{Disk, Disks},
     env::Env,
-    mailbox::{Batch, FrameInput, Input, Member, SubscribeInput},
+    mailbox::{Batch, FrameInput, Input, Member, NextTimer, QueuedAcks, SubscribeInput},
     partition::{Now, Partition, SubscribeOutcome},
     rejected::{BatchSequence, BatchTarget, UnclaimedBatches},
     settings::Settings,
@@ -154,12 +155,27 @@ impl Shard {
         if now.at >= self.next_tick {
             self.tick(now);
         }
-        self.finish_round(now);
-        self.env.outgoing.send(&self.env.peers.fetchers);
+        self.finish_round(now, Partition::finish_round);
         if !self.leaving.is_empty() {
             self.hand_over();
         }
         None
+    }
+
+    /// Runs a round for acknowledgements alone. It makes no call to the disk, which the simulator
+    /// checks, so a network thread may run it (ADR 69).
+    pub(crate) fn count_acks(&mut self, acks: QueuedAcks) -> NextTimer {
+        let now = self.now();
+        let next_tick = self.next_tick;
+        without_waiting(|| {
+            self.on_acks(now, acks);
+            self.finish_round(now, Partition::announce_changes);
+        });
+        if self.next_tick < next_tick {
+            NextTimer::Earlier
+        } else {
+            NextTimer::Unchanged
+        }
     }
 
     /// Returns when the shard must run next even without input.
@@ -195,9 +211,7 @@ impl Shard {
                 input => self.handle(now, input),
             }
         }
-        for ack in batch.acks.into_values() {
-            self.with(ack.id, |partition, env| partition.on_ack(env, now, &ack));
-        }
+        self.on_acks(now, batch.acks);
         for (target, batch) in batch.rejected {
             self.record_rejected(now, target, batch);
         }
@@ -224,6 +238,12 @@ impl Shard {
             }
         }
         None
+    }
+
+    fn on_acks(&mut self, now: Now, acks: QueuedAcks) {
+        for ack in acks.values() {
+            self.with(ack.id, |partition, env| partition.on_ack(env, now, ack));
+        }
     }
 
     fn record_rejected(&mut self, now: Now, target: BatchTarget, batch: BatchSequence) {
@@ -445,7 +465,12 @@ impl Shard {
         }
     }
 
-    fn finish_round(&mut self, now: Now) {
+    /// Calls `finish` on each partition that had input, and sends what they have for other brokers.
+    fn finish_round(
+        &mut self,
+        now: Now,
+        finish: fn(&mut Partition, &Env, Now) -> Option<MonotonicMs>,
+    ) {
         for id in self.touched.0.drain(..) {
             let Some(partition) = self.slots.hosted_mut(id) else {
                 continue;
@@ -453,10 +478,11 @@ impl Shard {
             partition.is_touched = false;
             self.env.mailbox.count_visit();
             self.ticks.wake(id, partition);
-            if let Some(deadline) = partition.finish_round(&self.env, now) {
+            if let Some(deadline) = finish(partition, &self.env, now) {
                 self.next_tick = self.next_tick.min(deadline);
             }
             self.journals.enqueue(id, partition);
         }
+        self.env.outgoing.send(&self.env.peers.fetchers);
     }
 }

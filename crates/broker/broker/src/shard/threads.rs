@@ -4,21 +4,27 @@
 //! while the other thread handles new input. A lone request thus needs no handover to a flush thread
 //! and back, and a stalled disk still cannot block the shard (P-24). Only one thread
 //! does so at a time: meanwhile, further syncs run on the journal pool of their disk.
+//!
+//! A network thread takes the turns in which only acknowledgements wait (ADR 69).
 
 use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
 use parking_lot::Mutex;
 
+use ottla_tasks::{Task, TaskGroup};
+
 use super::Shard;
-use crate::{journal::JournalSync, mailbox::Mailbox};
+use crate::{
+    journal::JournalSync,
+    mailbox::{Mailbox, NextTimer},
+};
 
 impl Shard {
-    /// Starts the threads, which end after the shard has handled a request to stop.
-    pub(crate) fn spawn(self) -> io::Result<[JoinHandle<()>; 2]> {
-        let (name, mailbox) = (
-            format!("shard-{}", self.number),
-            Arc::clone(&self.env.mailbox),
-        );
+    /// Starts the mailbox's relay in `tasks`, and the threads, which end after the shard has handled a
+    /// request to stop.
+    pub(crate) fn spawn(self, tasks: &TaskGroup) -> io::Result<[JoinHandle<()>; 2]> {
+        let name = format!("shard-{}", self.number);
+        let mailbox = Arc::clone(&self.env.mailbox);
         // Never contended: only the thread that has the mailbox's turn locks it.
         let slot = Arc::new(Mutex::new(Some(self)));
         let spawn = || {
@@ -27,7 +33,9 @@ impl Shard {
                 .name(name.clone())
                 .spawn(move || take_turns(&slot, &mailbox))
         };
-        Ok([spawn()?, spawn()?])
+        let threads = [spawn()?, spawn()?];
+        tasks.spawn(Task::vital("wake_relay", relay(slot, mailbox)));
+        Ok(threads)
     }
 
     /// Begins all due syncs, and returns the one that this thread should run.
@@ -43,6 +51,14 @@ impl Shard {
         }
         own
     }
+}
+
+async fn relay(slot: Arc<Mutex<Option<Shard>>>, mailbox: Arc<Mailbox>) {
+    let count_acks = |acks| match &mut *slot.lock() {
+        Some(shard) => shard.count_acks(acks),
+        None => NextTimer::Unchanged,
+    };
+    mailbox.relay_wakes(count_acks).await;
 }
 
 fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {

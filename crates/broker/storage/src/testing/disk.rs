@@ -231,6 +231,10 @@ impl Inner {
 
     /// Counts a mutating call, and fails after the simulated power loss.
     pub(super) fn step(&mut self) -> io::Result<()> {
+        assert!(
+            crate::nonblocking::may_wait(),
+            "a network thread would wait for the disk"
+        );
         match &mut self.faults.calls_left {
             Some(0) => Err(io::Error::other("the power is off")),
             Some(left) => {
