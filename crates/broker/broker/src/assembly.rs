@@ -132,10 +132,8 @@ impl Parts {
             tasks.clone(),
         );
         let streams = Arc::new(FollowerStreams::new(
-            config.broker_id,
+            Arc::clone(&config),
             Arc::clone(&router),
-            config.server.replication.replication_window_bytes,
-            config.catch_up_window_bytes,
             link.metadata().clone(),
             tasks.tracker().clone(),
             tasks.token().clone(),

@@ -33,9 +33,6 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// A message of this size is sent before the end of its shard round, so that the followers write while
 /// the leader does.
 const EARLY_SEND_BYTES: usize = 256 << 10;
-/// Minimum delay after a message before sending one that only updates high watermarks and log start
-/// offsets.
-const MARKS_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of queued frames before the stream is closed. A well-behaved follower has
 /// at most one unread subscription response per partition.
 const CONTROL_FRAMES_MAX: usize = 1 << 20;
@@ -110,13 +107,34 @@ impl LaneState {
     }
 }
 
+/// How much a lane may have in flight, and how it sends.
+#[derive(Clone, Copy)]
+pub(crate) struct LaneSettings {
+    /// The most bytes for which the follower has not returned credit.
+    pub(crate) window_bytes: usize,
+    pub(crate) encoding: Encoding,
+    /// Minimum delay after a message before sending one that only updates high watermarks and log
+    /// start offsets.
+    pub(crate) marks_interval: Duration,
+}
+
+#[cfg(test)]
+impl LaneSettings {
+    pub(crate) fn for_tests(window_bytes: usize) -> LaneSettings {
+        LaneSettings {
+            window_bytes,
+            encoding: Encoding::Blocks,
+            marks_interval: Duration::from_millis(5),
+        }
+    }
+}
+
 /// The leader's send queue for one replica stream to one follower.
 pub(crate) struct Lane {
     pub(crate) number: u64,
     pub(crate) follower: BrokerId,
     pub(crate) incarnation: BrokerEpoch,
-    window: usize,
-    encoding: Encoding,
+    settings: LaneSettings,
     state: Mutex<LaneState>,
     notify: Notify,
 }
@@ -126,15 +144,13 @@ impl Lane {
         number: u64,
         follower: BrokerId,
         incarnation: BrokerEpoch,
-        window: usize,
-        encoding: Encoding,
+        settings: LaneSettings,
     ) -> Lane {
         Lane {
             number,
             follower,
             incarnation,
-            window,
-            encoding,
+            settings,
             state: Mutex::new(LaneState::default()),
             notify: Notify::new(),
         }
@@ -150,14 +166,14 @@ impl Lane {
     }
 
     pub(crate) fn window_bytes(&self) -> usize {
-        self.window
+        self.settings.window_bytes
     }
 
     /// Queues a frame with records. Returns false if the stream is closed or out of credit. A
     /// blocked partition is notified when credit returns.
     pub(crate) fn push_data(&self, frame: Frame, bytes: usize, id: PartitionId) -> bool {
         let mut state = self.state.lock();
-        if !state.admit(id, bytes, self.window) {
+        if !state.admit(id, bytes, self.window_bytes()) {
             return false;
         }
         state.push_frame(frame, bytes);
@@ -170,7 +186,7 @@ impl Lane {
     /// of other partitions until the caller calls [`Lane::wake`].
     pub(crate) fn push_batches(&self, entry: Entry, batches: &[Bytes], bytes: usize) -> bool {
         let mut state = self.state.lock();
-        if !state.admit(entry.subscription.id, bytes, self.window) {
+        if !state.admit(entry.subscription.id, bytes, self.window_bytes()) {
             return false;
         }
         let draft = state.reserve(bytes);
@@ -193,7 +209,7 @@ impl Lane {
 
     /// Returns whether any flow-control credit is left.
     pub(crate) fn has_credit(&self) -> bool {
-        self.state.lock().used < self.window
+        self.state.lock().used < self.window_bytes()
     }
 
     /// Queues a frame without records immediately. Its producer state uses up credit, so check
@@ -249,7 +265,7 @@ impl Lane {
         let mut state = self.state.lock();
         state.used = state.used.saturating_sub(bytes);
         // Wait until half the window is free, so that blocked sessions resume with large frames.
-        if state.used > self.window / 2 {
+        if state.used > self.window_bytes() / 2 {
             return Vec::new();
         }
         std::mem::take(&mut state.waiting)
@@ -275,7 +291,7 @@ impl Lane {
         }
         if state.drafts.is_empty() {
             // An idle stream sends offset updates immediately. A busy one batches them for
-            // `MARKS_INTERVAL`.
+            // `marks_interval`.
             state.marks_due.take_if(|due| *due <= now);
             if state.marks.is_empty() || state.marks_due.is_some() {
                 return Err(state.marks_due);
@@ -286,10 +302,10 @@ impl Lane {
         draft.entries.extend(state.marks.values());
         state.marks.clear();
         state.marks.shrink_to(KEPT_CAPACITY);
-        state.marks_due = Some(now + MARKS_INTERVAL);
+        state.marks_due = Some(now + self.settings.marks_interval);
         drop(state);
-        let message =
-            LeaderMessage::new(self.encoding, draft.frames, &draft.entries, draft.records);
+        let encoding = self.settings.encoding;
+        let message = LeaderMessage::new(encoding, draft.frames, &draft.entries, draft.records);
         Ok(Some(message))
     }
 
@@ -316,7 +332,12 @@ mod tests {
     use super::*;
 
     fn lane() -> Lane {
-        Lane::new(1, BrokerId(2), BrokerEpoch::ZERO, 100, Encoding::Blocks)
+        Lane::new(
+            1,
+            BrokerId(2),
+            BrokerEpoch::ZERO,
+            LaneSettings::for_tests(100),
+        )
     }
 
     fn entry() -> Entry {
@@ -354,11 +375,11 @@ mod tests {
         let lane = lane();
         let wakes = || lane.push_marks(entry());
         let (now, is_sent) = (Instant::now(), |at| lane.take(at).is_ok());
-        let due = now + MARKS_INTERVAL;
+        let due = now + lane.settings.marks_interval;
         assert!(wakes() && is_sent(now));
         assert_eq!(lane.take(now), Err(Some(due)));
         assert!(!wakes() && !is_sent(now) && is_sent(due));
-        assert_eq!(lane.take(due + MARKS_INTERVAL), Err(None));
+        assert_eq!(lane.take(due + lane.settings.marks_interval), Err(None));
         assert!(wakes());
     }
 

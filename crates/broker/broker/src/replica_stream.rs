@@ -34,13 +34,20 @@ use ottla_rpc::{
 use ottla_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
-    lane::{Lane, PING_LANE},
+    config::BrokerConfig,
+    lane::{Lane, LaneSettings, PING_LANE},
     mailbox::{AckInput, Input, Router, SubscribeInput},
 };
 
 /// Maximum size of a message from a follower. It fits acknowledgements for 100,000 partitions and
 /// bounds the memory used for decoding.
 pub(crate) const FOLLOWER_MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// How long a new high watermark waits for records to travel with. A message of its own costs a
+/// follower a third as much as an append.
+const MARKS_INTERVAL: Duration = Duration::from_millis(20);
+/// The same where consumers are sent to followers (KIP-392), and so wait for the high watermark there.
+const SERVING_MARKS_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Closes a follower's send queue when its gRPC response stream is dropped.
 struct LaneGuard {
     lane: Arc<Lane>,
@@ -56,10 +63,8 @@ impl Drop for LaneGuard {
 
 /// Every stream that followers have open to this broker.
 pub(crate) struct FollowerStreams {
-    broker_id: BrokerId,
+    config: Arc<BrokerConfig>,
     router: Arc<Router>,
-    live_window: usize,
-    catch_up_window: usize,
     lanes: Mutex<HashMap<(BrokerId, u32), Arc<Lane>>>,
     next_number: AtomicU64,
     image: MetadataCache,
@@ -69,19 +74,15 @@ pub(crate) struct FollowerStreams {
 
 impl FollowerStreams {
     pub(crate) fn new(
-        broker_id: BrokerId,
+        config: Arc<BrokerConfig>,
         router: Arc<Router>,
-        live_window: usize,
-        catch_up_window: usize,
         image: MetadataCache,
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> FollowerStreams {
         FollowerStreams {
-            broker_id,
+            config,
             router,
-            live_window,
-            catch_up_window,
             lanes: Mutex::new(HashMap::new()),
             next_number: AtomicU64::new(1),
             image,
@@ -98,19 +99,15 @@ impl FollowerStreams {
     }
 
     pub(crate) fn open(&self, hello: &Hello) -> Result<Arc<Lane>, Status> {
-        let (follower, incarnation) = hello::check(hello, self.broker_id, &self.image.load())?;
-        let window = if hello.lane == 0 {
-            self.live_window
-        } else {
-            self.catch_up_window
-        };
+        let (follower, incarnation) =
+            hello::check(hello, self.config.broker_id, &self.image.load())?;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let encoding = if hello.blocks {
-            Encoding::Blocks
-        } else {
-            Encoding::Messages
-        };
-        let lane = Arc::new(Lane::new(number, follower, incarnation, window, encoding));
+        let lane = Arc::new(Lane::new(
+            number,
+            follower,
+            incarnation,
+            self.settings_for(hello),
+        ));
         let mut lanes = self.lanes.lock();
         let slot = (follower, hello.lane);
         if lanes
@@ -125,6 +122,27 @@ impl FollowerStreams {
             self.end(hello.lane, &old);
         }
         Ok(lane)
+    }
+
+    fn settings_for(&self, hello: &Hello) -> LaneSettings {
+        let replication = &self.config.server.replication;
+        LaneSettings {
+            window_bytes: if hello.lane == 0 {
+                replication.replication_window_bytes
+            } else {
+                self.config.catch_up_window_bytes
+            },
+            encoding: if hello.blocks {
+                Encoding::Blocks
+            } else {
+                Encoding::Messages
+            },
+            marks_interval: if replication.is_rack_aware {
+                SERVING_MARKS_INTERVAL
+            } else {
+                MARKS_INTERVAL
+            },
+        }
     }
 
     pub(crate) fn remove(&self, kind: u32, lane: &Arc<Lane>) {
@@ -256,7 +274,7 @@ impl Replicate for ReplicationService {
         let streams = Arc::clone(&self.streams);
         hello::await_registration(&hello, &streams.image).await;
         if hello.lane == PING_LANE {
-            hello::check(&hello, streams.broker_id, &streams.image.load())?;
+            hello::check(&hello, streams.config.broker_id, &streams.image.load())?;
             let responses = futures::stream::unfold(inbound, |mut pings| async move {
                 pings.message().await.ok()??;
                 Some((LeaderMessage::default(), pings))
@@ -314,10 +332,8 @@ mod tests {
     fn r19_closing_the_catch_up_lane_closes_the_live_lane() {
         for first in [0, 1] {
             let streams = FollowerStreams::new(
-                BrokerId(1),
+                Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[])),
                 Arc::new(Router::for_tests()),
-                1,
-                1,
                 MetadataCache::new(image()),
                 TaskTracker::new(),
                 CancellationToken::new(),

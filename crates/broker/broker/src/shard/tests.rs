@@ -139,8 +139,7 @@ fn subscribe(rig: &mut Rig, subscription: u64) -> u64 {
             1,
             PEER,
             BrokerEpoch::ZERO,
-            1 << 20,
-            ottla_rpc::block::Encoding::Blocks,
+            crate::lane::LaneSettings::for_tests(1 << 20),
         )),
     };
     rig.shard.env.mailbox.post(Input::Subscribe(input));
