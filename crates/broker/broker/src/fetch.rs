@@ -127,9 +127,12 @@ impl BrokerHandle {
             && !request.partitions.is_empty()
             && request.deadline > self.shared.clock.instant();
         let mut downloads = Downloads::default();
-        let (responses, done) = self.try_fetch(request, handles, &mut downloads).await;
-        if done || !may_wait {
-            return responses;
+        // A consumer that has read everything will most likely wait, so it registers at once.
+        if !may_wait || !has_read_everything(request, handles) {
+            let (responses, done) = self.try_fetch(request, handles, &mut downloads).await;
+            if done || !may_wait {
+                return responses;
+            }
         }
         self.shared
             .registry
@@ -290,6 +293,15 @@ impl ReadPlan {
             | ReadPlan::Remote { response, .. } => Ok(response),
         }
     }
+}
+
+/// Returns whether every partition is fetched at its high watermark.
+fn has_read_everything(request: &FetchRequest, handles: &[Option<Arc<PartitionHandle>>]) -> bool {
+    let mut fetched = request.partitions.iter().zip(handles);
+    fetched.all(|(partition, handle)| {
+        let high_watermark = handle.as_ref().map(|handle| handle.view.high_watermark());
+        high_watermark == Some(partition.offset)
+    })
 }
 
 fn plan(

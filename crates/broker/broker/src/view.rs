@@ -231,6 +231,10 @@ impl PublishedView {
         Arc::clone(&self.0.lock())
     }
 
+    pub(crate) fn high_watermark(&self) -> Offset {
+        self.0.lock().high_watermark
+    }
+
     /// Changes the view in place, or a copy of it while a reader still has it. `change` must not
     /// block, and so must not drop a [`LogReader`], which can close files.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
