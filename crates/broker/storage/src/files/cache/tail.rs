@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::files::{File, write_bytes_at};
 
-const TAIL_BYTES_MAX: usize = 64 << 10;
+const TAIL_BYTES_MAX: usize = 32 << 10;
 /// The limit for all tails of one log directory.
 const TOTAL_BYTES_MAX: usize = 4 << 20;
 
@@ -76,6 +76,10 @@ impl Tail {
             None => unwritten.position = position,
         }
         self.total_bytes.fetch_add(added, Ordering::Relaxed);
+        // Buffers of a few sizes leave fewer gaps in the heap, and none exceeds the limit.
+        let length = unwritten.bytes.len();
+        let capacity = (length + added).next_power_of_two();
+        unwritten.bytes.reserve_exact(capacity - length);
         for slice in slices {
             unwritten.bytes.extend_from_slice(slice);
         }
