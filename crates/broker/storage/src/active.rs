@@ -460,6 +460,7 @@ impl ActiveSegment {
     pub(crate) fn sync_all(&mut self) -> Result<(), DiskError> {
         self.push_latest_time();
         self.ensure_index_files()?;
+        self.write_tail()?;
         self.write_indexes()?;
         let log = self.path(names::LOG);
         self.state

@@ -44,7 +44,7 @@ pub(crate) struct OpenLog {
     /// Whether the directory existed with only its topic id. The first flush then syncs it.
     pub(crate) was_unwritten: bool,
     /// Whether all earlier writes survived, synced or not: after a clean shutdown, or without a
-    /// reboot.
+    /// reboot. A tail that was still in memory was never written (ADR 68).
     pub(crate) same_boot: bool,
     /// Whether to verify every batch, not only those from the recovery point on.
     pub(crate) check_all: bool,
