@@ -42,6 +42,8 @@ struct UndoLog {
     /// A size that a record restores, and that no running sync covers. Changes beyond it need no
     /// record, so a series of appends has only one.
     restored_size: Option<u64>,
+    /// The end of the file's reserved space, which a full disk does not take away.
+    reserved_end: u64,
 }
 
 #[derive(Debug)]
@@ -153,7 +155,9 @@ impl File for TrackedFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
         let length: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
-        (self.faults).before_write(&|| Ok(position + length > self.size()?))?;
+        let reserved_end = self.log.lock().reserved_end;
+        let grows = || Ok(position + length > self.size()?.max(reserved_end));
+        self.faults.before_write(&grows)?;
         let mut log = self.log.lock();
         log.save(&self.descriptor, position..position + length)?;
         self.file.write_at(slices, position)
@@ -166,12 +170,20 @@ impl File for TrackedFile {
     fn set_size(&self, size: u64) -> io::Result<()> {
         let mut log = self.log.lock();
         log.save(&self.descriptor, size..u64::MAX)?;
+        log.reserved_end = 0;
         self.file.set_size(size)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         self.faults.before_write(&|| Ok(true))?;
         self.file.allocate(bytes)
+    }
+
+    fn reserve(&self, range: Range<u64>) -> io::Result<()> {
+        self.faults.before_write(&|| Ok(true))?;
+        self.file.reserve(range.clone())?;
+        self.log.lock().reserved_end = range.end;
+        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
