@@ -9,16 +9,19 @@ mod voters;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures::FutureExt as _;
 use tokio::time::Instant;
+use tonic::Code;
 
 use ottla_metadata::Outcome;
 use ottla_rpc::{
     controller::{DescribeQuorumRequest, QuorumReplica, VoterLinks},
     convert::uuid_bytes,
-    raft::RaftMessage,
+    raft::{PingRequest, RaftMessage},
 };
 use ottla_types::BrokerId;
 
+use crate::call_stream::CallStream;
 use harness::{LIMIT, TestQuorum, create_topic, until};
 
 /// The bound on controller failover time on a loaded CI machine (F-3).
@@ -344,5 +347,32 @@ async fn envelopes_of_another_identity_are_rejected_and_a_newer_level_is_fatal()
     }
     let failure = net.handle(1).failure().await.to_string();
     assert!(failure.contains("ottla.version 8"), "{failure}");
+    net.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_call_stream_recovers_from_a_cancelled_call_and_from_a_restart() {
+    let mut net = TestQuorum::new(1);
+    net.start_all().await;
+    let mut stream = CallStream::default();
+    let mut ping = async |net: &TestQuorum, to_node_id| {
+        let mut client = net.raft_client(1);
+        let request = PingRequest {
+            to_node_id,
+            ..PingRequest::default()
+        };
+        stream
+            .call(request, |requests| client.pings(requests))
+            .await
+    };
+    ping(&net, 1).await.unwrap();
+    assert!(ping(&net, 1).now_or_never().is_none());
+    // The response to the cancelled call is not taken for that of the next.
+    assert_eq!(ping(&net, 2).await.unwrap_err().code(), Code::NotFound);
+
+    ping(&net, 1).await.unwrap();
+    net.stop(1).await;
+    net.start(1).await;
+    ping(&net, 1).await.unwrap();
     net.stop_all().await;
 }

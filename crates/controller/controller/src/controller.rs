@@ -36,7 +36,7 @@ use crate::{
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
-    vitals::{ping_voters, probe_disk},
+    vitals::{PING_INTERVAL, ping_voters, probe_disk},
 };
 
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
@@ -475,12 +475,11 @@ async fn serve(
 
 /// Periodically measures how long the applied state has lagged behind the raft log.
 async fn measure_lag(quorum: Arc<Quorum>, report: watch::Sender<u64>, shutdown: CancellationToken) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(250));
     let mut level_at = Instant::now();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            _ = ticks.tick() => {}
+            () = tokio::time::sleep_until(ottla_tasks::next_tick(PING_INTERVAL)) => {}
         }
         let state = quorum.state();
         if state.applied >= state.last_log.map(|id| id.index) {

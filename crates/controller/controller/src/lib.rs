@@ -12,6 +12,7 @@
 
 mod audit;
 mod balancer;
+mod call_stream;
 mod changes;
 mod clock;
 mod cluster;

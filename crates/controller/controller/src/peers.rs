@@ -22,7 +22,7 @@ use ottla_rpc::{
     login_check::{Node, ReportCache, Target},
     raft::{IdentifyReply, IdentifyRequest, RaftMessage, raft_client::RaftClient},
 };
-use ottla_types::{BrokerId, Levels};
+use ottla_types::{BrokerId, Level, Levels};
 
 use crate::{
     config::Voter, level::OwnLevel, links::Links, relation::Relation, replica_key::ReplicaKey,
@@ -117,6 +117,11 @@ impl Peers {
     /// Returns this quorum's lineage, which is empty while it is unknown.
     pub(crate) fn lineage(&self) -> Bytes {
         self.lineage.get().cloned().unwrap_or_default()
+    }
+
+    /// Returns whether every controller serves [`crate::call_stream`]s.
+    pub(crate) fn has_call_streams(&self) -> bool {
+        self.level.get() >= Level::V3
     }
 
     pub(crate) fn relation(&self, peer_lineage: &[u8]) -> Relation {

@@ -22,13 +22,14 @@ use ottla_tasks::next_tick;
 use ottla_types::BrokerId;
 
 use crate::{
+    call_stream::CallStream,
     links::{DISK_SLOT_MS, VoterReport},
     peers::Peers,
     raft::Quorum,
 };
 
-/// The interval between pings.
-pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between pings. It is three of raft's heartbeats, so that both share their wake-ups.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(225);
 /// A connection that works at all delivers a response within this time.
 const PING_LIMIT: Duration = Duration::from_secs(10);
 
@@ -37,18 +38,19 @@ const PROBE_FILE: &str = ".ottla-probe";
 
 /// Keeps one ping to each other voter under way. Runs until it is dropped.
 pub(crate) async fn ping_voters(quorum: Arc<Quorum>, peers: Arc<Peers>) {
-    let (mut pinged, mut pings) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut pinged = BTreeSet::new();
+    let mut pings = FuturesUnordered::new();
     loop {
         let voters = other_voters(&quorum, &peers);
         peers.links.lock().retain(&voters);
         for voter in voters {
             if pinged.insert(voter) {
-                pings.push(ping_and_pause(&peers, voter));
+                pings.push(ping_while_voter(&quorum, &peers, voter));
             }
         }
-        match pings.next().await {
-            Some(voter) => drop(pinged.remove(&voter)),
-            None => sleep_until(next_tick(PING_INTERVAL)).await,
+        tokio::select! {
+            Some(voter) = pings.next() => drop(pinged.remove(&voter)),
+            () = sleep_until(next_tick(PING_INTERVAL)) => {}
         }
     }
 }
@@ -64,17 +66,28 @@ fn other_voters(quorum: &Quorum, peers: &Peers) -> BTreeSet<BrokerId> {
     voters
 }
 
-async fn ping_and_pause(peers: &Peers, voter: BrokerId) -> BrokerId {
-    peers.links.lock().on_ping(voter, Instant::now());
-    match timeout(PING_LIMIT, ping(peers, voter)).await {
-        Ok(Ok(report)) => (peers.links.lock()).on_response(voter, report, Instant::now()),
-        Ok(Err(_)) | Err(_) => peers.links.lock().on_failure(voter),
+/// Pings `voter` until it is no longer one, and returns its id.
+async fn ping_while_voter(quorum: &Quorum, peers: &Peers, voter: BrokerId) -> BrokerId {
+    let mut stream = CallStream::default();
+    while other_voters(quorum, peers).contains(&voter) {
+        peers.links.lock().on_ping(voter, Instant::now());
+        match timeout(PING_LIMIT, ping(peers, voter, &mut stream)).await {
+            Ok(Ok(report)) => peers
+                .links
+                .lock()
+                .on_response(voter, report, Instant::now()),
+            Ok(Err(_)) | Err(_) => peers.links.lock().on_failure(voter),
+        }
+        sleep_until(next_tick(PING_INTERVAL)).await;
     }
-    sleep_until(next_tick(PING_INTERVAL)).await;
     voter
 }
 
-async fn ping(peers: &Peers, voter: BrokerId) -> Result<VoterReport, Status> {
+async fn ping(
+    peers: &Peers,
+    voter: BrokerId,
+    stream: &mut CallStream<PingRequest, PingReply>,
+) -> Result<VoterReport, Status> {
     let client = peers.client(voter);
     let mut client = client.ok_or_else(|| Status::unavailable("no address"))?;
     let request = PingRequest {
@@ -82,8 +95,14 @@ async fn ping(peers: &Peers, voter: BrokerId) -> Result<VoterReport, Status> {
         to_node_id: voter.get(),
         lineage: peers.lineage(),
     };
-    let reply = client.ping(request).await?.into_inner();
-    report(reply).map_err(|error| Status::invalid_argument(error.to_string()))
+    let reply = if peers.has_call_streams() {
+        stream
+            .call(request, |requests| client.pings(requests))
+            .await?
+    } else {
+        client.ping(request).await?
+    };
+    report(reply.into_inner()).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 fn report(reply: PingReply) -> Result<VoterReport, Malformed> {

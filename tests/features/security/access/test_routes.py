@@ -61,7 +61,7 @@ KAFKA = [
 GRPC = {
     "Controller": "Execute Session Subscribe DescribeQuorum Balancer CheckLogins",
     "Peer": "Exchange",
-    "Raft": "Identify PreVote Vote AppendEntries InstallSnapshot Watch TransferLeader Ping",
+    "Raft": "Identify PreVote Vote AppendEntries Heartbeats InstallSnapshot Watch TransferLeader Ping Pings",
     "Replication": "Replicate",
 }
 IDENTITIES = (b'"Node"', b'{"User":{"name":"admin","address":"127.0.0.1"}}')

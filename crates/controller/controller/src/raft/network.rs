@@ -20,7 +20,7 @@ use super::freshness::Report;
 use super::message::{AppendEntriesResponse, VoteMessage, decode_body, split_snapshot};
 use super::shared::Shared;
 use super::types::{Address, ReplicaKey, Snapshot, TypeConfig, Vote};
-use crate::{config::Voter, peers::Peers};
+use crate::{call_stream::CallStream, config::Voter, peers::Peers};
 
 /// Pause after a call that could not be delivered.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -45,6 +45,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             shared: self.shared.clone(),
             target,
             client,
+            heartbeats: CallStream::default(),
         }
     }
 }
@@ -56,6 +57,7 @@ pub(super) struct Link {
     shared: Arc<Shared>,
     target: ReplicaKey,
     client: Option<RaftClient<Channel>>,
+    heartbeats: CallStream<RaftMessage, RaftMessage>,
 }
 
 impl Link {
@@ -120,8 +122,17 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<AppendResult<TypeConfig>, CallError> {
         let acknowledged = self.shared.acknowledged.lock().get(self.target, rpc.vote);
         let mut client = self.client()?;
-        let call = client.append_entries(self.message(&rpc));
-        let response = self.response(option.hard_ttl(), call).await?;
+        let message = self.message(&rpc);
+        let response = if rpc.entries.is_empty() && self.peers.has_call_streams() {
+            let mut heartbeats = std::mem::take(&mut self.heartbeats);
+            let call = heartbeats.call(message, |requests| client.heartbeats(requests));
+            let response = self.response(option.hard_ttl(), call).await?;
+            self.heartbeats = heartbeats;
+            response
+        } else {
+            let call = client.append_entries(message);
+            self.response(option.hard_ttl(), call).await?
+        };
         Ok(match (response, rpc.prev_log_id) {
             (AppendEntriesResponse::Success, previous) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);

@@ -9,12 +9,11 @@
 
 use std::{
     path::{Path, PathBuf},
-    pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -35,11 +34,16 @@ use super::message::{
 use super::quorum::Quorum;
 use super::quorum_state::Role;
 use super::types::{Address, LogId, ReplicaKey, Snapshot, TypeConfig, Vote};
-use crate::{contact::Contact, peers::Peers};
+use crate::{
+    call_stream::{self, Responses},
+    contact::Contact,
+    peers::Peers,
+};
 
 /// How long to wait for the process at a caller's address. The caller waits twice as long.
 const CALL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
+#[derive(Clone)]
 pub(crate) struct RaftService {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) peers: Arc<Peers>,
@@ -194,8 +198,6 @@ pub(crate) fn other_cluster(own: &str) -> Status {
     Status::failed_precondition(format!("the cluster id is {own:?}"))
 }
 
-type IdleStream = Pin<Box<dyn Stream<Item = Result<RaftMessage, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl raft_server::Raft for RaftService {
     async fn identify(
@@ -260,6 +262,23 @@ impl raft_server::Raft for RaftService {
             links: Some(report.links.into()),
             disk: Some(report.disk.into()),
         }))
+    }
+
+    type PingsStream = Responses<PingReply>;
+
+    async fn pings(
+        &self,
+        requests: Request<Streaming<PingRequest>>,
+    ) -> Result<Response<Self::PingsStream>, Status> {
+        let service = Arc::new(self.clone());
+        Ok(call_stream::serve(
+            requests,
+            &self.shutdown,
+            move |request| {
+                let service = Arc::clone(&service);
+                async move { service.ping(request).await }
+            },
+        ))
     }
 
     async fn pre_vote(
@@ -330,6 +349,23 @@ impl raft_server::Raft for RaftService {
         self.reply(from, &response)
     }
 
+    type HeartbeatsStream = Responses<RaftMessage>;
+
+    async fn heartbeats(
+        &self,
+        requests: Request<Streaming<RaftMessage>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let service = Arc::new(self.clone());
+        Ok(call_stream::serve(
+            requests,
+            &self.shutdown,
+            move |request| {
+                let service = Arc::clone(&service);
+                async move { service.append_entries(request).await }
+            },
+        ))
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<Streaming<RaftMessage>>,
@@ -353,13 +389,16 @@ impl raft_server::Raft for RaftService {
         self.reply(from, &response.map_err(unavailable)?)
     }
 
-    type WatchStream = IdleStream;
+    type WatchStream = Responses<RaftMessage>;
 
-    async fn watch(&self, request: Request<RaftMessage>) -> Result<Response<IdleStream>, Status> {
+    async fn watch(
+        &self,
+        request: Request<RaftMessage>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let is_leader = self.contact.on_ping(self.open(request.get_ref())?);
         let silence = futures::stream::pending();
         let ended = self.shutdown.clone().cancelled_owned();
-        let mut response = Response::<IdleStream>::new(Box::pin(silence.take_until(ended)));
+        let mut response = Response::new(silence.take_until(ended).boxed());
         if is_leader {
             (response.metadata_mut()).insert(crate::peers::LEASE_HEADER, 1.into());
         }
