@@ -142,24 +142,6 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla-model",
         &["types", "replication", "metadata", "invariants"],
     ),
-    // Counts instructions on hot paths. Shipped crates must not depend on it.
-    (
-        "ottla-costs",
-        &[
-            "types",
-            "records",
-            "replication",
-            "coordinator",
-            "storage",
-            "wire",
-            "metadata",
-            "security",
-            "link",
-            "broker",
-            "coordinator-runtime",
-            "gateway",
-        ],
-    ),
     (
         "ottla-client",
         &["tasks", "types", "records", "wire", "access", "security"],
@@ -317,6 +299,24 @@ const EDGES: &[(&str, &[&str])] = &[
         "ottla",
         &[
             "config", "bucket", "remote", "metadata", "types", "mirror", "server", "cli",
+        ],
+    ),
+    // Counts instructions on hot paths. Shipped crates must not depend on it.
+    (
+        "ottla-costs",
+        &[
+            "types",
+            "records",
+            "replication",
+            "coordinator",
+            "storage",
+            "wire",
+            "metadata",
+            "security",
+            "link",
+            "broker",
+            "coordinator-runtime",
+            "gateway",
         ],
     ),
     ("xtask", &["config"]),
