@@ -36,6 +36,9 @@ TOPICS = {
     "expiring": {"segment.ms": "100", "retention.bytes": "5000", "file.delete.delay.ms": "0"},
     "compacted": {"segment.ms": "300", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.03"},
 }
+#: Records per second. Before each cut, the logs of `kept` get enough appends to keep their tails in memory (ADR 68).
+RATES = {"kept": 500, "expiring": 30, "compacted": 30}
+KEPT_RECORDS_MIN = 400
 
 
 @pytest.mark.timeout(3600)
@@ -52,10 +55,11 @@ def test_power_cuts_lose_nothing_and_need_no_operator(
         for topic, config in TOPICS.items():
             topics.create(cluster.bootstrap, topic, PARTITIONS, config, replicas=nodes)
             client = {"reconnect.backoff.max.ms": 100, "log_level": 0}
-            load = SteadyLoad(cluster.bootstrap, topic, PARTITIONS, 30, client=client, is_keyed=True)
+            load = SteadyLoad(cluster.bootstrap, topic, PARTITIONS, RATES[topic], client=client, is_keyed=True)
             loads[topic] = stack.enter_context(load)
         for _ in range(cuts):
             sent = {load: len(load.acks) for load in loads.values()}
+            sent[loads["kept"]] += KEPT_RECORDS_MIN
             until("new records", 60, lambda: all(load.acks.acked > count for load, count in sent.items()))
             time.sleep(random.uniform(0.3, 1))
             cluster.kill(*disks)
@@ -79,7 +83,7 @@ def test_power_cuts_lose_nothing_and_need_no_operator(
             for number, (partition, offset) in stored:
                 # librdkafka reports no offset if it infers the delivery from the success of a later batch.
                 assert places[number] in ((partition, offset), (partition, UNKNOWN_OFFSET))
-        console.step(f"{file_system}, {nodes} nodes: {cuts} cuts, {loads['kept'].acks.acked:,} records per topic")
+        console.step(f"{file_system}, {nodes} nodes: {cuts} cuts, {loads['kept'].acks.acked:,} records kept")
 
 
 def test_a_power_cut_does_only_what_the_simulated_disk_can_do(
