@@ -16,7 +16,7 @@ def test_acknowledged_records_return_and_the_file_tools_warn_until_then(start_cl
     topics.wait_in_sync(cluster, "busy")
     values = [b"%d" % number for number in range(_RECORDS)]
     for offset, value in enumerate(values):
-        assert raw.produce(cluster.address(1), "busy", {0: batch_of([value])}) == {0: (0, offset)}
+        assert raw.produce(cluster.address(1), "busy", {0: batch_of([value]).encode()}) == {0: (0, offset)}
     cluster.kill(1)
 
     offline = Cli(cluster.binary)
