@@ -1,4 +1,4 @@
-"""Runs `ottla chaos` on the rig, and carries out its calls (`crates/client/chaos/src/cluster/rig.rs`)."""
+"""Runs `ottla chaos` on the rig, and carries out its calls (`crates/tools/chaos/src/cluster/rig.rs`)."""
 
 import json
 import os

@@ -66,7 +66,7 @@ class Injection:
 
 Injector = Callable[[Injection], None]
 
-#: Each fault's function, and its row for `crates/client/chaos/src/cluster/rig.rs`.
+#: Each fault's function, and its row for `crates/tools/chaos/src/cluster/rig.rs`.
 FAULTS: dict[str, tuple[Injector, dict[str, object]]] = {}
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.history import History, bounds, place, polled, sent
 
-GOLDEN = Path(__file__).parents[3] / "crates/client/verifier/golden/format/every-op.jsonl"
+GOLDEN = Path(__file__).parents[3] / "crates/tools/verifier/golden/format/every-op.jsonl"
 
 
 def write(path: Path) -> None:

@@ -14,7 +14,7 @@ const UNSAFE_FILES: &[&str] = &["crates/broker/storage/src/files/os.rs"];
 /// Crates without I/O, clocks, randomness or hash maps.
 const PURE_CRATES: &[&str] = &[
     "broker/replication",
-    "controller/metadata",
+    "cluster/metadata",
     "broker/coordinator",
 ];
 
