@@ -9,7 +9,7 @@ x-node: &node
   image: ${OTTLA_IMAGE:-ottla:latest}
   command: ["server"]
   restart: unless-stopped
-  # Nothing is written outside the volume, and nothing needs a capability (X-19).
+  # Nothing is written outside the volume, and nothing needs a capability (guarantee access-control).
   read_only: true
   cap_drop: ["ALL"]
   security_opt: ["no-new-privileges:true"]

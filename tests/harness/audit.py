@@ -1,8 +1,8 @@
 """Checks a topic's log against the producer's acknowledgements.
 
-The ids refer to docs/reference/reliability.md. Every acknowledged record is at its acknowledged offset (P-2, P-3).
-Records appear once and in send order (P-8, P-50). There are no offset gaps and no records that were never sent
-(P-40).
+The ids refer to docs/reference/reliability.md. Every acknowledged record is at its acknowledged offset (guarantee `acked-records-survive`).
+Records appear once and in send order (guarantee `idempotent-writes`). There are no offset gaps and no records that were never sent
+(guarantee `ordered-reads`).
 """
 
 from collections import defaultdict
@@ -35,7 +35,7 @@ def audit(
     - `sent`: returns the number of records sent so far.
     - `number_of`: extracts the producer's record number.
     - `gave_up`: allows duplicates. After a delivery failure, librdkafka resends in-flight batches in a new producer
-      epoch, and idempotence (P-8, P-50) only holds within one epoch.
+      epoch, and idempotence (guarantee `idempotent-writes`) only holds within one epoch.
     """
     result = Audit()
     next_offset = {partition: start for partition, (start, _) in reader.bounds.items()}

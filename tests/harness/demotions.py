@@ -1,4 +1,4 @@
-"""Finds the demotions of a cluster (P-24), and ends them without their healthy period."""
+"""Finds the demotions of a cluster (guarantee `slow-nodes-demoted`), and ends them without their healthy period."""
 
 from harness import topics
 from harness.local import LocalCluster

@@ -1,4 +1,4 @@
-"""Checks that a node refuses to start, and changes nothing on disk (S-21)."""
+"""Checks that a node refuses to start, and changes nothing on disk (guarantee `no-unrequested-deletion`)."""
 
 from pathlib import Path
 

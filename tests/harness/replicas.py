@@ -18,7 +18,7 @@ class Replicas(Protocol):
 
 
 def unequal(cluster: Replicas, topic: str) -> list[str]:
-    """Returns the partitions whose replicas differ (R-2) or are missing on a broker."""
+    """Returns the partitions whose replicas differ (guarantee `log-matching`) or are missing on a broker."""
     digests: dict[str, dict[int, str]] = {}
     for node in cluster.broker_ids:
         for directory in (path for disk in cluster.log_dirs(node) for path in disk.glob(f"{topic}-*")):

@@ -1,4 +1,4 @@
-"""The latency of acks=all writes while one node of three is slow (P-66)."""
+"""The latency of acks=all writes while one node of three is slow (guarantee `majority-stays-writable`)."""
 
 import time
 from collections.abc import Iterator

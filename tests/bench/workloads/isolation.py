@@ -1,4 +1,4 @@
-"""One principal's produce latency beside a hostile principal, and the node's memory (X-20)."""
+"""One principal's produce latency beside a hostile principal, and the node's memory (guarantee `tenant-fairness`)."""
 
 import multiprocessing
 import re

@@ -1,4 +1,4 @@
-"""The latency of a live client beside another's ordinary load: a backfill, topic churn or a wave of logins (X-20)."""
+"""The latency of a live client beside another's ordinary load: a backfill, topic churn or a wave of logins (guarantee `tenant-fairness`)."""
 
 import itertools
 import re

@@ -1,4 +1,4 @@
-"""Stalled disk (F-8), partitioned or slow network (F-9), and the throughput cost of fsync (F-11)."""
+"""Stalled disk (guarantee `slow-nodes-demoted`), partitioned or slow network (guarantee `majority-stays-writable`), and the throughput cost of fsync (F-11)."""
 
 import os
 import socket
@@ -44,7 +44,7 @@ def setup_disk(run: Run) -> Shim:
 
 
 def disk_stalled(run: Run) -> Iterator[Measurement]:
-    """F-8: the time from a stall of fsync until the node leads no partition."""
+    """`slow-nodes-demoted`: the time from a stall of fsync until the node leads no partition."""
     cluster = run.cluster
     shim: Shim = run.fixture
     addresses = [node.address for node in cluster.nodes.values() if node.id != _VICTIM]
@@ -55,7 +55,7 @@ def disk_stalled(run: Run) -> Iterator[Measurement]:
         began = time.monotonic()
         shim.plan("sync-delay=120000")
         until("no leadership", 60, lambda: _led(addresses) == 0)
-        yield Measurement("handover (F-8), ms", (time.monotonic() - began) * 1000, target=10_000, hard_limit=20_000)
+        yield Measurement("handover (guarantee slow-nodes-demoted), ms", (time.monotonic() - began) * 1000, target=10_000, hard_limit=20_000)
         shim.clear()
         # A restart ends the demotion, whose healthy period would double with each round.
         cluster.kill(_VICTIM)
@@ -87,13 +87,13 @@ def _start_in_namespaces(run: Run) -> None:
 
 
 def network_faults(run: Run) -> Iterator[Measurement]:
-    """F-9: the most leader changes of any partition during a network fault. Needs root."""
+    """`majority-stays-writable`: the most leader changes of any partition during a network fault. Needs root."""
     _start_in_namespaces(run)
     with steady.producer(run):
         for name, fault in (("two brokers partitioned", _partition), ("20 to 100 ms delay", _delay)):
             demotions.reinstate(run.cluster, TOPIC)
             with fault(_network(), run.cluster):
-                yield Measurement(f"{name}: leader changes (F-9)", _most_changes(run.cluster), target=1, hard_limit=3)
+                yield Measurement(f"{name}: leader changes (guarantee majority-stays-writable)", _most_changes(run.cluster), target=1, hard_limit=3)
 
 
 @cache

@@ -1,4 +1,4 @@
-"""docs/guide/balancing.md on real processes (P-56, P-57, P-60)."""
+"""docs/guide/balancing.md on real processes (guarantees `safe-reassignment`, `disk-failure-isolation`)."""
 
 import random
 import shutil

@@ -1,4 +1,4 @@
-"""`ottla broker decommission --force` on real processes (P-56)."""
+"""`ottla broker decommission --force` on real processes (guarantee `safe-reassignment`)."""
 
 from collections.abc import Callable
 

@@ -28,7 +28,7 @@ from harness.recorded import FinalRead
 from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until
 
-#: The recovery deadline (F-6) passed to the verifier. It includes the time that consumers need to reconnect.
+#: The recovery deadline (guarantee recovery-after-faults) passed to the verifier. It includes the time that consumers need to reconnect.
 _HEAL_LIMIT_MS = 60_000
 _NEVER = str(2**63 - 1)
 
@@ -94,15 +94,15 @@ def _compaction(bootstrap: str, directory: Path) -> list[str]:
     (name,) = (name for name in names if name.endswith("-keyed"))
     with History(directory / "keyed.jsonl") as history:
         removed = read_to_eof(bootstrap, name, len(names[name]), _UnrecordedRead(history, name, int))
-    return [] if removed else [f"L-6: {name} was never compacted"]
+    return [] if removed else [f"compaction-keeps-latest: {name} was never compacted"]
 
 
 def _replicas(rig: Rig, names: list[str]) -> list[str]:
-    """Checks that the replicas of each partition become byte-identical (R-2)."""
+    """Checks that the replicas of each partition become byte-identical (guarantee `log-matching`)."""
     try:
         until("equal replicas", 30, lambda: not any(unequal(rig.cluster, topic) for topic in names), poll_s=0.5)
     except LimitExceeded as error:
-        return [f"R-2: {error}", *(line for topic in names for line in unequal(rig.cluster, topic)[:6])]
+        return [f"log-matching: {error}", *(line for topic in names for line in unequal(rig.cluster, topic)[:6])]
     return []
 
 

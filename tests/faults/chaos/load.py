@@ -121,7 +121,7 @@ class Tail:
         try:
             until("the reader catches up", _FINISH_LIMIT_S, lambda: all(self._read[at] >= end for at, end in ends))
         except LimitExceeded as error:
-            return [f"K-26: {error}"]
+            return [f"lag-remains: {error}"]
         return []
 
     def stop(self) -> None:
@@ -139,7 +139,7 @@ class Tail:
             self._polls.end_poll(messages)
             self._read |= {it.partition(): it.offset() for it in messages if it.error() is None}
             self.errors += [
-                f"P-29: the reader of {self._topic}-{it.partition()}: {error.str()}"
+                f"epoch-fencing: the reader of {self._topic}-{it.partition()}: {error.str()}"
                 for it in messages if (error := it.error()) and error.code() == KafkaError._AUTO_OFFSET_RESET
             ]
         self._consumer.close()

@@ -1,4 +1,4 @@
-"""Continuously commits and fetches offsets, so that the verifier can check them (K-20)."""
+"""Continuously commits and fetches offsets, so that the verifier can check them (rule `committed-offset-went-back`)."""
 
 
 from functools import partial

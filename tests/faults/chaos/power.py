@@ -1,4 +1,4 @@
-"""Repeatedly simulate a power loss of all three nodes under load, in flush mode `page` (P-13).
+"""Repeatedly simulate a power loss of all three nodes under load, in flush mode `page` (guarantee `acked-records-survive`).
 
 The unflushed tail may be lost, but the controllers must report the possible loss, records acknowledged after the
 restart must survive, and the replicas must converge. `faults.chaos --faults power:all` tests flush mode `ack`.
@@ -86,7 +86,7 @@ def _page(rig: Rig, arguments: argparse.Namespace, console: Console) -> None:
         )
         if lost and elections <= 0:
             raise Violation(
-                [f"P-13: {len(lost)} acknowledged records were lost, but no election reported a possible loss"]
+                [f"acked-records-survive: {len(lost)} acknowledged records were lost, but no election reported a possible loss"]
             )
         late = [ack for ack in lost if ack.acked_at > cut_at + took]
         if late or load.acks.errors:

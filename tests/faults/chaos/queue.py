@@ -1,4 +1,4 @@
-"""A share group that works through the librdkafka topic (K-29 to K-31)."""
+"""A share group that works through the librdkafka topic (rules `two-locks`, `finished-record-redelivered`, `record-never-finished`)."""
 
 from collections.abc import Sequence
 

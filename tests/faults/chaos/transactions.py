@@ -28,7 +28,7 @@ _INSTANCES = 2
 #: Longer than the jobs' transaction timeout and session timeout.
 _PAUSE_S = 12.0
 _CATCH_UP_LIMIT_S = 120.0
-#: The jobs' transaction timeout plus the time by which a transaction may outlive it (F-10).
+#: The jobs' transaction timeout plus the time by which a transaction may outlive it (guarantee transactions-time-out).
 _OPEN_LIMIT_S = 10.0 + 30.0
 _NOT_FOUND = 3
 
@@ -106,7 +106,7 @@ class CopyJob:
         try:
             until(f"{inputs} records in {self.output}", _CATCH_UP_LIMIT_S, lambda: len(self._polls.copied) >= inputs)
         except LimitExceeded as error:
-            return [f"P-53: {error}; found {len(self._polls.copied)}", *self._tail.errors]
+            return [f"atomic-transactions: {error}; found {len(self._polls.copied)}", *self._tail.errors]
         finally:
             self.__exit__()
         return self._tail.errors
@@ -167,12 +167,12 @@ class CopyJob:
 
 
 def open_transactions(rig: Rig) -> list[str]:
-    """Waits until no partition has an open transaction, and returns a finding if one remains (P-54)."""
+    """Waits until no partition has an open transaction, and returns a finding if one remains (guarantee `transactions-time-out`)."""
     deadline = time.monotonic() + _OPEN_LIMIT_S
     while True:
         listed = rig.cluster.cli.attempt("transaction list --open")
         if listed.code == _NOT_FOUND:
             return []
         if time.monotonic() > deadline:
-            return [f"P-54: transactions are still open after {_OPEN_LIMIT_S:.0f} s: {listed.out}{listed.err}"]
+            return [f"transactions-time-out: transactions are still open after {_OPEN_LIMIT_S:.0f} s: {listed.out}{listed.err}"]
         time.sleep(0.2)

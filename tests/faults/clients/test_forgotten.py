@@ -1,4 +1,4 @@
-"""No client stores a record twice if the partition forgets its producer between a batch and the retry (P-8)."""
+"""No client stores a record twice if the partition forgets its producer between a batch and the retry (guarantee `idempotent-writes`)."""
 
 import time
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Segments and partitions are not limited by the limit on open files (S-13)."""
+"""Segments and partitions are not limited by the limit on open files (guarantee `bounded-resources`)."""
 
 import os
 import socket

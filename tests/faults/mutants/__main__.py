@@ -15,7 +15,7 @@ from harness.history import require_verifier
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="faults.mutants", description=__doc__)
-    parser.add_argument("mutants", nargs="*", help="mutants to run, such as MU-4 (default: all)")
+    parser.add_argument("mutants", nargs="*", help="mutants to run, such as TruncateToOwnHighWatermark (default: all)")
     parser.add_argument("--seeds", type=int, default=400, help="maximum simulator seeds per mutant (default: 400)")
     parser.add_argument("--only", choices=("simulation", "live"), help="run only the simulator or only real processes")
     parser.add_argument("--binary", type=Path, help="a server already built with the mutants feature")

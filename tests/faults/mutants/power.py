@@ -28,7 +28,7 @@ def play(binary: Path, env: Mapping[str, str], history: Path) -> tuple[str, ...]
     code = subprocess.run(command, env={**os.environ, **env}, check=False).returncode
     if code not in (0, _REFUSED):
         raise RuntimeError(f"mutants.power exited with code {code}")
-    return ("S-10",) if code == _REFUSED else ()
+    return ("unique-node-identity",) if code == _REFUSED else ()
 
 
 def main() -> int:

@@ -17,11 +17,11 @@ PAGE = ROOT / "docs/internals/mutants.md"
 
 class TestLists:
     def test_every_planted_mutant_is_in_the_catalogue(self) -> None:
-        planted = re.findall(r"/// (MU-\d+):", (ROOT / "crates/common/mutants/src/lib.rs").read_text())
+        planted = re.findall(r"(?m)^    (\w+),$", (ROOT / "crates/common/mutants/src/lib.rs").read_text())
         assert [mutant.name for mutant in MUTANTS] == planted
 
     def test_the_page_has_a_line_for_each(self) -> None:
-        lines = re.findall(r"^\| (MU-\d+) \|.*$", PAGE.read_text(), re.MULTILINE)
+        lines = re.findall(r"^\| ([A-Z]\w+) \|.*$", PAGE.read_text(), re.MULTILINE)
         assert [mutant.name for mutant in MUTANTS] == lines
 
     def test_an_update_changes_only_the_given_cells(self) -> None:
@@ -30,9 +30,9 @@ class TestLists:
             path.write_text(PAGE.read_text())
             page.update(path, {}, {})
             assert path.read_text() == PAGE.read_text()
-            page.update(path, {"MU-4": "here"}, {})
-            page.update(path, {}, {"MU-4": "there"})
-            assert f"| MU-4 | {MUTANTS[3].what} | here | there |" in path.read_text()
+            page.update(path, {"TruncateToOwnHighWatermark": "here"}, {})
+            page.update(path, {}, {"TruncateToOwnHighWatermark": "there"})
+            assert f"| TruncateToOwnHighWatermark | {MUTANTS[3].what} | here | there |" in path.read_text()
 
 
 def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
@@ -46,15 +46,15 @@ def _simulator(code: int, *results: tuple[str, str | None]) -> list[str]:
 
 class TestSimulation:
     def test_results_with_a_baseline_run_are_accepted(self) -> None:
-        found = list(simulation.results(_simulator(0, ("MU-1", "P-2"), ("none", None))))
+        found = list(simulation.results(_simulator(0, ("AckBeforeReplication", "acked-records-survive"), ("none", None))))
         assert [result.good for result in found] == [True, True]
-        found = list(simulation.results(_simulator(1, ("MU-1", None), ("none", None))))
+        found = list(simulation.results(_simulator(1, ("AckBeforeReplication", None), ("none", None))))
         assert [result.good for result in found] == [False, True]
 
     def test_an_early_exit_or_a_contradictory_exit_code_raises(self) -> None:
         for command in (
-            _simulator(0, ("MU-1", "P-2")), _simulator(101, ("MU-1", "P-2"), ("none", None)),
-            _simulator(0, ("MU-1", None), ("none", None)), ["false"],
+            _simulator(0, ("AckBeforeReplication", "acked-records-survive")), _simulator(101, ("AckBeforeReplication", "acked-records-survive"), ("none", None)),
+            _simulator(0, ("AckBeforeReplication", None), ("none", None)), ["false"],
         ):
             with pytest.raises(simulation.SimulatorError):
                 list(simulation.results(command))

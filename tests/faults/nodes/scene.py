@@ -89,8 +89,8 @@ class Scene:
         return True
 
     def check_writes(self, load: SteadyLoad, since: float) -> None:
-        """Checks that every partition takes writes now, and has not paused for long since `since` (P-66)."""
+        """Checks that every partition takes writes now, and has not paused for long since `since` (guarantee `majority-stays-writable`)."""
         flows(load, range(PARTITIONS), PROGRESS_LIMIT_S)
         silence = longest_silence(load, PARTITIONS, since)
         self.world.measure("longest time without an acknowledgement", f"{silence:.1f} s")
-        self.world.check(silence < PROGRESS_LIMIT_S, "P-66", f"a partition took no write for {silence:.1f} s")
+        self.world.check(silence < PROGRESS_LIMIT_S, "majority-stays-writable", f"a partition took no write for {silence:.1f} s")

@@ -1,4 +1,4 @@
-"""Flips bits on disk (P-28, S-2). Corrupt data must never be served, and the replica must be repaired."""
+"""Flips bits on disk (guarantees `corruption-detected`, `crash-recovery`). Corrupt data must never be served, and the replica must be repaired."""
 
 import json
 import os
@@ -58,7 +58,7 @@ def _rot(world: World, find: Find) -> None:
             for partition in range(PARTITIONS):
                 _flip(_segments(cluster, partition)[1 + partition])
             damaged = _scrub_directory(world, cluster)
-            if world.check(damaged == PARTITIONS, "P-28", f"`ottla scrub --data-dir` found {damaged} damaged batches"):
+            if world.check(damaged == PARTITIONS, "corruption-detected", f"`ottla scrub --data-dir` found {damaged} damaged batches"):
                 world.confirm_fault(f"{damaged} batches on node {_VICTIM} are corrupt")
             find(world, cluster, load)
             _check_recovery(world, cluster, began)
@@ -66,7 +66,7 @@ def _rot(world: World, find: Find) -> None:
             world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
         verify(world, cluster, TOPIC, load)
         left = _scrub_directory(world, cluster)
-        world.check(left == 0, "P-28", f"{left} batches are still damaged")
+        world.check(left == 0, "corruption-detected", f"{left} batches are still damaged")
         world.verdict()
 
 
@@ -89,14 +89,14 @@ def _flip(segment: Path) -> None:
 def _scrub(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     result = cluster.cli.attempt("scrub -o json")
     found = [damaged for row in json.loads(result.out or "[]") for damaged in row["found"]]
-    world.check(result.code == 1 and len(found) == PARTITIONS, "P-28", f"{result}")
-    world.check(not any(damaged["lost"] for damaged in found), "P-28", f"falsely reported as lost: {found}")
+    world.check(result.code == 1 and len(found) == PARTITIONS, "corruption-detected", f"{result}")
+    world.check(not any(damaged["lost"] for damaged in found), "corruption-detected", f"falsely reported as lost: {found}")
 
 
 def _read(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
     """Reads and audits the whole topic, which makes the leaders detect their corrupt batches."""
     found = audit_load(cluster.bootstrap, load)
-    world.check(not found.violations, "P-28, P-3", f"{found.violations[:3]}")
+    world.check(not found.violations, "corruption-detected, acked-records-survive", f"{found.violations[:3]}")
     world.step(f"a consumer read {len(found.places):,} records")
     # Consumers read only from leaders, so a scrub must find the corruption in follower replicas.
     http_found = cluster.metric(_VICTIM, _FOUND)
@@ -108,7 +108,7 @@ def _check(world: World, cluster: OttlaProcesses, _: SteadyLoad) -> None:
     command = ("cluster", "debug-check", "--topic", TOPIC, "--patience", "0s", "-o", "json")
     result = cluster.cli.attempt(*command)
     violations = json.loads(result.out or '{"violations": []}')["violations"]
-    named = {row["partition"] for row in violations if row["id"] == "P-28"}
+    named = {row["partition"] for row in violations if row["id"] == "corruption-detected"}
     world.check(result.code == 1 and len(named) == PARTITIONS, "debug-check", f"{result}")
 
 
@@ -119,7 +119,7 @@ def _check_recovery(world: World, cluster: OttlaProcesses, began: float) -> None
         world.measure("repaired", f"{time.monotonic() - began:.1f} s after the bits flipped")
     except LimitExceeded as error:
         found, healed = http.metric(address, _FOUND), http.metric(address, _HEALED)
-        world.check(False, "P-28", f"{error}: found {found}, healed {healed}")
+        world.check(False, "corruption-detected", f"{error}: found {found}, healed {healed}")
 
 
 def _scrub_directory(world: World, cluster: OttlaProcesses) -> int:

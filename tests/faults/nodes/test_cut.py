@@ -1,4 +1,4 @@
-"""Tests network partitions (P-16, P-18, P-19, P-20), with each node in its own network namespace."""
+"""Tests network partitions (guarantees `fast-failover`, `epoch-fencing`), with each node in its own network namespace."""
 
 import time
 from collections.abc import Callable
@@ -76,35 +76,35 @@ def _scene(world: World, run: Callable[[_Scene], None]) -> None:
 
 
 def test_cut(world: World) -> None:
-    """A leader and some clients are partitioned from the rest of the cluster (P-18)."""
+    """A leader and some clients are partitioned from the rest of the cluster (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _cut_off(scene, active=False))
 
 
 def test_cut_controller(world: World) -> None:
-    """The active controller is partitioned from the rest of the cluster (P-18, C-12)."""
+    """The active controller is partitioned from the rest of the cluster (guarantees `epoch-fencing`, `durable-metadata`)."""
     _scene(world, lambda scene: _cut_off(scene, active=True))
 
 
 def test_cut_from_controllers(world: World) -> None:
-    """A node loses only its controller traffic. Clients and replication still reach it (P-16, P-18)."""
+    """A node loses only its controller traffic. Clients and replication still reach it (guarantees `fast-failover`, `epoch-fencing`)."""
     _scene(world, _cut_from_controllers)
 
 
 @pytest.mark.long
 def test_cut_inbound(world: World) -> None:
-    """All inbound packets of a node are dropped (P-19)."""
+    """All inbound packets of a node are dropped (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _one_way(scene, inbound=True, outbound=False))
 
 
 @pytest.mark.long
 def test_cut_outbound(world: World) -> None:
-    """All outbound packets of a node are dropped (P-19)."""
+    """All outbound packets of a node are dropped (guarantee `epoch-fencing`)."""
     _scene(world, lambda scene: _one_way(scene, inbound=False, outbound=True))
 
 
 @pytest.mark.long
 def test_cut_partial(world: World) -> None:
-    """Two brokers cannot reach each other, but both reach the active controller (P-20)."""
+    """Two brokers cannot reach each other, but both reach the active controller (guarantee `epoch-fencing`)."""
     _scene(world, _partial)
 
 
@@ -128,12 +128,12 @@ def _cut_off(scene: _Scene, active: bool) -> None:
         if active:
             successor = until("an active controller on the other side", 20, lambda: scene.active_among(*others))
             world.measure(f"node {successor} active", f"{(time.monotonic() - began) * 1000:,.0f} ms after isolation")
-        create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
+        create_topic(world, cluster, "meanwhile", "fast-failover", CONTROLLER_LIMIT_S, others)
         until("the end of the network partition", 30, lambda: time.monotonic() > began + _CUT_S, poll_s=0.1)
         with scene.network.inside(victim):
             called = cluster.metric(victim, http.ACTIVE_CONTROLLER)
             ready = http.get(cluster.nodes[victim].http, "/readyz")
-        world.check(called == 0, "C-12", f"the isolated node's active controller count is {called}")
+        world.check(called == 0, "durable-metadata", f"the isolated node's active controller count is {called}")
         ready_still = ready is not None and ready[0] == 200
         world.check(not ready_still, "readiness", f"the isolated node reports ready: {ready}")
         _nothing_committed(world, inner, began, time.monotonic())
@@ -141,7 +141,7 @@ def _cut_off(scene: _Scene, active: bool) -> None:
         world.step("the network is restored")
         healed = time.monotonic()
         if flows(inner, range(PARTITIONS), FAILOVER_LIMIT_S) is None:
-            world.check(False, "P-21", "the isolated clients did not recover")
+            world.check(False, "epoch-fencing", "the isolated clients did not recover")
         world.step(f"the isolated clients produce again after {time.monotonic() - healed:.1f} s")
     verify(world, cluster, _CUT_OFF_TOPIC, inner, may_fail=True)
 
@@ -149,7 +149,7 @@ def _cut_off(scene: _Scene, active: bool) -> None:
 def _nothing_committed(world: World, inner: SteadyLoad, began: float, ended: float) -> None:
     late = [ack for ack in inner.acks.acks() if began + _IN_FLIGHT_S < ack.sent_at and ack.acked_at < ended]
     rejected = len(inner.acks.errors)
-    world.check(not late, "P-18", f"the isolated node acknowledged {len(late)} records, first {late[:1]}")
+    world.check(not late, "epoch-fencing", f"the isolated node acknowledged {len(late)} records, first {late[:1]}")
     world.step(f"the isolated node acknowledged {len(late)} records; {rejected} deliveries failed")
 
 
@@ -165,10 +165,10 @@ def _check_failover(scene: _Scene, victim: int, began: float) -> None:
         until("leader failover", 20, lambda: scene.led_by(victim, others) == [])
         took = time.monotonic() - began
         world.measure("leaders moved", f"{took * 1000:,.0f} ms after isolation")
-        world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
+        world.check(took <= FAILOVER_LIMIT_S, "fast-failover", f"leaders moved after {took:.1f} s")
     except LimitExceeded as error:
-        world.check(False, "P-18, F-1", f"{error}: {scene.led_by(victim, others)}")
-    _flows(scene, range(PARTITIONS), began, FAILOVER_LIMIT_S, "F-1")
+        world.check(False, "epoch-fencing, fast-failover", f"{error}: {scene.led_by(victim, others)}")
+    _flows(scene, range(PARTITIONS), began, FAILOVER_LIMIT_S, "fast-failover")
 
 
 def _flows(scene: _Scene, partitions: range, began: float, limit_s: float, guarantee: str) -> None:
@@ -195,7 +195,7 @@ def _cut_from_controllers(scene: _Scene) -> None:
     if scene.world.check(unreachable and alive, "probe", f"controller port cut: {unreachable}, broker alive: {alive}"):
         scene.world.confirm_fault(f"node {victim} is reachable by brokers and clients, but not by controllers")
     _check_failover(scene, victim, began)
-    create_topic(scene.world, scene.cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
+    create_topic(scene.world, scene.cluster, "meanwhile", "fast-failover", CONTROLLER_LIMIT_S, others)
     run_for(scene.load, 2)
     found = raw.describe(scene.addresses(victim), TOPIC)
     claims = [n for n, p in found.items() if p.leader == victim]
@@ -211,12 +211,12 @@ def _one_way(scene: _Scene, inbound: bool, outbound: bool) -> None:
     scene.network.cut(victim, inbound=inbound, outbound=outbound)
     _probe_cut(scene, victim)
     _check_failover(scene, victim, began)
-    create_topic(scene.world, scene.cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, scene.others(victim))
+    create_topic(scene.world, scene.cluster, "meanwhile", "fast-failover", CONTROLLER_LIMIT_S, scene.others(victim))
     run_for(scene.load, 5)
     rises = {node: _term(scene, node) - epochs[node] for node in scene.others(victim)}
-    scene.world.check(max(rises.values()) <= 3, "P-19", f"elections do not settle: terms rose by {rises}")
+    scene.world.check(max(rises.values()) <= 3, "epoch-fencing", f"elections do not settle: terms rose by {rises}")
     stall = slowest(scene.load, began + FAILOVER_LIMIT_S / 2)
-    scene.world.check(stall < 2, "P-19", f"a partition stalled for {stall:.1f} s long after the failover")
+    scene.world.check(stall < 2, "epoch-fencing", f"a partition stalled for {stall:.1f} s long after the failover")
     scene.network.heal(victim)
 
 
@@ -232,9 +232,9 @@ def _partial(scene: _Scene) -> None:
     scene.network.cut_from(one, other)
     dropped = until("dropped packets between the two nodes", 10, lambda: scene.network.dropped(one))
     scene.world.confirm_fault(f"node {one} drops packets to and from node {other}: {dropped} so far")
-    _flows(scene, range(PARTITIONS), began, PROGRESS_LIMIT_S, "P-20, P-66")
+    _flows(scene, range(PARTITIONS), began, PROGRESS_LIMIT_S, "epoch-fencing, majority-stays-writable")
     run_for(scene.load, 3)
     after = {n: p.leader for n, p in raw.describe(scene.addresses(active), TOPIC).items()}
     deposed = {before[n] for n in before if before[n] != after.get(n)}
-    scene.world.check(deposed in ({one}, {other}), "P-20, P-24", f"nodes {deposed} lost leaderships, not one end")
+    scene.world.check(deposed in ({one}, {other}), "epoch-fencing, slow-nodes-demoted", f"nodes {deposed} lost leaderships, not one end")
     scene.network.heal(one)

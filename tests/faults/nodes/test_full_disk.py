@@ -1,4 +1,4 @@
-"""Tests full disks (P-23, S-7)."""
+"""Tests full disks (guarantee `full-disk-tolerance`)."""
 
 import itertools
 import time
@@ -95,7 +95,7 @@ def test_full_disk_metadata(world: World) -> None:
         world.step(f"the active controller is node {active}")
         run_for(load, 1)
         flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        world.check(flowing is not None, "P-23", "produce stalled while a metadata directory was full")
+        world.check(flowing is not None, "full-disk-tolerance", "produce stalled while a metadata directory was full")
         world.measure("longest stall of a produce", f"{slowest(load, began) * 1000:,.0f} ms")
         _check_exit_reason(world, cluster, victim)
         disks[victim].release()
@@ -106,15 +106,15 @@ def test_full_disk_metadata(world: World) -> None:
 
 
 def _check_exit_reason(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    """If the node exited because its metadata store is full, checks the exit code and the logged reason (S-11)."""
+    """If the node exited because its metadata store is full, checks the exit code and the logged reason (guarantee `durable-metadata`)."""
     if cluster.process(victim).alive:
         world.step(f"node {victim} is still running")
         return
     code = cluster.wait_for_exit(victim, 1)
     reasons = [line for line in cluster.log_tail(victim, 40).splitlines() if "ERROR" in line and "space" in line]
     world.measure("the node with the full metadata directory", f"exited with code {code}")
-    world.check(code == _FATAL, "S-11", f"the node exited with code {code}")
-    world.check(bool(reasons), "S-11", "its log does not name the full disk")
+    world.check(code == _FATAL, "durable-metadata", f"the node exited with code {code}")
+    world.check(bool(reasons), "durable-metadata", "its log does not name the full disk")
 
 
 def _many_topics(world: World, cluster: OttlaProcesses) -> None:
@@ -126,11 +126,11 @@ def _many_topics(world: World, cluster: OttlaProcesses) -> None:
         try:
             until(name, 2 * CONTROLLER_LIMIT_S, partial(_is_created, addresses, name))
         except LimitExceeded as error:
-            world.check(False, "P-23, F-3", str(error))
+            world.check(False, "full-disk-tolerance, fast-failover", str(error))
             return
         slowest_s = max(slowest_s, time.monotonic() - began)
     world.measure(f"slowest of {_TOPICS} topics created", f"{slowest_s * 1000:,.0f} ms")
-    world.check(slowest_s <= CONTROLLER_LIMIT_S, "F-3", f"a topic took {slowest_s:.1f} s")
+    world.check(slowest_s <= CONTROLLER_LIMIT_S, "fast-failover", f"a topic took {slowest_s:.1f} s")
 
 
 def _is_created(addresses: Iterator[tuple[str, int]], name: str) -> bool:
@@ -148,7 +148,7 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, st
         led = leaders(topics.admin(cluster.bootstrap), TOPIC)
         open_since = load.first_acks_after(began, 0).keys()
         stuck = {number: led.get(number) for number in range(PARTITIONS) if number not in open_since}
-        world.check(False, "P-23, F-1", f"{state}: no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s; leaders: {stuck}")
+        world.check(False, "full-disk-tolerance, fast-failover", f"{state}: no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s; leaders: {stuck}")
     else:
         world.measure(f"{state}: longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
     led_here = [n for n, leader in leaders(topics.admin(cluster.bootstrap), TOPIC).items() if leader == _VICTIM]
@@ -156,29 +156,29 @@ def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, st
     promised = len(load.acks.places())
     reader = LogReader(cluster.bootstrap, TOPIC, limit_s=30)
     read = sum(1 for _ in reader)
-    world.check(read >= promised, "P-23", f"{state}: {read} records can be read of {promised} acknowledged")
-    create_topic(world, cluster, f"{state.replace(' ', '-')}-topic", "P-23, F-3", CONTROLLER_LIMIT_S)
+    world.check(read >= promised, "full-disk-tolerance", f"{state}: {read} records can be read of {promised} acknowledged")
+    create_topic(world, cluster, f"{state.replace(' ', '-')}-topic", "full-disk-tolerance, fast-failover", CONTROLLER_LIMIT_S)
 
 
 def _leaves_the_isr(world: World, cluster: OttlaProcesses) -> None:
     began = time.monotonic()
-    if check_partitions(world, cluster, TOPIC, "P-23", FOLLOWER_LIMIT_S, lambda it: _VICTIM not in it.isr):
+    if check_partitions(world, cluster, TOPIC, "full-disk-tolerance", FOLLOWER_LIMIT_S, lambda it: _VICTIM not in it.isr):
         world.step(f"node {_VICTIM} is in no ISR, {time.monotonic() - began:.1f} s later")
 
 
 def _check_recovery(world: World, cluster: OttlaProcesses, disk: SmallDisk, load: SteadyLoad) -> None:
     if not cluster.process(_VICTIM).alive:
-        raise Violation([*world.violations, f"P-23: node {_VICTIM} exited"])
+        raise Violation([*world.violations, f"full-disk-tolerance: node {_VICTIM} exited"])
     full = "a full disk"
     check_reported(world, cluster, f"broker {_VICTIM} is on {full}", f"broker {_VICTIM} has {full}")
     began = time.monotonic()
     disk.release()
     world.step(f"space restored: {disk.free_bytes >> 20} MiB")
-    if not check_partitions(world, cluster, TOPIC, "P-23, F-6", HEAL_LIMIT_S, topics.Partition.is_in_sync):
+    if not check_partitions(world, cluster, TOPIC, "full-disk-tolerance, recovery-after-faults", HEAL_LIMIT_S, topics.Partition.is_in_sync):
         return
     world.measure("time from freeing space to full ISRs, under load", f"{time.monotonic() - began:.1f} s")
     offline = cluster.metric(_VICTIM, "kafka_log_logmanager_offlinelogdirectorycount")
-    world.check(offline == 0, "P-23", f"offline log directories: {offline}")
+    world.check(offline == 0, "full-disk-tolerance", f"offline log directories: {offline}")
     check_reported(world, cluster, None, f"broker {_VICTIM} can write to its disk again")
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
@@ -194,4 +194,4 @@ def _all_applied(world: World, cluster: OttlaProcesses) -> None:
         until("equal metadata on every controller", HEAL_LIMIT_S, partial(level), poll_s=0.2)
     except LimitExceeded as error:
         applied = {node.id: http.metric(node.http, _APPLIED) for node in cluster.nodes.values()}
-        world.check(False, "P-23, C-13", f"{error}: {applied}")
+        world.check(False, "full-disk-tolerance, durable-metadata", f"{error}: {applied}")

@@ -1,4 +1,4 @@
-"""One node is slow or half connected, and the other two serve the clients that were there before (P-24, P-66)."""
+"""One node is slow or half connected, and the other two serve the clients that were there before (guarantees `slow-nodes-demoted`, `majority-stays-writable`)."""
 
 import time
 from collections.abc import Callable, Collection, Iterator
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated("net", "
 
 _RATE = 120.0
 _HANG = "write-delay=600000 sync-delay=600000"
-#: After a first demotion (P-24).
+#: After a first demotion (guarantee slow-nodes-demoted).
 _HEALTHY_PERIOD_S = 5.0
 #: Runs a test with the fault on the active controller's node, and on another: an index into `Scene.roles`.
 _both_roles = pytest.mark.parametrize("role", [0, 1], ids=["controller", "other"])
@@ -50,7 +50,7 @@ class _Clients:
             done = {e.partition for e in events if e.kind == Kind.COMMITTED and (e.partition, e.offset) in new}
             return len(done) == PARTITIONS
 
-        self.scene.expect("the group commits new records", "P-66", has_committed, since)
+        self.scene.expect("the group commits new records", "majority-stays-writable", has_committed, since)
 
 
 @contextmanager
@@ -72,7 +72,7 @@ def _serving(scene: Scene) -> Iterator[_Clients]:
             world.violations += group.drain(len(load.acks)) + group.leave()
         report = verdict.read(group)
         world.violations += report.violations
-        world.check(not report.redelivered, "P-66", f"the group got {report.redelivered} records again")
+        world.check(not report.redelivered, "majority-stays-writable", f"the group got {report.redelivered} records again")
         verify(world, cluster, TOPIC, load)
         world.verdict()
 
@@ -157,10 +157,10 @@ _FAULTS: dict[str, Callable[[Scene, int], AbstractContextManager[None]]] = {
 def _check_replaced(clients: _Clients, node: int, since: float, among: Collection[int] = range(PARTITIONS)) -> None:
     """Checks that the node gives up these partitions, that the clients work, and that it stays out."""
     scene = clients.scene
-    scene.expect(f"node {node} has left the ISRs", "P-24", lambda: scene.has_left(node, among), since)
+    scene.expect(f"node {node} has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(node, among), since)
     clients.check_progress(since)
     run_for(clients.load, _HEALTHY_PERIOD_S + 1)
-    scene.world.check(scene.has_left(node, among), "P-24", f"node {node} has returned during its fault")
+    scene.world.check(scene.has_left(node, among), "slow-nodes-demoted", f"node {node} has returned during its fault")
     scene.check_writes(clients.load, since)
 
 
@@ -174,8 +174,8 @@ def test_the_other_two_nodes_take_over(world: World, fault: str, role: int) -> N
         assert victim in {partition.leader for partition in scene.partitions(NODES).values()}
         with _FAULTS[fault](scene, victim):
             _check_replaced(clients, victim, began)
-            scene.expect("another controller is active", "P-24", lambda: any(map(scene.is_active, others)), began)
-            create_topic(world, scene.cluster, "meanwhile", "P-66", PROGRESS_LIMIT_S, others)
+            scene.expect("another controller is active", "slow-nodes-demoted", lambda: any(map(scene.is_active, others)), began)
+            create_topic(world, scene.cluster, "meanwhile", "majority-stays-writable", PROGRESS_LIMIT_S, others)
 
 
 @_both_roles
@@ -194,7 +194,7 @@ def test_one_of_two_disks_hangs(world: World, role: int) -> None:
                 found = scene.partitions(NODES)
                 return bool(found) and all(found[n].isr == NODES for n in range(PARTITIONS) if n not in hung)
 
-            scene.expect("the replicas on the good disk are in sync", "P-60", keeps_the_rest, began)
+            scene.expect("the replicas on the good disk are in sync", "disk-failure-isolation", keeps_the_rest, began)
 
 
 @_both_roles
@@ -208,7 +208,7 @@ def test_two_idle_nodes_are_cut_off_from_each_other(world: World, role: int) -> 
             began = time.monotonic()
             scene.block(*ends)
             scene.block(*reversed(ends))
-            scene.expect("one of them has left the ISRs", "P-24", lambda: any(map(scene.has_left, ends)), began)
+            scene.expect("one of them has left the ISRs", "slow-nodes-demoted", lambda: any(map(scene.has_left, ends)), began)
         with _filtered(scene, *ends):
             clients.check_progress(time.monotonic())
 
@@ -219,11 +219,11 @@ def test_the_healthy_period_grows_with_a_relapse(world: World) -> None:
         victim = scene.roles()[1]
         for period_s in (_HEALTHY_PERIOD_S, 2 * _HEALTHY_PERIOD_S):
             with _slow_syncs(scene, victim):
-                scene.expect("it has left the ISRs", "P-24", lambda: scene.has_left(victim), time.monotonic())
+                scene.expect("it has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(victim), time.monotonic())
                 ended = time.monotonic()
-            if scene.expect("it has returned", "P-24", lambda: not scene.has_left(victim), ended):
+            if scene.expect("it has returned", "slow-nodes-demoted", lambda: not scene.has_left(victim), ended):
                 took = time.monotonic() - ended
-                world.check(took >= period_s, "P-24", f"it returned after {took:.1f} s, not {period_s:.0f} s")
+                world.check(took >= period_s, "slow-nodes-demoted", f"it returned after {took:.1f} s, not {period_s:.0f} s")
             until("every replica in sync", HEAL_LIMIT_S, scene.is_whole, poll_s=0.1)
         world.check(len(demotions.logged(scene.cluster)) >= 2, "probe", "the logs do not show both demotions")
 
@@ -239,9 +239,9 @@ def test_a_slow_node_returns_to_the_isrs_when_a_second_one_dies(world: World, ro
             return {partition.isr for partition in scene.partitions(left).values()} == {left}
 
         with _slow_syncs(scene, slow):
-            scene.expect("the slow node has left the ISRs", "P-24", lambda: scene.has_left(slow), time.monotonic())
+            scene.expect("the slow node has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(slow), time.monotonic())
             killed = scene.cluster.kill(dead)
-            scene.expect("the slow node is in every ISR", "P-24", is_needed, killed)
+            scene.expect("the slow node is in every ISR", "slow-nodes-demoted", is_needed, killed)
             clients.check_progress(killed)
         scene.cluster.restart(dead)
 
@@ -260,9 +260,9 @@ def test_the_backup_goes_on_without_an_unreachable_broker(world: World) -> None:
         until("a restore point", HEAL_LIMIT_S, points, poll_s=0.1)
         began = time.monotonic()
         with _replication_port(scene, 3):
-            scene.expect("node 3 has left the ISRs", "P-24", lambda: scene.has_left(3), began)
+            scene.expect("node 3 has left the ISRs", "slow-nodes-demoted", lambda: scene.has_left(3), began)
             known = points()
-            scene.expect("two more restore points", "P-66", lambda: len(points() - known) >= 2, began)
+            scene.expect("two more restore points", "majority-stays-writable", lambda: len(points() - known) >= 2, began)
 
 
 def test_nobody_is_demoted_if_all_are_slow(world: World) -> None:
@@ -272,7 +272,7 @@ def test_nobody_is_demoted_if_all_are_slow(world: World) -> None:
         with _slow_syncs(scene, *NODES):
             run_for(clients.load, 10)
             clients.check_progress(began)
-            world.check(scene.partitions(NODES) == before, "P-24", "a leader or an ISR has changed")
+            world.check(scene.partitions(NODES) == before, "slow-nodes-demoted", "a leader or an ISR has changed")
         run_for(clients.load, 4)
         found = demotions.logged(scene.cluster)
-        world.check(not found, "P-24", f"demotions: {found}")
+        world.check(not found, "slow-nodes-demoted", f"demotions: {found}")

@@ -1,4 +1,4 @@
-"""Sends malformed and abusive traffic to every port while a producer runs (X-1, X-2)."""
+"""Sends malformed and abusive traffic to every port while a producer runs (guarantee `malformed-input-rejected`)."""
 
 import subprocess
 import sys
@@ -66,7 +66,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
         while client.poll() is None:
             for node in cluster.node_ids:
                 if not cluster.is_running(node):
-                    world.check(False, "X-1", f"{attack}: node {node} exited")
+                    world.check(False, "malformed-input-rejected", f"{attack}: node {node} exited")
                     return
                 peak[node] = max(peak[node], cluster.rss_bytes(node))
             time.sleep(0.05)
@@ -79,7 +79,7 @@ def _attack(world: World, cluster: OttlaProcesses, attack: str, peak: dict[int, 
 
 def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) -> None:
     try:
-        # The broker closes abandoned and half-open connections after at most 60 s (X-6).
+        # The broker closes abandoned and half-open connections after at most 60 s (guarantee `bounded-resources`).
         until("as many connections as before", 75, lambda: cluster.metric_sum(_CONNECTIONS) <= before + 3, poll_s=0.2)
     except LimitExceeded as error:
         world.check(False, "connections", f"{error}: {cluster.metric_sum(_CONNECTIONS):.0f}, there were {before:.0f}")
@@ -88,6 +88,6 @@ def _connections_are_gone(world: World, cluster: OttlaProcesses, before: float) 
 def _check_logs(world: World, cluster: OttlaProcesses) -> None:
     for node in cluster.node_ids:
         log = cluster.log(node)
-        world.check("panic" not in log, "X-2", f"node {node} logged a panic")
+        world.check("panic" not in log, "malformed-input-rejected", f"node {node} logged a panic")
         lines = log.count("\n")
-        world.check(lines < 20_000, "X-1", f"node {node} wrote {lines:,} lines")
+        world.check(lines < 20_000, "malformed-input-rejected", f"node {node} wrote {lines:,} lines")

@@ -1,4 +1,4 @@
-"""Tests EIO from the disk (P-25, S-6). The directory goes offline immediately and stays so until a restart."""
+"""Tests EIO from the disk (guarantee `disk-failure-isolation`). The directory goes offline immediately and stays so until a restart."""
 
 import signal
 import time
@@ -43,7 +43,7 @@ def test_io_error_write(world: World) -> None:
 
 
 def test_io_error_metadata(world: World) -> None:
-    """Every fsync in the active controller's metadata directory fails (S-11)."""
+    """Every fsync in the active controller's metadata directory fails (guarantee `durable-metadata`)."""
     below = {node: world.directory / f"metadata-{node}" for node in (1, 2, 3)}
     cluster = world.cluster(only={node: {"metadata.log.dir": str(path)} for node, path in below.items()})
     shims = {node: Shim(world.directory, path) for node, path in below.items()}
@@ -52,11 +52,11 @@ def test_io_error_metadata(world: World) -> None:
         victim = cluster.wait_controller()
         began = time.monotonic()
         shims[victim].plan("sync-eio")
-        create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S)
+        create_topic(world, cluster, "meanwhile", "fast-failover", CONTROLLER_LIMIT_S)
         if until("a failed sync", 10, lambda: shims[victim].hits() > 0):
             world.confirm_fault(f"{shims[victim].hits()} syncs of node {victim}'s metadata failed")
         flowing = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-        world.check(flowing is not None, "P-16", "produce stalled")
+        world.check(flowing is not None, "fast-failover", "produce stalled")
         world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
         _check_not_active(world, cluster, victim)
         shims[victim].clear()
@@ -64,7 +64,7 @@ def test_io_error_metadata(world: World) -> None:
         if not cluster.process(victim).alive:
             code = cluster.wait_for_exit(victim, 1)
             world.step(f"node {victim} exited with code {code}")
-            world.check(code not in (0, None), "S-11", f"exit code {code} does not indicate the failure")
+            world.check(code not in (0, None), "durable-metadata", f"exit code {code} does not indicate the failure")
         else:
             cluster.kill(victim)
         cluster.restart(victim)
@@ -95,9 +95,9 @@ def _log_directory(world: World, plan: str) -> None:
         shim.clear()
         run_for(load, 1)
         offline = cluster.metric(_VICTIM, _OFFLINE)
-        world.check(offline == 1, "S-6", f"offline log directories: {offline}")
+        world.check(offline == 1, "disk-failure-isolation", f"offline log directories: {offline}")
         back = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
-        world.check(not back, "P-25, S-6", f"the failed directory leads {back}")
+        world.check(not back, "disk-failure-isolation", f"the failed directory leads {back}")
         _restart_heals(world, cluster, load)
         check_reported(world, cluster, None, f"broker {_VICTIM} has a failed disk")
 
@@ -105,12 +105,12 @@ def _log_directory(world: World, plan: str) -> None:
 def _check_failover(
     world: World, cluster: OttlaProcesses, load: SteadyLoad, began: float, led: set[int]
 ) -> None:
-    if check_partitions(world, cluster, TOPIC, "P-25", FOLLOWER_LIMIT_S, lambda p: _VICTIM not in (p.leader, *p.isr)):
+    if check_partitions(world, cluster, TOPIC, "disk-failure-isolation", FOLLOWER_LIMIT_S, lambda p: _VICTIM not in (p.leader, *p.isr)):
         world.measure("failed over and out of every ISR after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
     if flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S) is None:
         done = load.first_acks_after(began + 1, 0)
         stuck = sorted(set(range(PARTITIONS)) - done.keys())
-        world.check(False, "P-25, F-1", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}")
+        world.check(False, "disk-failure-isolation, fast-failover", f"no acknowledgement in {FOLLOWER_LIMIT_S:.0f} s on {stuck}")
     world.measure("longest stall, failed leader", f"{slowest(load, began, led) * 1000:,.0f} ms")
     followed = set(range(PARTITIONS)) - led
     world.measure("longest stall, failed follower", f"{slowest(load, began, followed) * 1000:,.0f} ms")
@@ -118,17 +118,17 @@ def _check_failover(
 
 def _is_not_ready(world: World, cluster: OttlaProcesses) -> None:
     alive = cluster.process(_VICTIM).alive
-    world.check(alive, "P-25", f"node {_VICTIM} exited")
+    world.check(alive, "disk-failure-isolation", f"node {_VICTIM} exited")
     response = http.get(cluster.nodes[_VICTIM].http, "/readyz")
     world.step(f"/readyz of node {_VICTIM}: {response}")
-    world.check(response is not None and response[0] == 503, "P-25", f"/readyz returned {response}")
+    world.check(response is not None and response[0] == 503, "disk-failure-isolation", f"/readyz returned {response}")
 
 
 def _check_not_active(world: World, cluster: OttlaProcesses, victim: int) -> None:
     active = cluster.wait_controller()
     alive = cluster.process(victim).alive
     world.step(f"node {victim} is {'alive' if alive else 'gone'}; the active controller is node {active}")
-    world.check(active != victim, "S-11, C-5", f"node {victim} is active although it cannot sync")
+    world.check(active != victim, "durable-metadata", f"node {victim} is active although it cannot sync")
 
 
 def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> None:
@@ -140,8 +140,8 @@ def _restart_heals(world: World, cluster: OttlaProcesses, load: SteadyLoad) -> N
         code = cluster.wait_for_exit(_VICTIM, 40)
         world.step(f"node {_VICTIM} exited with code {code} after {time.monotonic() - began:.1f} s; restarting it")
     except LimitExceeded as error:
-        world.check(False, "P-25", f"SIGTERM did not stop the node with a failed directory: {error}")
+        world.check(False, "disk-failure-isolation", f"SIGTERM did not stop the node with a failed directory: {error}")
         cluster.kill(_VICTIM)
     cluster.restart(_VICTIM)
-    check_partitions(world, cluster, TOPIC, "P-25, F-6", HEAL_LIMIT_S, topics.Partition.is_in_sync)
+    check_partitions(world, cluster, TOPIC, "disk-failure-isolation, recovery-after-faults", HEAL_LIMIT_S, topics.Partition.is_in_sync)
     flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)

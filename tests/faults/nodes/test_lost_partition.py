@@ -1,4 +1,4 @@
-"""Deletes one partition's directory on a running node. Only that replica may go offline (P-25)."""
+"""Deletes one partition's directory on a running node. Only that replica may go offline (guarantee `disk-failure-isolation`)."""
 
 import shutil
 import time
@@ -38,14 +38,14 @@ def test_lost_partition(world: World) -> None:
         until(f"partition {lost} without node {victim}", FOLLOWER_LIMIT_S, given_up)
         world.measure("replica offline after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
         flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
-        world.check(flowing is not None, "P-25, F-1", "produce stalled")
+        world.check(flowing is not None, "disk-failure-isolation, fast-failover", "produce stalled")
         world.measure("longest stall", f"{slowest(load, began) * 1000:,.0f} ms")
         run_for(load, 2)
         found = topics.describe(client, TOPIC) or {}
         dropped = [number for number, p in found.items() if number != lost and victim not in p.isr]
-        world.check(not dropped, "P-25", f"other replicas also left the ISR: {dropped}")
+        world.check(not dropped, "disk-failure-isolation", f"other replicas also left the ISR: {dropped}")
         offline = cluster.metric(victim, _OFFLINE)
-        world.check(offline == 0, "P-25", f"offline log directories: {offline}")
+        world.check(offline == 0, "disk-failure-isolation", f"offline log directories: {offline}")
         _restart(world, cluster, victim)
 
 
@@ -53,8 +53,8 @@ def _restart(world: World, cluster: OttlaProcesses, node: int) -> None:
     cluster.stop(node)
     cluster.start_node(node)
     place = cluster.nodes[node]
-    # The first Metadata response after a restart must already be complete (P-45).
+    # The first Metadata response after a restart must already be complete (guarantee `consistent-metadata`).
     address, fields = place.address, requests.metadata(TOPIC)
     first = until("a response after the restart", 30, lambda: raw.try_call(address, "Metadata", 4, 30, **fields))
     partitions = raw.described(first)
-    world.check(len(partitions) == PARTITIONS, "P-45", f"the first response after the restart lists {partitions}")
+    world.check(len(partitions) == PARTITIONS, "consistent-metadata", f"the first response after the restart lists {partitions}")

@@ -1,4 +1,4 @@
-"""Measures creation, failover and restart times and memory with thousands of partitions (F-1, F-5)."""
+"""Measures creation, failover and restart times and memory with thousands of partitions (guarantees `fast-failover`, `recovery-after-faults`)."""
 
 import time
 from collections.abc import Mapping
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.isolated()]
 _MIB = 1 << 20
 _TOPIC_PARTITIONS = 1_000
 _RATE = 1_000.0
-#: Time allowed for a restarted node to rejoin every ISR (F-5).
+#: Time allowed for a restarted node to rejoin every ISR (guarantee recovery-after-faults).
 _RESTART_LIMIT_S = 60.0
 
 
@@ -76,7 +76,7 @@ def _fail_over(world: World, cluster: OttlaProcesses, names: list[str], load: St
     until("failover of every partition", HEAL_LIMIT_S, lambda: _all_led(cluster, others, names, victim))
     led = time.monotonic() - killed
     world.measure("SIGKILL of one node: metadata shows all new leaders", f"{led * 1000:,.0f} ms")
-    world.check(led <= FAILOVER_LIMIT_S, "F-1", f"failover took {led:.1f} s")
+    world.check(led <= FAILOVER_LIMIT_S, "fast-failover", f"failover took {led:.1f} s")
     until("an acknowledgement on every partition", HEAL_LIMIT_S, lambda: _served(load, killed), poll_s=0.1)
     first_acks = load.first_acks_after(killed, 0)
     # This overestimates by up to 1 s, because the load sends to each partition once per second.
@@ -91,7 +91,7 @@ def _restart(world: World, cluster: OttlaProcesses, names: list[str]) -> None:
     until("every ISR full", _RESTART_LIMIT_S, lambda: _all_in_sync(cluster, names), poll_s=0.1)
     whole = time.monotonic() - began
     world.measure("restart of that node under load", f"ready after {ready:.1f} s, every ISR full after {whole:.1f} s")
-    world.check(whole <= _RESTART_LIMIT_S, "F-5", f"recovery took {whole:.1f} s")
+    world.check(whole <= _RESTART_LIMIT_S, "recovery-after-faults", f"recovery took {whole:.1f} s")
 
 
 def _stop(world: World, cluster: OttlaProcesses) -> None:

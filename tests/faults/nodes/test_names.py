@@ -1,4 +1,4 @@
-"""Tests nodes that find each other through a name server that is slow, fails or changes its answers (P-66)."""
+"""Tests nodes that find each other through a name server that is slow, fails or changes its answers (guarantee `majority-stays-writable`)."""
 
 import socket
 import struct

@@ -1,4 +1,4 @@
-"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change (P-17)."""
+"""Loses the controller quorum. Produce and fetch must continue, but metadata must not change (guarantee `fast-failover`)."""
 
 import time
 
@@ -38,24 +38,24 @@ def test_no_majority(world: World) -> None:
         for node in gone:
             cluster.start_node(node)
         waited = flows(load, range(PARTITIONS), FOLLOWER_LIMIT_S)
-        if world.check(waited is not None, "F-2", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
+        if world.check(waited is not None, "fast-failover", f"a partition stalled for {FOLLOWER_LIMIT_S:.0f} s"):
             world.measure("acknowledged again after the start of the controllers", f"{waited:.1f} s")
         cluster.restart(victim)
 
 
 def _check_available(world: World, cluster: OttlaProcesses, load: SteadyLoad, since: float) -> None:
     flowing = flows(load, range(PARTITIONS), FAILOVER_LIMIT_S) is not None
-    world.check(flowing, "P-17", "a partition with a healthy ISR stalled without a controller quorum")
+    world.check(flowing, "fast-failover", "a partition with a healthy ISR stalled without a controller quorum")
     world.measure("longest stall without a majority", f"{slowest(load, since) * 1000:,.0f} ms")
     # This is the cluster's first group, so the read must work although the offsets topic cannot be created.
     began, reader = time.monotonic(), LogReader(cluster.bootstrap, TOPIC)
     read = sum(1 for _ in reader)
     took = time.monotonic() - began
     whole = 0 < read == reader.total and took < _READ_LIMIT_S
-    world.check(whole, "P-17", f"{read} of {reader.total} records were read in {took:.1f} s")
+    world.check(whole, "fast-failover", f"{read} of {reader.total} records were read in {took:.1f} s")
     first = cluster.nodes[cluster.broker_ids[0]]
     refusal = raw.create(first.address, "never", 1, 2.0)
-    world.check(refusal is not None, "P-17, C-10", "a topic was created without a controller quorum")
+    world.check(refusal is not None, "fast-failover, durable-metadata", "a topic was created without a controller quorum")
 
 
 def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, victim: int) -> None:
@@ -63,4 +63,4 @@ def _check_no_acks(world: World, cluster: OttlaProcesses, load: SteadyLoad, vict
     dead_at, first_record = time.monotonic(), len(load.acks)
     run_for(load, _SESSIONS_S)
     early = load.first_acks_after(dead_at, first_record)
-    world.check(not early, "P-17, R-3", f"partitions {sorted(early)} acknowledged without ISR member {victim}")
+    world.check(not early, "fast-failover, acked-means-replicated", f"partitions {sorted(early)} acknowledged without ISR member {victim}")

@@ -1,4 +1,4 @@
-"""Every combination of one-way cuts between three nodes, on one cluster under load (P-66).
+"""Every combination of one-way cuts between three nodes, on one cluster under load (guarantee `majority-stays-writable`).
 
 A is the active controller when a combination begins. The cut `A>B` stops the connections that A opens to the cluster
 ports of B, and no others. Combination N has the cuts whose bits are set in N, from the lowest: A>B, A>C, B>A, B>C, C>A,
@@ -95,8 +95,8 @@ def _play(scene: Scene, load: SteadyLoad, combination: _Combination) -> float:
         f"{combination}, A is node {nodes['A']}, {'promised' if combination.is_promised else 'no promise'}: "
         f"{silence:.1f} s without an acknowledgement; writes {time.monotonic() - healed:.1f} s after the end"
     )
-    world.check(not combination.is_promised or silence < PROGRESS_LIMIT_S, "P-66", f"{combination} stopped the writes")
-    world.check(resumed, "F-6", f"the writes did not resume after {combination}")
+    world.check(not combination.is_promised or silence < PROGRESS_LIMIT_S, "majority-stays-writable", f"{combination} stopped the writes")
+    world.check(resumed, "recovery-after-faults", f"the writes did not resume after {combination}")
     return silence
 
 

@@ -1,4 +1,4 @@
-"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (P-24).
+"""One of three equally limited nodes has more work than it can do. It is saturated, and not demoted (guarantee `slow-nodes-demoted`).
 
 `OVERLOAD_SECONDS` sets the duration of each load.
 """
@@ -37,8 +37,8 @@ def _serving(world: World) -> Iterator[LocalCluster]:
     with under_load(world, cluster, "steady", 6, 30.0) as load:
         yield cluster
         world.measure("longest wait of another topic", f"{slowest(load, cluster.began):.1f} s")
-        world.check(not demotions.logged(cluster), "P-24", f"demotions: {demotions.logged(cluster)}")
-        world.check("disk has stalled" not in cluster.logs(), "P-24", "a disk was reported as stalled")
+        world.check(not demotions.logged(cluster), "slow-nodes-demoted", f"demotions: {demotions.logged(cluster)}")
+        world.check("disk has stalled" not in cluster.logs(), "slow-nodes-demoted", "a disk was reported as stalled")
 
 
 def _bench(cluster: LocalCluster, options: str) -> None:
@@ -79,7 +79,7 @@ def test_the_quorum_works_while_all_disks_are_saturated(world: World) -> None:
             assert not running.done(), "the load ended before the first health check"
             while not running.done():
                 cluster.cli.run("cluster health")
-                world.check("no contact with the controller quorum" not in cluster.logs(), "P-24", "it was lost")
+                world.check("no contact with the controller quorum" not in cluster.logs(), "slow-nodes-demoted", "it was lost")
             running.result()
 
 

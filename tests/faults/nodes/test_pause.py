@@ -1,4 +1,4 @@
-"""Pauses a node for longer than the broker session timeout, then resumes it with stale state (P-29)."""
+"""Pauses a node for longer than the broker session timeout, then resumes it with stale state (guarantee `epoch-fencing`)."""
 
 import signal
 import time
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.isolated()]
 
 TOPIC, PARTITIONS, RATE = "pause", 12, 600.0
 _PAUSE_S = 5.0
-#: Failover target for an unresponsive node, which is detected only by its missing heartbeats (F-1).
+#: Failover target for an unresponsive node, which is detected only by its missing heartbeats (guarantee fast-failover).
 _SILENCE_TARGET_S = 3.5
 _GROUP = "paused-group"
 #: Connections to a paused process stay open, so the client needs short timeouts to fail over.
@@ -43,7 +43,7 @@ def test_pause(world: World) -> None:
             until("leader failover", 20, lambda: _is_led_without(others, victim))
             took = time.monotonic() - began
             world.measure(f"{len(led)} leaderships moved after", f"{took * 1000:,.0f} ms")
-            world.check(took <= FAILOVER_LIMIT_S, "F-1", f"leaders moved after {took:.1f} s")
+            world.check(took <= FAILOVER_LIMIT_S, "fast-failover", f"leaders moved after {took:.1f} s")
             _fails_over(world, load, began)
             end = _end_offset(others, led[0])
             stale.send("ListOffsets", 2, **requests.list_offsets(TOPIC, led[0]))
@@ -63,13 +63,13 @@ def test_pause_controller(world: World) -> None:
             active = until("another active controller", 20, partial(_active_besides, cluster, victim))
             took = time.monotonic() - began
             world.measure(f"node {active} became active after", f"{took * 1000:,.0f} ms")
-            create_topic(world, cluster, "meanwhile", "F-3", CONTROLLER_LIMIT_S, others)
+            create_topic(world, cluster, "meanwhile", "fast-failover", CONTROLLER_LIMIT_S, others)
             _fails_over(world, load, began)
         try:
             until("one active controller", CONTROLLER_LIMIT_S, lambda: _active(cluster) == 1)
         except LimitExceeded:
-            world.check(False, "C-12", f"{_active(cluster):.0f} nodes claim to be the active controller")
-        create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
+            world.check(False, "durable-metadata", f"{_active(cluster):.0f} nodes claim to be the active controller")
+        create_topic(world, cluster, "afterwards", "consistent-metadata", CONTROLLER_LIMIT_S)
         flows(load, range(PARTITIONS), FAILOVER_LIMIT_S)
 
 
@@ -81,7 +81,7 @@ def test_brokers_follow_the_successor_of_a_paused_controller(world: World) -> No
         with _paused(world, cluster, victim):
             active = until("another active controller", 20, partial(_active_besides, cluster, victim))
         fencings = cluster.metric(active, http.FENCINGS)
-        world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
+        world.check(fencings == 0, "fast-failover", f"{fencings} healthy brokers were fenced")
         world.verdict()
 
 
@@ -89,9 +89,9 @@ def test_a_controller_does_not_blame_brokers_for_its_own_pause(world: World) -> 
     with world.cluster(controllers=1) as cluster:
         with _paused(world, cluster, 101):
             pass
-        create_topic(world, cluster, "afterwards", "F-7", CONTROLLER_LIMIT_S)
+        create_topic(world, cluster, "afterwards", "consistent-metadata", CONTROLLER_LIMIT_S)
         fencings = cluster.metric(101, http.FENCINGS)
-        world.check(fencings == 0, "C-9", f"{fencings} healthy brokers were fenced")
+        world.check(fencings == 0, "fast-failover", f"{fencings} healthy brokers were fenced")
         world.verdict()
 
 
@@ -115,7 +115,7 @@ def test_pause_coordinator(world: World) -> None:
                 world.measure("a commit succeeded elsewhere after", f"{(time.monotonic() - began) * 1000:,.0f} ms")
                 witness = next(node for node in cluster.node_ids if node != coordinator)
                 successor = _coordinator(cluster, witness)
-                world.check(successor != coordinator, "G-6", "the paused node is named as coordinator")
+                world.check(successor != coordinator, "committed-offsets-survive", "the paused node is named as coordinator")
                 early.send("OffsetFetch", 5, **fetch)
             late.send("OffsetFetch", 5, **fetch)
             for name, connection in (("sent during the pause", early), ("sent after the pause", late)):
@@ -125,9 +125,9 @@ def test_pause_coordinator(world: World) -> None:
                 summary = "closed" if response is None else f"error {code}, offset {offset}"
                 world.step(f"OffsetFetch {name}: {summary}")
                 fresh = response is None or code != 0 or offset == 200
-                world.check(fresh, "P-44, G-6", f"OffsetFetch {name} returned stale offset {offset}")
+                world.check(fresh, "committed-offsets-survive", f"OffsetFetch {name} returned stale offset {offset}")
         found = committer.committed([TopicPartition(TOPIC, 0)], timeout=30)[0].offset
-        world.check(found == 200, "P-44", f"the group's offset is {found}")
+        world.check(found == 200, "committed-offsets-survive", f"the group's offset is {found}")
         committer.close()
         world.verdict()
 
@@ -150,11 +150,11 @@ def _paused(world: World, cluster: OttlaProcesses, node: int) -> Iterator[float]
 
 def _fails_over(world: World, load: SteadyLoad, began: float) -> None:
     if flows(load, range(PARTITIONS), FAILOVER_LIMIT_S) is None:
-        world.check(False, "F-1", f"no acknowledgement on every partition in {FAILOVER_LIMIT_S:.0f} s")
+        world.check(False, "fast-failover", f"no acknowledgement on every partition in {FAILOVER_LIMIT_S:.0f} s")
         return
     stall = slowest(load, began)
     world.measure("longest stall", f"{stall * 1000:,.0f} ms (target {_SILENCE_TARGET_S:.1f} s)")
-    world.check(stall <= FAILOVER_LIMIT_S, "F-1", f"a partition stalled for {stall:.1f} s")
+    world.check(stall <= FAILOVER_LIMIT_S, "fast-failover", f"a partition stalled for {stall:.1f} s")
 
 
 def _end_offset(others: list[tuple[str, int]], partition: int) -> int:
@@ -183,7 +183,7 @@ def _check_not_stale(world: World, stale: Client, end: int) -> None:
     code, offset = requests.listed_offset(response) if response else (-1, -1)
     world.step(f"ListOffsets sent during the pause: error {code}, offset {offset}; the new leader returned {end}")
     old = response is not None and code == 0 and offset < end
-    world.check(not old, "P-29, P-42", f"the old leader returned end offset {offset} after clients saw {end}")
+    world.check(not old, "epoch-fencing, monotonic-offsets", f"the old leader returned end offset {offset} after clients saw {end}")
 
 
 def _is_led_without(others: list[tuple[str, int]], victim: int) -> bool:

@@ -1,4 +1,4 @@
-"""Tests disks with slow or hanging fsyncs (P-24). `test_half_alive.py` has more, which need root."""
+"""Tests disks with slow or hanging fsyncs (guarantee `slow-nodes-demoted`). `test_half_alive.py` has more, which need root."""
 
 import time
 
@@ -35,10 +35,10 @@ def test_slow_disk(world: World) -> None:
         shim.plan("sync-delay=120000")
         until("a sync that hangs", 10, lambda: shim.hits("/log/") > 0)
         world.confirm_fault(f"syncs of node {_VICTIM} hang; it leads {sorted(led)}")
-        _bounded(world, load, followed, "partitions with a slow follower", "P-66, F-2", _FOLLOWER_LIMIT_S, began)
-        _bounded(world, load, led, "partitions with a slow leader", "P-66, F-8", PROGRESS_LIMIT_S, began)
+        _bounded(world, load, followed, "partitions with a slow follower", "majority-stays-writable, fast-failover", _FOLLOWER_LIMIT_S, began)
+        _bounded(world, load, led, "partitions with a slow leader", "majority-stays-writable, slow-nodes-demoted", PROGRESS_LIMIT_S, began)
         held = [n for n, leader in leaders(client, TOPIC).items() if leader == _VICTIM]
-        world.check(not held, "P-24", f"node {_VICTIM} still leads {held}")
+        world.check(not held, "slow-nodes-demoted", f"node {_VICTIM} still leads {held}")
         run_for(load, 1)
         shim.clear()
         world.step("syncs are fast again")
@@ -47,7 +47,7 @@ def test_slow_disk(world: World) -> None:
             topics.wait_in_sync(cluster, TOPIC)
             world.measure("every ISR full, under load", f"{time.monotonic() - healed:.1f} s after the disk is fast")
         except LimitExceeded as error:
-            world.check(False, "P-24, F-6", f"{error} ({HEAL_LIMIT_S:.0f} s)")
+            world.check(False, "slow-nodes-demoted, recovery-after-faults", f"{error} ({HEAL_LIMIT_S:.0f} s)")
         flows(load, range(PARTITIONS), 10)
 
 
@@ -68,11 +68,11 @@ def test_slow_disk_steady(world: World) -> None:
         world.confirm_fault(f"{shim.hits()} syncs of node {_VICTIM} took 5 ms longer")
         stall = slowest(load, began)
         world.measure("longest stall", f"{stall * 1000:,.0f} ms")
-        world.check(stall < 3, "P-24", f"a delay of 5 ms became a stall of {stall:.1f} s")
+        world.check(stall < 3, "slow-nodes-demoted", f"a delay of 5 ms became a stall of {stall:.1f} s")
         found = topics.describe(client, TOPIC) or {}
         short = [number for number, p in found.items() if len(p.isr) < 3]
-        world.check(not short, "P-24, P-26", f"replicas left the ISR of {short}")
-        world.check(leaders(client, TOPIC) == before, "P-24", "leaders changed")
+        world.check(not short, "slow-nodes-demoted", f"replicas left the ISR of {short}")
+        world.check(leaders(client, TOPIC) == before, "slow-nodes-demoted", "leaders changed")
         shim.clear()
         flows(load, range(PARTITIONS), 10)
 

@@ -1,4 +1,4 @@
-"""Tests that the timeouts between nodes follow a slow network and a busy machine (P-66)."""
+"""Tests that the timeouts between nodes follow a slow network and a busy machine (guarantee `majority-stays-writable`)."""
 
 import os
 import subprocess
@@ -53,7 +53,7 @@ def test_slow_network_begins(world: World) -> None:
             _serves(world, cluster, "meanwhile")
             log = cluster.log(active)[logged:]
         for text in ("no longer the active controller", "fencing a broker"):
-            world.check(text not in log, "P-66", f"the controller logged {text!r}")
+            world.check(text not in log, "majority-stays-writable", f"the controller logged {text!r}")
         world.verdict()
 
 

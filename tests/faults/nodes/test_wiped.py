@@ -1,4 +1,4 @@
-"""A node that lost its data rejoins with a new directory id and as a new voter (P-14, P-30, C-14, R-14)."""
+"""A node that lost its data rejoins with a new directory id and as a new voter (guarantees `leader-completeness`, `unique-node-identity`)."""
 
 import shutil
 import time
@@ -44,7 +44,7 @@ def _wipe(world: World, active: bool) -> None:
         run_for(load, 1)
         cluster.restart(victim)
         world.measure("ready", f"{time.monotonic() - began:.1f} s after the kill")
-        world.check(directory_id(data) != before, "P-30", "the node kept its old directory id")
+        world.check(directory_id(data) != before, "unique-node-identity", "the node kept its old directory id")
         _is_never_elected_empty(world, cluster, victim)
         topics.wait_in_sync(cluster, TOPIC)
         world.measure("every ISR full, under load", f"{time.monotonic() - began:.1f} s after the kill")
@@ -54,17 +54,17 @@ def _wipe(world: World, active: bool) -> None:
 
 
 def _is_never_elected_empty(world: World, cluster: OttlaProcesses, victim: int) -> None:
-    """Checks that the wiped node leads only partitions whose ISR it has rejoined (R-14)."""
+    """Checks that the wiped node leads only partitions whose ISR it has rejoined (guarantee `leader-completeness`)."""
     addresses = [cluster.address(node) for node in cluster.node_ids if node != victim]
     found = raw.describe(addresses, TOPIC)
     led = [number for number, p in found.items() if p.leader == victim]
     early = [number for number in led if victim not in found[number].isr]
-    world.check(not early, "P-30, C-7", f"it leads {early} without being in the ISR")
+    world.check(not early, "unique-node-identity, consistent-metadata", f"it leads {early} without being in the ISR")
     world.step(f"once ready it leads {led}, and is in the ISR of {[n for n, p in found.items() if victim in p.isr]}")
 
 
 def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[int, uuid.UUID]) -> None:
-    """Checks that the wiped node is a voter again, by killing another node and requiring a quorum (C-14)."""
+    """Checks that the wiped node is a voter again, by killing another node and requiring a quorum (guarantee `unique-node-identity`)."""
 
     address = cluster.address(victim)
     active = cluster.wait_controller()
@@ -79,16 +79,16 @@ def _votes(world: World, cluster: OttlaProcesses, victim: int, before: Mapping[i
         until("the new directory id among the voters", _REPLACED_LIMIT_S, replaced, poll_s=0.001)
         world.step(f"the new directory is a voter after {time.monotonic() - began:.1f} s")
     except LimitExceeded as error:
-        world.check(False, "C-14", f"{error}: {voters(address)}, it was {before}")
+        world.check(False, "unique-node-identity", f"{error}: {voters(address)}, it was {before}")
     gone = active if active != victim else next(node for node in cluster.node_ids if node != victim)
     killed = cluster.kill(gone)
     left = [node for node in cluster.node_ids if node != gone]
     world.step(f"killed node {gone}; nodes {left} must form a quorum")
     try:
         until("an active controller", 2 * CONTROLLER_LIMIT_S, cluster.active_controller)
-        create_topic(world, cluster, "decided", "C-14, F-3", 2 * CONTROLLER_LIMIT_S, left)
+        create_topic(world, cluster, "decided", "unique-node-identity, fast-failover", 2 * CONTROLLER_LIMIT_S, left)
         world.step(f"metadata change committed {time.monotonic() - killed:.1f} s after the kill")
     except LimitExceeded as error:
-        world.check(False, "C-14", f"nodes {left}: {error}")
+        world.check(False, "unique-node-identity", f"nodes {left}: {error}")
     cluster.restart(gone)
     topics.wait_in_sync(cluster, TOPIC)

@@ -18,12 +18,12 @@ from harness.replicas import unequal
 from harness.waiting import LimitExceeded, until
 
 #: Hard limits of docs/reference/reliability.md, in seconds.
-FAILOVER_LIMIT_S = 10.0  # Leader failover (F-1).
-FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (F-2).
-CONTROLLER_LIMIT_S = 6.0  # Controller failover (F-3).
-RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (F-4).
-PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0  # Writes while one node has a fault (P-66); the limit is F-1's.
-HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (F-6).
+FAILOVER_LIMIT_S = 10.0  # Leader failover (guarantee `fast-failover`).
+FOLLOWER_LIMIT_S = 15.0  # Produce stall after a follower fails (guarantee `fast-failover`).
+CONTROLLER_LIMIT_S = 6.0  # Controller failover (guarantee `fast-failover`).
+RESTART_STALL_LIMIT_S = 3.0  # Produce stall during a graceful restart (guarantee `safe-rolling-restart`).
+PROGRESS_TARGET_S, PROGRESS_LIMIT_S = 5.0, 10.0  # Writes while one node has a fault (guarantee `majority-stays-writable`); the limit is `fast-failover`'s.
+HEAL_LIMIT_S = 60.0  # Full recovery after the faults end (guarantee `recovery-after-faults`).
 
 
 @contextmanager
@@ -58,14 +58,14 @@ def verify(
 
 
 def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: float = HEAL_LIMIT_S) -> str:
-    """Waits until every partition has a leader, a full ISR and identical replicas (R-19). Returns a summary."""
+    """Waits until every partition has a leader, a full ISR and identical replicas (guarantee `recovery-after-faults`). Returns a summary."""
     began = world.console.elapsed_s
-    if not check_partitions(world, cluster, topic, "R-19, F-6", limit_s, topics.Partition.is_in_sync):
+    if not check_partitions(world, cluster, topic, "recovery-after-faults", limit_s, topics.Partition.is_in_sync):
         return "NOT recovered"
     try:
         until(f"equal replicas of {topic}", limit_s, lambda: not unequal(cluster, topic), poll_s=0.2)
     except LimitExceeded as error:
-        world.check(False, "R-19, F-6", f"{error}; unequal: {unequal(cluster, topic)}")
+        world.check(False, "recovery-after-faults", f"{error}; unequal: {unequal(cluster, topic)}")
         return "NOT recovered"
     for found in violated_invariants(cluster, topic):
         world.check(False, topic, found)
@@ -75,9 +75,9 @@ def wait_recovered(world: World, cluster: OttlaProcesses, topic: str, limit_s: f
 def check_reported(world: World, cluster: OttlaProcesses, problem: str | None, event: str) -> None:
     """Checks that `ottla cluster health` names `problem` or else finds none, and that the history has `event`."""
     health = cluster.cli.attempt("cluster health", *([] if problem else ["--wait", "30s"]))
-    world.check(health.code == (1 if problem else 0) and (problem or "") in health.out, "P-55", str(health))
+    world.check(health.code == (1 if problem else 0) and (problem or "") in health.out, "accurate-health", str(health))
     events = cluster.cli.attempt("cluster events --kind node")
-    world.check(event in events.out, "P-55", f"no event {event!r}: {events}")
+    world.check(event in events.out, "accurate-health", f"no event {event!r}: {events}")
     world.step(f"health: {' '.join(health.out.split())}")
 
 

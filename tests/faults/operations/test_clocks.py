@@ -1,4 +1,4 @@
-"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention (P-35)."""
+"""One node's wrong wall clock or retention default expires nothing early, and does not stop retention (guarantee `no-early-expiry`)."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""docs/operations/disks.md: brokers with several log directories (P-60, P-61, S-40)."""
+"""docs/operations/disks.md: brokers with several log directories (guarantees `disk-failure-isolation`, `stale-disks-detected`, `safe-reassignment`)."""
 
 import json
 import shutil
@@ -148,7 +148,7 @@ def test_a_failed_disk_is_rebuilt_on_the_other(binary: Path, workspace: Path) ->
         cluster.cli.run("cluster debug-check")
 
 
-def test_p60_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, workspace: Path) -> None:
+def test_a_hung_disk_does_not_block_the_replicas_of_the_other(binary: Path, workspace: Path) -> None:
     a, b = workspace / "a", workspace / "b"
     settings = {"replica.high.watermark.checkpoint.interval.ms": "500", **log_dirs(a, b)}
     cluster, shim = OttlaProcesses(binary, only={1: settings}), Shim(workspace, b)

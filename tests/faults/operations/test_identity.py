@@ -1,4 +1,4 @@
-"""Copies of a running node, missing volumes, snapshots from different times, and readiness (R-25, R-26, P-36)."""
+"""Copies of a running node, missing volumes, snapshots from different times, and readiness (guarantees `unique-node-identity`, `leader-completeness`, `safe-rolling-restart`)."""
 
 import re
 import shutil

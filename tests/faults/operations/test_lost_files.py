@@ -1,4 +1,4 @@
-"""Files that disappear from one replica are fetched again, and never cost another replica its records (P-34)."""
+"""Files that disappear from one replica are fetched again, and never cost another replica its records (guarantee `stale-disks-detected`)."""
 
 import shutil
 from collections.abc import Callable

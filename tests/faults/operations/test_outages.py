@@ -1,4 +1,4 @@
-"""After a crash before any checkpoint, a replica that has lost records must not cost the others theirs (R-29)."""
+"""After a crash before any checkpoint, a replica that has lost records must not cost the others theirs (guarantee `safe-truncation`)."""
 
 import shutil
 import struct

@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md: recovering a lost quorum (C-16, P-37), and changing voters (C-17)."""
+"""docs/operations/procedures.md: recovering a lost quorum (guarantee `safe-quorum-recovery`), and changing voters (guarantee `durable-metadata`)."""
 
 import shutil
 from pathlib import Path

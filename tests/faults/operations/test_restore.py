@@ -1,4 +1,4 @@
-"""The sections "Backup" and "Restore" of docs/operations/procedures.md: a stale data directory must not win (P-33)."""
+"""The sections "Backup" and "Restore" of docs/operations/procedures.md: a stale data directory must not win (guarantee `stale-disks-detected`)."""
 
 import shutil
 

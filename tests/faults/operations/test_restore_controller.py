@@ -1,4 +1,4 @@
-"""The section "Restoring a controller" of docs/operations/procedures.md: committed metadata survives (C-15)."""
+"""The section "Restoring a controller" of docs/operations/procedures.md: committed metadata survives (guarantee `durable-metadata`)."""
 
 import shutil
 from collections.abc import Callable

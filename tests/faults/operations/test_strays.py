@@ -1,4 +1,4 @@
-"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion (S-20)."""
+"""docs/operations/procedures.md, "Stray partitions": a log is deleted only on evidence of deletion (guarantee `no-unrequested-deletion`)."""
 
 import re
 import shutil

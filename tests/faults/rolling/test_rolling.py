@@ -33,7 +33,7 @@ TOPIC = "rolling"
 PARTITIONS = 12
 #: Produce rate in records per second.
 RATE = 1_200
-#: The longest stall of a partition that is allowed (F-4).
+#: The longest stall of a partition that is allowed (guarantee safe-rolling-restart).
 _STALL_MS = 3_000
 _CLIENT_CONFIG = {"librdkafka": {
     # Always write debug logs, because a stuck member is rare and hard to reproduce.

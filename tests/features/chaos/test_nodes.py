@@ -112,7 +112,7 @@ def test_a_partition_without_writes_during_a_fault_fails_the_cluster(binary: Pat
         os.kill(second, signal.SIGCONT)
         report = json.loads(process.communicate(timeout=LIMIT_S)[0])
     # On a starved machine a missed time limit is a gap.
-    (stall,) = (line for line in report["failures"] + report["gaps"] if "P-66" in line)
+    (stall,) = (line for line in report["failures"] + report["gaps"] if "majority-stays-writable" in line)
     assert "-probe-0" in stall and "node 2 is frozen" in stall, report
     assert report["verdict"] == ("failed" if stall in report["failures"] else "no_verdict"), report
     assert not [finding for finding in report["findings"] if finding["client"] is None], report

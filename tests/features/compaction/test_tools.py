@@ -53,4 +53,4 @@ def test_tools_accept_compacted_logs_and_find_a_lost_value(
     segment.write_bytes(data[12 + int.from_bytes(data[8:12]):])
     cluster.restart(2)
     topics.wait_in_sync(cluster, topic.name)
-    assert "L-2" in cluster.cli.run(*check, "--patience", "1s", code=1).out
+    assert "compaction-keeps-latest" in cluster.cli.run(*check, "--patience", "1s", code=1).out

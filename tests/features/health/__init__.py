@@ -1,1 +1,1 @@
-"""Health checks and stale views under real faults (P-55)."""
+"""Health checks and stale views under real faults (guarantee `accurate-health`)."""

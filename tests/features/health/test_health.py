@@ -1,4 +1,4 @@
-"""Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (P-55)."""
+"""Nothing reports a healthy cluster while nodes are dead or frozen, not even just after the fault (guarantee `accurate-health`)."""
 
 import os
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Health names the node, the disk or the link that makes no progress, without any traffic (P-55)."""
+"""Health names the node, the disk or the link that makes no progress, without any traffic (guarantee `accurate-health`)."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The subscriptions of one tenant neither hide the lag of another nor make a measurement unbounded (X-20)."""
+"""The subscriptions of one tenant neither hide the lag of another nor make a measurement unbounded (guarantee `tenant-fairness`)."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -54,7 +54,7 @@ def check(group: Group, load: SteadyLoad) -> None:
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-def test_p58_a_consumer_reads_from_its_rack(
+def test_a_consumer_reads_from_its_rack(
     start_cluster: Callable[..., OttlaProcesses], workspace: Path, client: str
 ) -> None:
     cluster = start(start_cluster)
@@ -68,7 +68,7 @@ def test_p58_a_consumer_reads_from_its_rack(
 
 @pytest.mark.parametrize("client", CLIENTS)
 @pytest.mark.parametrize("fault", ["drain", "stop", "kill"])
-def test_p58_a_consumer_leaves_a_follower_that_goes_away(
+def test_a_consumer_leaves_a_follower_that_goes_away(
     start_cluster: Callable[..., OttlaProcesses], workspace: Path, client: str, fault: str
 ) -> None:
     cluster = start(start_cluster)

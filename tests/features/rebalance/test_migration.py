@@ -55,7 +55,7 @@ def test_migration_with_failovers(start_cluster: Callable[..., LocalCluster], wo
 
 
 def _fail_over(cluster: LocalCluster, group: Group) -> None:
-    """Kills the coordinator. Every member must go on committing, with no change of its assignment (G-10)."""
+    """Kills the coordinator. Every member must go on committing, with no change of its assignment (guarantee `groups-stabilize`)."""
     moves = [member.moved_at for member in group.present]
     victim = Brokers(cluster).coordinator(group.name, GROUP)
     later = cluster.kill(victim) + 3  # Three heartbeat intervals.

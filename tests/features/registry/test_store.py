@@ -145,7 +145,7 @@ def test_known_schemas_work_while_the_topic_is_offline(cluster: OttlaProcesses) 
     assert (produce(number), rest(f"GET /schemas/ids/{number}")) == (0, known)
 
 
-def test_x20_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
+def test_every_node_charges_a_record_to_its_writer(cluster: OttlaProcesses) -> None:
     nodes(cluster)[1].register("own", record(doc="x" * 100_000))
     foreign = stored("SCHEMA", "foreign", version=1, id=9, **record(doc="y" * 50_000))
     librdkafka.produce(cluster.bootstrap, TOPIC, [foreign])

@@ -94,7 +94,7 @@ def test_other_batches_of_a_request_are_unaffected(brokers: Brokers, rest: Rest)
     assert [bool(partition.fetch()["Records"]) for partition in partitions] == [True, False, True, True]
 
 
-def test_x20_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
+def test_a_batch_that_takes_too_long_is_rejected(brokers: Brokers, rest: Rest) -> None:
     partition = Partition(brokers, {_PAYLOAD.format("value"): "true"}, (1,))
     schema = {"items": {"allOf": [{"minimum": -n} for n in range(2000)]}}
     number = rest.register(f"{partition.topic}-value", {"schemaType": "JSON", "schema": json.dumps(schema)})

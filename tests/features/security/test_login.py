@@ -39,7 +39,7 @@ def test_a_client_is_served_after_login(secured_node: SecuredNode, listeners: Li
 
 
 @pytest.mark.parametrize("steps", range(3))
-def test_x8_no_metadata_is_sent_before_the_login_is_complete(listeners: Listeners, steps: int) -> None:
+def test_no_metadata_is_sent_before_the_login_is_complete(listeners: Listeners, steps: int) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert steps < 1 or session.handshake("SCRAM-SHA-256") == 0
         assert steps < 2 or session.authenticate("n,,n=alice,r=nonce") == 0
@@ -48,14 +48,14 @@ def test_x8_no_metadata_is_sent_before_the_login_is_complete(listeners: Listener
         assert not session.is_served()
 
 
-def test_x8_a_large_frame_before_login_closes_the_connection(listeners: Listeners) -> None:
+def test_a_large_frame_before_login_closes_the_connection(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         session.socket.sendall(struct.pack(">i", 600_000))
         assert not session.receive_frame(10)
 
 
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
-def test_x9_a_wrong_password_and_an_unknown_user_fail_alike(listeners: Listeners, mechanism: str) -> None:
+def test_a_wrong_password_and_an_unknown_user_fail_alike(listeners: Listeners, mechanism: str) -> None:
     for user, password in [("alice", "wrong"), ("nobody", PASSWORD)]:
         with listeners.connect("SASL_PLAINTEXT") as session:
             began = time.monotonic()
@@ -69,7 +69,7 @@ def test_x9_a_wrong_password_and_an_unknown_user_fail_alike(listeners: Listeners
             assert not session.is_served()
 
 
-def test_x9_a_user_cannot_act_as_another(listeners: Listeners) -> None:
+def test_a_user_cannot_act_as_another(listeners: Listeners) -> None:
     with listeners.connect("SASL_PLAINTEXT") as session:
         assert session.handshake("PLAIN") == 0
         assert session.authenticate(f"bob\0alice\0{PASSWORD}") == AUTHENTICATION_FAILED
@@ -102,7 +102,7 @@ def test_a_needless_login_is_an_illegal_state(listeners: Listeners, listener: st
 
 
 @pytest.mark.full
-def test_x9_sessions_expire_unless_renewed_also_after_handshake_v0(listeners: Listeners) -> None:
+def test_sessions_expire_unless_renewed_also_after_handshake_v0(listeners: Listeners) -> None:
     with listeners.connect("REAUTH") as renewed, listeners.connect("REAUTH") as old:
         assert (renewed.login("PLAIN"), renewed.lifetime_ms) == (0, 2000)
         assert old.handshake("PLAIN", version=0) == 0
@@ -113,7 +113,7 @@ def test_x9_sessions_expire_unless_renewed_also_after_handshake_v0(listeners: Li
 
 
 @pytest.mark.parametrize("second", [("PLAIN", "bob"), ("SCRAM-SHA-256", "alice"), ("PLAIN", "alice", "wrong")])
-def test_x9_reauthentication_needs_the_same_credentials(listeners: Listeners, second: tuple[str, ...]) -> None:
+def test_reauthentication_needs_the_same_credentials(listeners: Listeners, second: tuple[str, ...]) -> None:
     with listeners.connect("REAUTH") as session:
         assert session.login("PLAIN") == 0
         assert session.login(*second) != 0
@@ -166,7 +166,7 @@ def test_invalid_scram_changes_are_rejected(listeners: Listeners) -> None:
         admin.alter_user_scram_credentials(both)["dave"].result(20)
 
 
-def test_x11_describe_configs_hides_passwords(listeners: Listeners) -> None:
+def test_describe_configs_hides_passwords(listeners: Listeners) -> None:
     admin, broker = topics.admin(listeners.address("PLAINTEXT")), ConfigResource("broker", "1")
     entries = admin.describe_configs([broker])[broker].result(20)
     assert entries["listener.name.sasl_ssl.plain.sasl.jaas.config"].is_sensitive

@@ -1,4 +1,4 @@
-"""Only authenticated peers with CLUSTER_ACTION reach gRPC, on the controller port and on the shared port (X-10)."""
+"""Only authenticated peers with CLUSTER_ACTION reach gRPC, on the controller port and on the shared port (guarantee `access-control`)."""
 
 import re
 import socket

@@ -17,7 +17,7 @@ _SCRAM = "SCRAM-SHA-512"
 _JAAS = "listener.name.client.plain.sasl.jaas.config"
 
 
-def test_x13_a_wrong_setting_stops_the_start(binary: Path, pki: Pki, tmp_path: Path) -> None:
+def test_a_wrong_setting_stops_the_start(binary: Path, pki: Pki, tmp_path: Path) -> None:
     broker, file = pki.issue("broker"), tmp_path / "server.properties"
     mismatched = tmp_path / "mismatched.pem"
     mismatched.write_text(broker.key.read_text() + pki.ca.read_text())
@@ -100,7 +100,7 @@ def test_initial_users_are_created_once(start_cluster: Callable[..., OttlaProces
 
 
 @pytest.mark.full
-def test_x8_an_unfinished_login_times_out(start_cluster: Callable[..., OttlaProcesses], pki: Pki) -> None:
+def test_an_unfinished_login_times_out(start_cluster: Callable[..., OttlaProcesses], pki: Pki) -> None:
     listeners = Listeners({"CLIENT": "SASL_SSL"})
     start_cluster(listeners.settings | pki.settings(pki.issue("broker")) | {
         "sasl.enabled.mechanisms": "PLAIN", _JAAS: jaas("PLAIN", user_alice=PASSWORD), "ottla.login.timeout.ms": "2000",

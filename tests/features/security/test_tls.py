@@ -1,4 +1,4 @@
-"""Store formats, client certificates, rejected handshakes and certificate rotation (X-13)."""
+"""Store formats, client certificates, rejected handshakes and certificate rotation (guarantee `access-control`)."""
 
 import shutil
 import ssl
@@ -90,7 +90,7 @@ def test_stores_written_by_keytool(pki: Pki, start: Start, kind: str, password: 
     assert is_served(listeners, "SSL", pki.context(broker))
 
 
-def test_x20_handshakes_leave_the_network_threads_to_connected_clients(pki: Pki, start: Start) -> None:
+def test_handshakes_leave_the_network_threads_to_connected_clients(pki: Pki, start: Start) -> None:
     broker = pki.issue("broker", rsa=True)
     listeners, cluster = start(SSL=pki.settings(broker))
 
@@ -104,7 +104,7 @@ def test_x20_handshakes_leave_the_network_threads_to_connected_clients(pki: Pki,
     assert background_cpu_ns() - before > 20 * 50_000, "an RSA signature takes more than 50 microseconds"
 
 
-def test_x13_rejected_handshakes_are_logged_with_the_reason(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_rejected_handshakes_are_logged_with_the_reason(pki: Pki, start: Start, tmp_path: Path) -> None:
     broker = pki.issue("broker")
     stores = pki.settings(broker)
     listeners, cluster = start(SSL=stores, NEW=stores | {"ssl.enabled.protocols": "TLSv1.3"})
@@ -140,7 +140,7 @@ def test_principals_come_from_the_certificate_subject(pki: Pki, start: Start) ->
 
 
 @pytest.mark.full
-def test_x13_stores_are_reloaded_without_closing_connections(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_stores_are_reloaded_without_closing_connections(pki: Pki, start: Start, tmp_path: Path) -> None:
     def days_left() -> int:
         page = http.get(cluster.nodes[1].http, "/metrics", 10)[1]
         expiry = page.split('ottla_tls_certificate_expiry_timestamp_seconds{listener="SSL"}')[1].split()[0]
@@ -161,7 +161,7 @@ def test_x13_stores_are_reloaded_without_closing_connections(pki: Pki, start: St
 
 
 @pytest.mark.full
-def test_x13_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: Start, tmp_path: Path) -> None:
     broker, successor = pki.issue("broker"), Pki(tmp_path / "successor")
     renewed = successor.issue("broker")
     files = {"ssl.keystore.location": broker.key, "ssl.certificate.location": broker.certificate}
@@ -175,7 +175,7 @@ def test_x13_the_key_and_the_certificate_may_be_separate_files(pki: Pki, start: 
     until("the new files are in use", 10, lambda: is_served(listeners, "SSL", after), 0.1)
 
 
-def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp_path: Path) -> None:
+def test_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start, tmp_path: Path) -> None:
     def alter(op: int, **locations: Path) -> int:
         changes = [(f"listener.name.ssl.ssl.{store}.location", op, str(path)) for store, path in locations.items()]
         with ConfigRequests(("127.0.0.1", listeners.ports["PLAINTEXT"])) as requests:
@@ -202,7 +202,7 @@ def test_x13_dynamic_stores_are_checked_applied_and_kept(pki: Pki, start: Start,
 
 
 @pytest.mark.full
-def test_x13_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> None:
+def test_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> None:
     broker, successor = pki.issue("broker"), Pki(pki.directory / "successor")
     revoked, trusted = pki.context(broker), pki.context(successor.issue("app"))
     listeners, cluster = start(SSL=pki.settings(broker))
@@ -220,7 +220,7 @@ def test_x13_a_missing_dynamic_store_admits_nobody(pki: Pki, start: Start) -> No
 
 
 @pytest.mark.full
-def test_x13_version_1_certificates_serve_clients_and_nodes(
+def test_version_1_certificates_serve_clients_and_nodes(
     pki: Pki, start_cluster: Callable[..., OttlaProcesses], tmp_path: Path
 ) -> None:
     settings = pki.settings(pki.issue_version_1("node")) | {

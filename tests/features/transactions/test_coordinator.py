@@ -145,7 +145,7 @@ def test_a_timeout_aborts_and_fences(brokers: Brokers, versions: Versions, offse
     producer.send(partition, "aborted")
     producer.send_offset(offset, 2)
     producer.wait_for("CompleteAbort")
-    assert 2.9 < time.monotonic() - began < 3 + 15, "F-10"
+    assert 2.9 < time.monotonic() - began < 3 + 15, "transactions-time-out"
     assert (partition.markers(), offset.stable()) == ([("abort", 1)], 1)
     assert producer.produce(partition, "late") == Code.INVALID_PRODUCER_EPOCH
     errors = [producer.copy().end_txn(commit) for commit in (True, False)]

@@ -1,4 +1,4 @@
-"""Ottla's transactions across broker failures, restarts and compaction (P-51, P-54, T-1 to T-9)."""
+"""Ottla's transactions across broker failures, restarts and compaction (guarantees `atomic-transactions`, `transactions-time-out`, `transaction-fencing`, `read-committed-isolation`)."""
 
 import time
 from collections.abc import Callable
@@ -27,7 +27,7 @@ def brokers(start_cluster: Callable[..., LocalCluster]) -> Brokers:
 
 
 def restart_all(cluster: LocalCluster, how: str = "kill") -> None:
-    """Restarts all nodes after a "stop", a "kill", or a kill and the loss of all derived files ("rebuild", S-3)."""
+    """Restarts all nodes after a "stop", a "kill", or a kill and the loss of all derived files ("rebuild", `crash-recovery`)."""
     if how == "stop":
         with ThreadPoolExecutor() as pool:
             list(pool.map(cluster.stop, cluster.node_ids))
@@ -121,7 +121,7 @@ def test_a_new_coordinator_enforces_the_timeout(brokers: Brokers, offset: GroupO
     offset.partition.append("a")
     brokers.cluster.kill(producer.coordinator())
     until("the abort marker", LIMIT_S, lambda: offset.partition.offset() > 0)
-    assert time.monotonic() - began < 3 + 15, "F-10"
+    assert time.monotonic() - began < 3 + 15, "transactions-time-out"
     assert (offset.partition.read(), offset.stable()) == (["a"], 1)
 
 

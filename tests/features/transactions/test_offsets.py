@@ -1,4 +1,4 @@
-"""Group offsets in transactions behave as on Apache Kafka (G-7)."""
+"""Group offsets in transactions behave as on Apache Kafka (guarantee `atomic-transactions`)."""
 
 import pytest
 

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.full, pytest.mark.targets("kafka")]
 @pytest.mark.quick
 @pytest.mark.parametrize("commit", [True, False])
 def test_version_2_rejects_delayed_requests(brokers: Brokers, offset: GroupOffset, commit: bool) -> None:
-    """https://jepsen.io/analyses/bufstream-0.1.0 (KAFKA-17754): a delayed EndTxn ended the next transaction (P-52)."""
+    """https://jepsen.io/analyses/bufstream-0.1.0 (KAFKA-17754): a delayed EndTxn ended the next transaction (guarantee `transaction-fencing`)."""
     partition, producer = offset.partition, Producer(brokers, V2).start()
     producer.send(partition, "first")
     delayed = producer.copy()

@@ -1,6 +1,6 @@
 """Continuously creates and deletes topics, sending each request to one node without retries.
 
-The verifier checks that the responses are linearizable (K-25).
+The verifier checks that the responses are linearizable (rule `admin-not-linearizable`).
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""Polls a group's committed offsets as a non-member and checks that they never decrease (P-44)."""
+"""Polls a group's committed offsets as a non-member and checks that they never decrease (guarantee `committed-offsets-survive`)."""
 
 import os
 from pathlib import Path
@@ -48,6 +48,6 @@ class CommitWatch(Threads):
             before, now = self.offsets.get(partition, _NONE), _NONE if offset is None else offset
             if now < before:
                 self.violations.append(
-                    f"{self._group}: partition {partition} was committed at {before}, then at {now} (P-44)"
+                    f"{self._group}: partition {partition} was committed at {before}, then at {now} (guarantee committed-offsets-survive)"
                 )
             self.offsets[partition] = now

@@ -52,14 +52,14 @@ def _come_from(address: str) -> None:
 
 
 def _frames(targets: list[Address], _: float) -> int:
-    """Sends random bytes and invalid lengths (X-1, X-2)."""
+    """Sends random bytes and invalid lengths (guarantee `malformed-input-rejected`)."""
     for attack in ("random-bytes", "absurd-lengths"):
         noise.ATTACKS[attack](targets)
     return 1
 
 
 def _unknown(targets: list[Address], _: float) -> int:
-    """Sends requests with unsupported API keys and versions (X-3)."""
+    """Sends requests with unsupported API keys and versions (guarantee `malformed-input-rejected`)."""
     numbers = random.Random(1)
     for target in targets:
         for _ in range(50):
@@ -70,7 +70,7 @@ def _unknown(targets: list[Address], _: float) -> int:
 
 
 def _batches(targets: list[Address], _: float) -> int:
-    """Sends invalid record batches (X-4)."""
+    """Sends invalid record batches (guarantee `malformed-input-rejected`)."""
     bad = [
         valid_batch(crc=1), valid_batch(magic=1), valid_batch(base_offset=7),
         valid_batch(last_delta=9), valid_batch(length=-5), valid_batch(attributes=0x20),
@@ -83,7 +83,7 @@ def _batches(targets: list[Address], _: float) -> int:
 
 
 def _bombs(targets: list[Address], _: float) -> int:
-    """Sends compressed batches that expand to 100 MiB (X-5)."""
+    """Sends compressed batches that expand to 100 MiB (guarantee `bounded-resources`)."""
     batch = _bomb()
     for target in targets:
         with suppress(OSError):
@@ -101,7 +101,7 @@ def _bomb() -> bytes:
 
 
 def _slow(targets: list[Address], end: float) -> int:
-    """Sends large frames very slowly (X-6)."""
+    """Sends large frames very slowly (guarantee `bounded-resources`)."""
     with ExitStack() as stack:
         trickling = []
         for target in targets:
@@ -121,7 +121,7 @@ def _slow(targets: list[Address], end: float) -> int:
 
 
 def _unread(targets: list[Address], _: float) -> int:
-    """Sends requests without reading the responses (X-6)."""
+    """Sends requests without reading the responses (guarantee `bounded-resources`)."""
     with ExitStack() as stack:
         frame = encode("Metadata", 4, dict(Topics=None))
         connections = []
@@ -140,7 +140,7 @@ def _unread(targets: list[Address], _: float) -> int:
 
 
 def _flood(targets: list[Address], _: float) -> int:
-    """Opens connections in rapid bursts (X-7)."""
+    """Opens connections in rapid bursts (guarantee `bounded-resources`)."""
     with ExitStack() as stack:
         for _ in range(100):
             for target in targets:

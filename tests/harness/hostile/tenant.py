@@ -1,4 +1,4 @@
-"""Everything that one principal, and strangers at its address, can do to take a node's shared resources (X-20)."""
+"""Everything that one principal, and strangers at its address, can do to take a node's shared resources (guarantee `tenant-fairness`)."""
 
 import base64
 import json

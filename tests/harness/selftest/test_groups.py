@@ -73,7 +73,7 @@ class TestVerdictFinds:
         assert "instead of 1" in _owner("a", 0, 0).read().violations[0]
 
     def test_two_concurrent_owners(self) -> None:
-        assert "G-3" in _owner("b", 1, history=_owner("a", 0)).read().violations[0]
+        assert "one-owner-per-partition" in _owner("b", 1, history=_owner("a", 0)).read().violations[0]
 
     def test_nothing_when_the_previous_owner_was_killed_or_evicted(self) -> None:
         assert _owner("b", 0, history=_owner("a", 0).kill("a")).read().violations == []
@@ -103,16 +103,16 @@ class TestVerifier:
         return _owner("a", 0, 1, 2).add("a", Kind.COMMITTING, 3).add("a", Kind.COMMITTED, 3)
 
     def test_a_committed_offset_must_not_decrease(self) -> None:
-        assert "K-20" not in self._run_verifier(self._committed(), 3)
-        assert "K-20" in self._run_verifier(self._committed(), 2)
+        assert "committed-offset-went-back" not in self._run_verifier(self._committed(), 3)
+        assert "committed-offset-went-back" in self._run_verifier(self._committed(), 2)
 
     def test_a_successful_commit_implies_ownership(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).add("a", Kind.COMMITTING, 1)
         history.add("b", Kind.COMMITTING, 2).add("b", Kind.COMMITTED, 2)
-        assert "K-21" not in self._run_verifier(history, 2)
-        assert "K-21" in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)
+        assert "two-owners" not in self._run_verifier(history, 2)
+        assert "two-owners" in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)
 
     def test_a_commit_after_eviction_does_not_imply_ownership(self) -> None:
         history = _owner("b", 1, history=_owner("a", 0)).add("a", Kind.COMMITTING, 1).add("a", Kind.LOST)
         history.add("b", Kind.COMMITTING, 2).add("b", Kind.COMMITTED, 2)
-        assert "K-21" not in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)
+        assert "two-owners" not in self._run_verifier(history.add("a", Kind.COMMITTED, 1), 2)

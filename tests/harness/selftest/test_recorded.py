@@ -72,10 +72,10 @@ class TestVerifier:
         self._expect(0, 0, 1, 2)
 
     def test_a_lost_record_is_detected(self) -> None:
-        assert "K-4" in self._expect(1, 0)
+        assert "missing-from-final-read" in self._expect(1, 0)
 
     def test_reordered_records_are_detected(self) -> None:
-        assert "K-22" in self._expect(1, 1, 0)
+        assert "acked-at-other-offset" in self._expect(1, 1, 0)
 
     def test_a_duplicate_is_detected(self) -> None:
-        assert "K-2" in self._expect(1, 0, 1, 1)
+        assert "duplicate-record" in self._expect(1, 0, 1, 1)

@@ -1,4 +1,4 @@
-"""Every broker describes the value that is enforced, whichever node's file sets it, and whenever (P-47)."""
+"""Every broker describes the value that is enforced, whichever node's file sets it, and whenever (guarantee `described-config-is-enforced`)."""
 
 from collections.abc import Iterable, Mapping
 

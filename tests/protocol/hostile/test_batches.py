@@ -1,4 +1,4 @@
-"""Tests invalid record batches, decompression bombs and invalid producer sequences (X-4, X-5, X-17)."""
+"""Tests invalid record batches, decompression bombs and invalid producer sequences (guarantees `malformed-input-rejected`, `bounded-resources`)."""
 
 import time
 import zlib
@@ -19,7 +19,7 @@ _BOMB_LIMIT_MIB = 700
 
 
 def test_bad_batches(world: World) -> None:
-    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (X-4)."""
+    """Each kind of invalid batch gets its error code and appends nothing. A valid batch then succeeds (guarantee `malformed-input-rejected`)."""
     leader = world.leader(0)
     good = valid_batch()
     cut = good.encode()[:-3]
@@ -57,7 +57,7 @@ def test_bad_batches(world: World) -> None:
 
 @pytest.mark.full
 def test_decompression_bombs(world: World) -> None:
-    """Batches that exceed the decompression limit are rejected with bounded memory use (X-5)."""
+    """Batches that exceed the decompression limit are rejected with bounded memory use (guarantee `bounded-resources`)."""
     topic = "opened"
     world.create_topic(topic, 1)
     leader = world.leader(0, topic)
@@ -85,7 +85,7 @@ def test_decompression_bombs(world: World) -> None:
 
 
 def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
-    """Sequence gaps and stale producer epochs get their error codes and append nothing (X-17)."""
+    """Sequence gaps and stale producer epochs get their error codes and append nothing (guarantee `bounded-resources`)."""
     leader = world.leader(1)
 
     def attempt(producer: int, epoch: int, sequence: int) -> int:
@@ -117,7 +117,7 @@ def test_invalid_sequences_and_epochs_are_rejected(world: World) -> None:
 
 
 def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> None:
-    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (P-9)."""
+    """If a producer's first batch is too large, the next gets a retriable error until the first is resent (guarantee `idempotent-writes`)."""
     topic = "small-batches"
     topics.create(world.cluster.bootstrap, topic, 1, {"max.message.bytes": "150"})
     leader = world.leader(0, topic)
@@ -133,7 +133,7 @@ def test_later_batches_cannot_overtake_a_rejected_first_batch(world: World) -> N
 
 @pytest.mark.full
 def test_many_producers(world: World) -> None:
-    """Thousands of producer ids are accepted, and their state uses little memory (X-17)."""
+    """Thousands of producer ids are accepted, and their state uses little memory (guarantee `bounded-resources`)."""
     leader = world.leader(2)
     node = next(n for n in world.cluster.broker_ids if world.cluster.address(n) == leader)
     rss = world.cluster.rss_bytes(node)

@@ -1,4 +1,4 @@
-"""A tenant's small requests get no healthy broker demoted (P-24, X-20)."""
+"""A tenant's small requests get no healthy broker demoted (guarantees `slow-nodes-demoted`, `tenant-fairness`)."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""Tests invalid frames and versions, floods, slow clients and boundary values (X-1, X-3, X-6, X-7, X-16)."""
+"""Tests invalid frames and versions, floods, slow clients and boundary values (guarantees `malformed-input-rejected`, `bounded-resources`)."""
 
 import socket
 import struct
@@ -31,7 +31,7 @@ def closes(address: tuple[str, int], sent: bytes, limit_s: float = 3.0) -> bool:
 
 
 def test_frame_lengths(world: World) -> None:
-    """A frame length that is negative, too large or shorter than a header closes the connection (X-1)."""
+    """A frame length that is negative, too large or shorter than a header closes the connection (guarantee `malformed-input-rejected`)."""
     for length in (-1, -(2**31), (100 << 20) + 1, 2**31 - 1):
         expect(closes(world.cluster.address(1), struct.pack(">i", length)), f"a length of {length} does not close")
     for length in (0, 1, 7):
@@ -40,7 +40,7 @@ def test_frame_lengths(world: World) -> None:
 
 
 def test_unknown_apis(world: World) -> None:
-    """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (X-3)."""
+    """An unsupported API or version closes the connection, except that ApiVersions responds in v0 (guarantee `malformed-input-rejected`)."""
     for api, version in ((1000, 0), (-1, 0), (4, 0), (3, 99), (3, -1), (0, 2)):
         expect(not raw.exchange(world.cluster.address(1), api, version, b""), f"API {api} v{version} got a response")
     response = raw.exchange(world.cluster.address(1), 18, 99, b"\0\2x\2x\0")
@@ -48,7 +48,7 @@ def test_unknown_apis(world: World) -> None:
 
 
 def test_boundary_values(world: World) -> None:
-    """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (X-16)."""
+    """Extreme offsets, timeouts, partition indexes and counts get a response with a suitable error code (guarantee `malformed-input-rejected`)."""
     leader, edges, batch = world.leader(0), (-(2**63), -1, _LARGEST - 1, _LARGEST), valid_batch().encode()
     for offset in edges:
         response = raw.call(leader, "Fetch", 4, **requests.fetch(world.topic, offset=offset, MinBytes=1))
@@ -85,7 +85,7 @@ def _call(world: World, api: str, version: int, **fields: Any) -> Message | None
 
 
 def test_a_hundred_thousand_partitions(world: World) -> None:
-    """A request for 100,000 unknown partitions gets a response with an error for each (X-16)."""
+    """A request for 100,000 unknown partitions gets a response with an error for each (guarantee `malformed-input-rejected`)."""
     indexes = range(1000, 101_000)
     wanted = [dict(Name=world.topic, Partitions=[dict(PartitionIndex=index, Timestamp=-1) for index in indexes])]
     produce = requests.produce_batches(world.topic, dict.fromkeys(indexes))
@@ -98,7 +98,7 @@ def test_a_hundred_thousand_partitions(world: World) -> None:
 @pytest.mark.full
 @pytest.mark.alone
 def test_slow_senders_do_not_block_other_requests(world: World) -> None:
-    """Unfinished 99 MiB frames on many connections do not block other clients' requests (X-6)."""
+    """Unfinished 99 MiB frames on many connections do not block other clients' requests (guarantee `bounded-resources`)."""
     with ExitStack() as stack:
         address = world.leader(0)
         for _ in range(12):
@@ -124,7 +124,7 @@ def test_slow_senders_do_not_block_other_requests(world: World) -> None:
 @pytest.mark.full
 @pytest.mark.alone
 def test_connection_flood(world: World) -> None:
-    """Excess connections are closed or delayed, while existing connections and /healthz keep working (X-7)."""
+    """Excess connections are closed or delayed, while existing connections and /healthz keep working (guarantee `bounded-resources`)."""
     node = world.cluster.nodes[1]
     with ExitStack() as stack, Client(world.leader(0), limit_s=5) as good:
         flood = []
@@ -174,7 +174,7 @@ def _is_closed(connection: socket.socket) -> bool:
 
 
 def test_invalid_topic_names_create_no_files(world: World) -> None:
-    """CreateTopics, Metadata and Produce reject invalid topic names without creating files (X-14)."""
+    """CreateTopics, Metadata and Produce reject invalid topic names without creating files (guarantee `malformed-input-rejected`)."""
     names = [
         b"../evil", b"..", b".", b"a/b", b"/etc/evil", b"a\0b", b"a\nb", b"evil\\b", b"", b"e" * 250,
         "topic-\u00e9".encode(), b"\xff\xfe", b"a b", b"\x1b[31mred",
@@ -198,7 +198,7 @@ def _files(world: World) -> set[str]:
 
 
 def test_log_injection(world: World) -> None:
-    """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (X-11)."""
+    """Client-supplied names cannot inject lines or escape sequences into the log, or flood it (guarantee `malformed-input-rejected`)."""
     marker = "INJECTED"
     evil = f"x\n2026-01-01T00:00:00Z ERROR {marker}\r\x1b[31m\0" + "y" * 20_000
     with Client(world.cluster.address(1), evil) as client:

@@ -1,4 +1,4 @@
-"""Checks the hardening of the container image and the compose file (X-19)."""
+"""Checks the hardening of the container image and the compose file (guarantee `access-control`)."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""One tenant cannot fill the coordinators or the producer state, and large state can be listed (X-20)."""
+"""One tenant cannot fill the coordinators or the producer state, and large state can be listed (guarantee `tenant-fairness`)."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

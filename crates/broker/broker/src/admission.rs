@@ -2,7 +2,7 @@
 //!
 //! # Invariant
 //! The shard learns of every rejected batch for a partition that it hosts or may soon host.
-//! Otherwise it could accept the producer's next batch first (P-9).
+//! Otherwise it could accept the producer's next batch first (guarantee `idempotent-writes`).
 
 use std::sync::Arc;
 
@@ -73,8 +73,8 @@ impl Admission<'_> {
     }
 
     /// Returns an error if the partition is known and assigned only to other brokers. Batches for
-    /// unknown partitions go to the shard, which tracks their rejection (P-9), because the client
-    /// may have newer metadata than this broker.
+    /// unknown partitions go to the shard, which tracks their rejection (guarantee
+    /// `idempotent-writes`), because the client may have newer metadata than this broker.
     fn check_assignment(&self, id: PartitionId) -> Option<ProduceError> {
         if self.registry.contains(id) {
             return None;
@@ -122,7 +122,7 @@ mod tests {
     use crate::mailbox::Router;
 
     #[test]
-    fn p8_batches_for_unknown_partitions_reach_the_shard() {
+    fn batches_for_unknown_partitions_reach_the_shard() {
         let router = Arc::new(Router::for_tests());
         let admission = Admission {
             closing: false,

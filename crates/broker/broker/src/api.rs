@@ -1,7 +1,7 @@
 //! Request, response and error types of the broker's API, used by the gateway and the coordinators.
 //!
 //! The gateway maps these errors to Kafka error codes. Each produce error states whether the write
-//! may still take effect (P-6, P-7).
+//! may still take effect (guarantee `rejected-means-not-written`).
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ pub enum Acks {
     None,
     /// Respond once the leader has appended the batch (acks=1).
     Leader,
-    /// Respond once every in-sync replica stores the batch (acks=all, P-1).
+    /// Respond once every in-sync replica stores the batch (acks=all, `acked-means-replicated`).
     All,
 }
 
@@ -156,19 +156,20 @@ pub enum ProduceError {
     #[error("sequence out of order")]
     OutOfOrderSequence,
     /// Nothing was written now, but an earlier attempt may have been: the partition has dropped the
-    /// producer's state before it expired (P-8).
+    /// producer's state before it expired (guarantee `idempotent-writes`).
     #[error(
         "the partition has forgotten this producer, and cannot tell whether it has stored the batch"
     )]
     ProducerForgotten,
     /// Nothing was written: the producer must first resend an earlier batch that was rejected
-    /// (P-9).
+    /// (guarantee `idempotent-writes`).
     #[error("an earlier batch from this producer was rejected and must be resent first")]
     EarlierBatchRejected,
     /// Nothing was written: the producer id has a newer epoch.
     #[error("producer epoch is fenced")]
     InvalidProducerEpoch,
-    /// Nothing was written: the producer already has a marker from a newer coordinator epoch (T-3).
+    /// Nothing was written: the producer already has a marker from a newer coordinator epoch
+    /// (guarantee `transaction-fencing`).
     #[error("transaction coordinator epoch is fenced")]
     CoordinatorFenced,
     /// Nothing was written: the batch is transactional but its transaction has ended or was not
@@ -449,8 +450,8 @@ pub struct FoundOffset {
 pub enum ListOffsetsError {
     #[error(transparent)]
     NotServed(#[from] NotServed),
-    /// The new leader's high watermark has not reached the start of its epoch yet (P-42), or a
-    /// timestamp lookup could not start before the deadline.
+    /// The new leader's high watermark has not reached the start of its epoch yet (guarantee
+    /// `monotonic-offsets`), or a timestamp lookup could not start before the deadline.
     #[error("offset not available yet")]
     OffsetNotAvailable,
     #[error("storage failed")]
@@ -524,7 +525,8 @@ pub struct LogDirInfo {
     pub full: bool,
     /// Whether a call to it hangs.
     pub stalled: bool,
-    /// Whether it is demoted, apart from the broker's other disks (P-60).
+    /// Whether it is demoted, apart from the broker's other disks (guarantee
+    /// `disk-failure-isolation`).
     pub demoted: bool,
     /// The number of strays of all kinds.
     pub strays: usize,

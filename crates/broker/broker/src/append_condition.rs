@@ -1,7 +1,8 @@
 //! What must hold on a partition leader for a batch to be appended.
 //!
 //! # Invariant
-//! A batch opens a transaction only if the coordinator will send a marker after it (KIP-890, T-6).
+//! A batch opens a transaction only if the coordinator will send a marker after it (KIP-890,
+//! guarantee `atomic-transactions`).
 
 use ottla_records::BatchHeader;
 use ottla_storage::{Log, SequenceVerdict};

@@ -52,7 +52,7 @@ use crate::{
 pub enum StartError {
     #[error("log directory")]
     LogDir(#[from] LogDirError),
-    /// The log directory belongs to another cluster (S-10).
+    /// The log directory belongs to another cluster (guarantee `unique-node-identity`).
     #[error("the log directory belongs to cluster {found:?}, but `cluster.id` is {expected:?}")]
     ClusterId { expected: String, found: String },
     #[error("{} is a copy of {}: both have the same directory.id", .0.display(), .1.display())]

@@ -1,4 +1,5 @@
-//! Answers requests from the metadata alone while their shard is blocked (P-66).
+//! Answers requests from the metadata alone while their shard is blocked (guarantee
+//! `majority-stays-writable`).
 //!
 //! A blocked shard applies no metadata, so its views and its pending requests still assume the old
 //! leaders. Their clients would wait for their timeouts, and hold up their connections meanwhile.
@@ -66,7 +67,8 @@ impl Bypass {
     }
 
     /// Returns whether the partition waits for one of several disks that has stalled. Its requests
-    /// would then hold up those for the other disks on the same connection (P-60).
+    /// would then hold up those for the other disks on the same connection (guarantee
+    /// `disk-failure-isolation`).
     pub(crate) fn holds_up_other_disks(&self, id: PartitionId) -> bool {
         let Member::Disk(disk) = self.router.of(id).owner(id) else {
             return false;

@@ -4,7 +4,8 @@
 //! time, so the limits on memory and I/O hold for the whole broker. The shard drives the pass of
 //! an admitted partition (`shard/cleaning.rs`) and calls [`Cleaner::release`] at the end.
 //!
-//! A pass that hangs on one of several disks gives up its place, and its thread is replaced (P-60).
+//! A pass that hangs on one of several disks gives up its place, and its thread is replaced
+//! (guarantee `disk-failure-isolation`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -153,7 +154,7 @@ mod tests {
     use crate::mailbox::Mailbox;
 
     #[test]
-    fn p60_a_stalled_disk_holds_up_only_its_own_passes() {
+    fn a_stalled_disk_holds_up_only_its_own_passes() {
         let router = Arc::new(Router::new(1, 2, &|| Mailbox::new(1 << 20, 100)));
         let [hung, behind, other] = [(0, 0), (1, 0), (2, 1)].map(|(partition, disk)| {
             let id = PartitionId {

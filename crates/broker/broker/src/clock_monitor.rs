@@ -1,4 +1,4 @@
-//! Reports a wall clock that jumps or that the cluster contradicts (P-22, P-35).
+//! Reports a wall clock that jumps or that the cluster contradicts (guarantee `no-early-expiry`).
 
 use tracing::{info, warn};
 
@@ -12,7 +12,7 @@ const JUMP_MS: u64 = 600_000;
 const REPORT_AFTER_MS: u64 = 5_000;
 
 impl BrokerHandle {
-    /// Returns the time for timestamps and for deleting data (P-35).
+    /// Returns the time for timestamps and for deleting data (guarantee `no-early-expiry`).
     pub fn time(&self) -> ClusterTime {
         self.shared.link.time()
     }

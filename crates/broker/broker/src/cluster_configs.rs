@@ -1,4 +1,5 @@
-//! The one source of a config's enforced and described value, where other nodes have a say (P-47).
+//! The one source of a config's enforced and described value, where other nodes have a say
+//! (guarantee `described-config-is-enforced`).
 //!
 //! Followers delete what their leader deletes, any replica may lead, and the controllers hold the
 //! elections. So for the keys that affect durability or deletion, one broker's file cannot decide.

@@ -50,9 +50,11 @@ pub struct BrokerConfig {
     pub endpoints: Vec<Endpoint>,
     /// Advertised `host:port` of the replication service.
     pub replication_address: String,
-    /// The topics that hold the state of coordinators and of the schema registry (P-38).
+    /// The topics that hold the state of coordinators and of the schema registry (guarantee
+    /// `no-unrequested-deletion`).
     pub internal_topics: Vec<InternalTopicSpec>,
-    /// The static defaults that affect durability or deletion, for the other nodes to see (P-47).
+    /// The static defaults that affect durability or deletion, for the other nodes to see
+    /// (guarantee `described-config-is-enforced`).
     pub declared_configs: BTreeMap<String, String>,
     pub journal: JournalConfig,
     /// Maximum bytes of produce batches queued per shard.

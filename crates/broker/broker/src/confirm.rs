@@ -1,5 +1,5 @@
 //! Confirms that this broker still leads a partition, for responses that a deposed leader must not
-//! send (C-12).
+//! send (guarantee `durable-metadata`).
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl BrokerHandle {
 
     /// Returns the error for a producer with a sequence gap. OUT_OF_ORDER_SEQUENCE_NUMBER is fatal
     /// for the producer, so the leadership is confirmed first: the missing batches may be on a
-    /// newer leader (P-8, P-29).
+    /// newer leader (guarantees `idempotent-writes`, `epoch-fencing`).
     pub async fn confirm_gap(&self, id: PartitionId) -> ProduceError {
         let deadline = self.shared.clock.instant() + CONFIRMATION_WAIT;
         if let Ok(view) = self.leader_view(id, None)

@@ -86,7 +86,7 @@ pub(crate) struct Disk {
     pub(crate) purge_due: Notify,
     /// Held while deleted logs are removed, which takes a thread of the I/O pool for long.
     pub(crate) purging: tokio::sync::Mutex<()>,
-    /// Notified when the log directory fails (S-6).
+    /// Notified when the log directory fails (guarantee `disk-failure-isolation`).
     pub(crate) failed: Notify,
     /// Set once the directory has failed and the broker goes on without it.
     pub(crate) is_dropped: AtomicBool,
@@ -181,7 +181,8 @@ impl Disk {
         reading
     }
 
-    /// Returns whether the disk is too full or too slow for leaders (P-23, P-24).
+    /// Returns whether the disk is too full or too slow for leaders (guarantees
+    /// `full-disk-tolerance`, `slow-nodes-demoted`).
     pub(crate) fn is_impaired(&self) -> bool {
         self.space.is_low.load(Ordering::Relaxed) || self.space.is_demoted()
     }
@@ -216,7 +217,8 @@ impl Disk {
     }
 }
 
-/// The kinds of appends, in the order in which a shrinking disk blocks them (P-23, G-11).
+/// The kinds of appends, in the order in which a shrinking disk blocks them (guarantee
+/// `full-disk-tolerance`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writer {
     Producer,
@@ -225,7 +227,8 @@ pub(crate) enum Writer {
     Internal,
 }
 
-/// The state of a full or stalled disk (P-24). Metadata writes are never blocked (P-23).
+/// The state of a full or stalled disk (guarantee `slow-nodes-demoted`). Metadata writes are never
+/// blocked (guarantee `full-disk-tolerance`).
 #[derive(Debug, Default)]
 pub(crate) struct Space {
     /// For each [`Writer`], the value of `appended_bytes` at which it is blocked. The bits are
@@ -263,7 +266,8 @@ impl Space {
         self.stalled.store(stalled, Ordering::Relaxed);
     }
 
-    /// Returns whether this disk alone is demoted, so that its replicas give up their roles (P-60).
+    /// Returns whether this disk alone is demoted, so that its replicas give up their roles
+    /// (guarantee `disk-failure-isolation`).
     pub(crate) fn is_demoted(&self) -> bool {
         self.is_demoted.load(Ordering::Relaxed)
     }

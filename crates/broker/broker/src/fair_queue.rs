@@ -1,4 +1,4 @@
-//! The order in which a pool runs the jobs of several tenants.
+//! The order in which a pool runs the jobs of several tenants (guarantee `tenant-fairness`).
 //!
 //! # Invariant
 //! A free thread goes to the waiting tenant that has the fewest. Tenants with equally many take turns,
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_a_free_thread_goes_to_the_tenant_with_the_fewest() {
+    fn a_free_thread_goes_to_the_tenant_with_the_fewest() {
         let greedy = Tenant::named("greedy");
         let mut queue = FairQueue::default();
         (1..=4).for_each(|job| queue.push(Some(&greedy), job));

@@ -4,8 +4,9 @@
 //! when one of them advances.
 //!
 //! # Invariant
-//! A fetch never returns records at or above the client's limit, such as the high watermark (P-41,
-//! The limit is taken from the view before the file is read.
+//! A fetch never returns records at or above the client's limit, such as the high watermark
+//! (guarantees `only-committed-reads`, `monotonic-offsets`). The limit is taken from the view
+//! before the file is read.
 
 mod pool;
 pub(crate) mod ranges;
@@ -179,7 +180,7 @@ impl BrokerHandle {
 
     /// Confirms leadership before returning OFFSET_OUT_OF_RANGE for an offset beyond the log end. A
     /// deposed leader may lack committed records, and the consumer would reset its offset and skip
-    /// them (P-29).
+    /// them (guarantee `epoch-fencing`).
     async fn confirm_out_of_range(&self, request: &FetchRequest, responses: &mut [FetchResult]) {
         if matches!(request.reader, Reader::Debug | Reader::LocalReplica) {
             return;

@@ -104,7 +104,8 @@ impl Shared {
     }
 }
 
-/// The unused part of the producer id block that the controller allocated to this broker (C-11).
+/// The unused part of the producer id block that the controller allocated to this broker (guarantee
+/// `ids-never-reused`).
 #[derive(Default)]
 pub(crate) struct ProducerIdBlock {
     next: i64,
@@ -274,7 +275,8 @@ impl BrokerHandle {
     }
 
     /// Records a batch that the caller rejected with a retriable error, so that the producer's later
-    /// batches cannot overtake it (P-9). Call this before passing those batches to `produce`.
+    /// batches cannot overtake it (guarantee `idempotent-writes`). Call this before passing those
+    /// batches to `produce`.
     pub fn record_rejected(&self, target: &BatchTarget, header: &BatchHeader) {
         let Some(batch) = BatchSequence::new(header) else {
             return;
@@ -371,13 +373,14 @@ impl BrokerHandle {
         result.unwrap_or(Err(ControllerError::TimedOut))
     }
 
-    /// Returns a new producer id that is unique in the cluster (C-11).
+    /// Returns a new producer id that is unique in the cluster (guarantee `ids-never-reused`).
     ///
     /// # Errors
     /// Fails if a new id block is needed and no controller allocates one in time.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ControllerError> {
         let mut block = self.shared.producer_ids.lock().await;
-        // A Kafka cluster that is mirrored may have issued the same low ids (C-19).
+        // A Kafka cluster that is mirrored may have issued the same low ids (guarantee
+        // `ids-never-reused`).
         let is_low = block.next >> 32 == 0 && self.image().next_producer_id.get() >> 32 > 0;
         if block.next >= block.end || is_low {
             let (next, end) = self.allocate_producer_ids().await?;

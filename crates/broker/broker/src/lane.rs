@@ -33,8 +33,8 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// A message of this size is sent before the end of its shard round, so that the followers write while
 /// the leader does.
 const EARLY_SEND_BYTES: usize = 256 << 10;
-/// Maximum number of queued frames before the stream is closed. A well-behaved follower has
-/// at most one unread subscription response per partition.
+/// Maximum number of queued frames before the stream is closed (guarantee `access-control`). A
+/// well-behaved follower has at most one unread subscription response per partition.
 const CONTROL_FRAMES_MAX: usize = 1 << 20;
 
 /// A message that is still being filled. Its entries apply after its frames.

@@ -62,7 +62,8 @@ impl Broker {
                 deferred: Arc::new(WorkerPool::start("deferred", 1)?),
                 directory: Arc::new(WorkerPool::start("directory", directory_threads)?),
                 io: Arc::new(WorkerPool::start("io", threads.io_threads)?),
-                // A disk that hangs must not take the threads of the others (P-60).
+                // A disk that hangs must not take the threads of the others (guarantee
+                // `disk-failure-isolation`).
                 read: match config.log_dirs.len() {
                     1 => Arc::clone(&io_pool),
                     _ => new_read_pool()?,
@@ -172,8 +173,9 @@ impl Broker {
     }
 }
 
-/// Recovers the logs on a blocking thread, retrying if the directory cannot be listed (P-11).
-/// Returns `None` if the broker is stopping or its log directory has failed.
+/// Recovers the logs on a blocking thread, retrying if the directory cannot be listed (guarantee
+/// `acked-records-survive`). Returns `None` if the broker is stopping or its log directory has
+/// failed.
 async fn recover_with_retries(parts: Arc<Parts>) -> Option<Recovered> {
     let mut recovered = Recovered::default();
     loop {

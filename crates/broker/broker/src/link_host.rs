@@ -124,7 +124,7 @@ impl Host for LinkHost {
     }
 }
 
-/// Persists the broker epoch in every registered log directory.
+/// Persists the broker epoch in every registered log directory (guarantee `stale-disks-detected`).
 pub(crate) fn record_registration(
     disks: &Disks,
     epoch: BrokerEpoch,

@@ -85,7 +85,7 @@ impl BrokerHandle {
     }
 
     /// Returns the directory of a local replica, or `None` if there is no such replica or its log
-    /// directory has failed (S-6).
+    /// directory has failed (guarantee `disk-failure-isolation`).
     pub fn partition_dir(&self, id: PartitionId) -> Option<PathBuf> {
         let handle = self.shared.registry.get(id)?;
         handle.dir(&self.shared.config.log_dirs[handle.disk()].path)

@@ -1,4 +1,5 @@
-//! Bounds the producers and the segments of all local logs together.
+//! Bounds the producers and the segments of all local logs together (guarantees
+//! `bounded-resources`, `tenant-fairness`).
 //!
 //! Batches name no tenant, so a log is charged to the creator of its topic. Above a limit, the
 //! tenants with the most are cut down to an equal share, beginning with their largest logs.
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_only_the_largest_logs_of_the_largest_tenants_are_limited() {
+    fn only_the_largest_logs_of_the_largest_tenants_are_limited() {
         assert_eq!(level(Vec::new(), 1_000), None);
         assert_eq!(level(vec![900, 100], 1_000), None);
         assert_eq!(level(vec![5_000, 100, 0, 700], 1_000), Some(450));

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * Queued produce batches are limited in count and bytes. Excess batches are rejected
-//!   immediately, and the shard learns of the rejection before it sees later batches (P-9).
+//!   immediately, and the shard learns of the rejection before it sees later batches (guarantee
+//!   `idempotent-writes`).
 //! * Replication, I/O completions and metadata bypass that limit, so two brokers cannot deadlock
 //!   waiting for each other's acknowledgements.
 //! * Only the latest acknowledgement of the newest subscription is kept per partition and follower,
@@ -62,7 +63,7 @@ pub(crate) struct Batch {
     pub(crate) acks: QueuedAcks,
     pub(crate) produces: Vec<ProduceInput>,
     /// Idempotent batches rejected before they reached the shard. The shard records them before it
-    /// handles `produces` (P-9).
+    /// handles `produces` (guarantee `idempotent-writes`).
     pub(crate) rejected: Vec<(BatchTarget, BatchSequence)>,
 }
 
@@ -181,8 +182,9 @@ impl Mailbox {
         state.batch.produces.splice(..0, produces);
     }
 
-    /// Reports a batch that was rejected before it reached the mailbox (P-9). Unknown partitions may
-    /// fill only half of the queue, so that they cannot crowd out the rejections of known ones.
+    /// Reports a batch that was rejected before it reached the mailbox (guarantee
+    /// `idempotent-writes`). Unknown partitions may fill only half of the queue, so that they
+    /// cannot crowd out the rejections of known ones.
     pub(crate) fn post_rejected(&self, target: BatchTarget, batch: BatchSequence, is_known: bool) {
         let limit = REJECTED_MAX / if is_known { 1 } else { 2 };
         let rejected = &mut self.state.lock().batch.rejected;
@@ -525,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_rejections_reach_the_shard_with_the_next_round() {
+    fn rejections_reach_the_shard_with_the_next_round() {
         let mailbox = Mailbox::new(100, 10);
         let idempotent = || {
             let mut produce = produce(20);

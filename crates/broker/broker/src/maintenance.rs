@@ -24,7 +24,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before retrying writes on a disk that returned ENOSPC although it reports free space.
 const ENOSPC_RETRY_MS: u64 = 10_000;
 
-/// Maintains the log directory until it fails, which is permanent for this process (S-6).
+/// Maintains the log directory until it fails, which is permanent for this process (guarantee
+/// `disk-failure-isolation`).
 pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     let clock = &shared.clock;
     let interval_ms = shared
@@ -104,7 +105,8 @@ pub(crate) async fn save_high_watermarks(shared: Arc<Shared>, disk: Arc<Disk>) {
         .await;
 }
 
-/// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (S-4).
+/// Writes the offset checkpoints if they changed. A late or lost checkpoint is harmless (guarantee
+/// `crash-recovery`).
 async fn checkpoint(shared: &Shared, disk: &Disk, written: &mut Vec<PartitionMarks>) {
     if !disk.has_new_views.swap(false, Ordering::SeqCst) {
         return;
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn g11_appends_between_two_checks_cannot_use_the_reserve() {
+    fn appends_between_two_checks_cannot_use_the_reserve() {
         let space = crate::disk::Space::default();
         assert!(!space.is_blocked(Writer::Producer));
         space.set([100, 700, 800]);

@@ -70,7 +70,8 @@ counters! {
     BrokerMetrics, CounterValues, "one broker";
     /// Producers that were forgotten because the broker or one partition held too many.
     evicted_producers,
-    /// Batches that were refused because their producer was forgotten (P-8).
+    /// Batches that were refused because their producer was forgotten (guarantee
+    /// `idempotent-writes`).
     forgotten_producer_batches,
     /// First batches that were accepted although the log has lost the ids of earlier producers.
     unverified_batches,
@@ -111,9 +112,11 @@ counters! {
     /// Truncations below the follower's own high watermark. Expected only after an unclean
     /// election.
     truncations_below_high_watermark,
-    /// Truncations rejected because the leader lacked committed records.
+    /// Truncations rejected because the leader lacked committed records (guarantee
+    /// `safe-truncation`).
     truncations_refused,
-    /// Log directories detected at startup as restored from an older copy.
+    /// Log directories detected at startup as restored from an older copy (guarantee
+    /// `stale-disks-detected`).
     stale_directories,
     /// Follower subscriptions that were rejected or had a diverging log.
     replica_subscriptions_refused,
@@ -151,7 +154,7 @@ counters! {
 /// The values of a broker's counters and gauges, collected for one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricsSnapshot {
-    /// The state of the wall clock relative to the cluster's (P-35).
+    /// The state of the wall clock relative to the cluster's (guarantee `no-early-expiry`).
     pub time: ottla_types::ClusterTime,
     pub counters: CounterValues,
     pub link: ottla_link::LinkStats,
@@ -184,11 +187,13 @@ pub struct MetricsSnapshot {
     pub metadata_lag: u64,
     pub fenced: bool,
     pub offline_log_directories: usize,
-    /// Local partition directories that the metadata does not account for (S-20).
+    /// Local partition directories that the metadata does not account for (guarantee
+    /// `no-unrequested-deletion`).
     pub stray_partitions: usize,
-    /// Strays with truncated records that may have been acknowledged.
+    /// Strays with truncated records that may have been acknowledged (guarantee `safe-truncation`).
     pub possible_losses: usize,
-    /// Size of the local logs of deleted topics that can be undeleted (P-39).
+    /// Size of the local logs of deleted topics that can be undeleted (guarantee
+    /// `complete-undelete`).
     pub retained_bytes: u64,
     pub journal: ottla_storage::JournalStats,
     pub log_bytes: u64,

@@ -20,7 +20,7 @@ impl BrokerHandle {
     /// Looks up an offset on the leader. Returns `None` if no record matches.
     ///
     /// Leadership is confirmed before returning the latest offset or `None`, because a newer leader
-    /// may have more records (P-42, P-29).
+    /// may have more records (guarantees `monotonic-offsets`, `epoch-fencing`).
     ///
     /// # Errors
     /// This broker is not the leader in `current_leader_epoch` or cannot confirm that it is, the offset
@@ -58,7 +58,7 @@ impl BrokerHandle {
             }));
         }
         // A new leader's high watermark may be lower than one that clients have already seen
-        // (P-42).
+        // (guarantee `monotonic-offsets`).
         if view
             .epoch_start_offset
             .is_some_and(|start| view.high_watermark < start)
@@ -131,7 +131,7 @@ impl BrokerHandle {
     /// Returns the end offset of a leader epoch, or `None` if the epoch is newer than any known.
     ///
     /// Leadership is confirmed before returning `None`. The epoch may belong to a newer leader, and
-    /// the consumer would wrongly assume truncation and skip records (P-29).
+    /// the consumer would wrongly assume truncation and skip records (guarantee `epoch-fencing`).
     ///
     /// # Errors
     /// This broker is not the leader in `current_leader_epoch`, or cannot confirm that it still is.

@@ -1,8 +1,8 @@
 //! Waits for the results of one produce request.
 //!
-//! At the deadline, batches without a result time out with an unknown outcome (P-7). The outcome is
-//! unknown too for those that a blocked shard holds after their leadership has moved. Neither cancels
-//! an append.
+//! At the deadline, batches without a result time out with an unknown outcome (guarantee
+//! `rejected-means-not-written`). The outcome is unknown too for those that a blocked shard holds
+//! after their leadership has moved. Neither cancels an append.
 
 use std::{
     future::Future,

@@ -1,8 +1,8 @@
 //! Log recovery: opens every log on disk in parallel before the broker serves requests.
 //!
 //! Logs that are corrupt or cannot be opened are reported to the controller, so that those replicas
-//! are not elected. Transient errors such as a full disk are retried while the broker stays
-//! fenced.
+//! are not elected (guarantee `leader-completeness`). Transient errors such as a full disk are
+//! retried while the broker stays fenced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct Recovered {
     /// The number of disks that are done. A retry continues with the next one.
     pub(crate) disks: usize,
-    /// Replicas that lost flushed records, or whose log cannot be opened.
+    /// Replicas that lost flushed records, or whose log cannot be opened (guarantee
+    /// `leader-completeness`).
     pub(crate) damaged: Vec<PartitionId>,
     /// Every partition with a directory, also a retained one, whether or not its log could be opened.
     pub(crate) found: BTreeSet<PartitionId>,
@@ -186,8 +187,9 @@ pub(crate) fn hand_to_shards(
     }
 }
 
-/// Lists the partitions on disk, retrying transient errors (P-11). Skips unreadable partitions,
-/// which their shards report when they fail to open them.
+/// Lists the partitions on disk, retrying transient errors (guarantee `acked-records-survive`).
+/// Skips unreadable partitions, which their shards report when they fail to open them (guarantee
+/// `leader-completeness`).
 fn list_with_retries(
     log_dir: &LogDir,
     stop: &CancellationToken,
@@ -305,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn s4_recovery_lowers_a_checkpoint_beyond_the_log_end() {
+    fn recovery_lowers_a_checkpoint_beyond_the_log_end() {
         let files = MemFiles::new();
         let config = config(&files, FlushMode::Page);
         write_log(&config, Offset::saturating(100));
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn s2_a_log_that_lost_its_end_is_damaged_at_the_next_start_too() {
+    fn a_log_that_lost_its_end_is_damaged_at_the_next_start_too() {
         let files = MemFiles::new();
         let config = config(&files, FlushMode::Ack);
         write_log(&config, Offset::saturating(3));

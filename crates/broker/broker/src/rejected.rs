@@ -1,4 +1,5 @@
-//! Tracks idempotent batches that were rejected with a retriable error (P-9, P-50, ADR 14).
+//! Tracks idempotent batches that were rejected with a retriable error (guarantee
+//! `idempotent-writes`, ADR 14).
 //!
 //! A producer has several batches in flight. The first may be rejected, for example because this
 //! broker is not the leader yet, and the next may arrive after that condition has cleared. The
@@ -30,9 +31,11 @@ const IN_FLIGHT_MS: u64 = 10_000;
 /// How long after taking over from another leader a missing batch may be one that it rejected.
 const TAKEOVER_MS: u64 = 5_000;
 const PRODUCERS_MAX: usize = 1_024;
-/// Maximum number of partitions tracked by a shard that does not host them.
+/// Maximum number of partitions tracked by a shard that does not host them (guarantee
+/// `bounded-resources`).
 const UNCLAIMED_PARTITIONS_MAX: usize = 4_096;
-/// Maximum number of rejected batches that a shard tracks for partitions it does not host.
+/// Maximum number of rejected batches that a shard tracks for partitions it does not host
+/// (guarantee `bounded-resources`).
 const UNCLAIMED_BATCHES_MAX: usize = 65_536;
 
 /// The partition that a rejected batch was addressed to. This broker may not know it yet.
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_later_batch_waits_for_the_rejected_one() {
+    fn a_later_batch_waits_for_the_rejected_one() {
         let now = MonotonicMs(1_000);
         let mut rejected = RejectedBatches::default();
         for sequence in [3, 0, 1, 2] {
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_gap_is_retriable_shortly_after_a_rejection() {
+    fn a_gap_is_retriable_shortly_after_a_rejection() {
         let mut rejected = RejectedBatches::default();
         rejected.record(MonotonicMs(0), batch(7, 0, 4));
         let error = |now, sequence| rejected.gap_error(MonotonicMs(now), batch(7, 0, sequence));
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_gap_is_final_once_the_takeover_is_over() {
+    fn a_gap_is_final_once_the_takeover_is_over() {
         let (mut rejected, end) = (RejectedBatches::default(), MonotonicMs(TAKEOVER_MS));
         rejected.on_takeover(MonotonicMs(0));
         rejected.record(MonotonicMs(1), batch(7, 0, 5));
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn x17_tracked_producers_are_bounded() {
+    fn tracked_producers_are_bounded() {
         let now = MonotonicMs(1_000);
         let mut rejected = RejectedBatches::default();
         for id in 0..3_000 {
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_batches_rejected_before_the_partition_exists_are_claimed_once() {
+    fn batches_rejected_before_the_partition_exists_are_claimed_once() {
         let topic: Arc<str> = Arc::from("t");
         let id = |index| PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
@@ -288,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn x12_unclaimed_batches_are_bounded() {
+    fn unclaimed_batches_are_bounded() {
         for partitions in [100, 10_000] {
             let mut unclaimed = UnclaimedBatches::default();
             for producer in 0..70_000 {

@@ -50,7 +50,8 @@ pub struct LedLog {
     pub last_stable_offset: Offset,
     pub is_mirrored: bool,
     pub high_watermark: Offset,
-    /// Whether the high watermark is at least that of every earlier leader (P-42).
+    /// Whether the high watermark is at least that of every earlier leader (guarantee
+    /// `monotonic-offsets`).
     pub is_settled: bool,
     pub log_end_offset: Offset,
     pub reader: LogReader,
@@ -186,7 +187,8 @@ impl BrokerHandle {
     }
 
     /// Waits until the views of these partitions show everything that was sent to them before this
-    /// call. It waits for no other shard, which may be blocked (P-60).
+    /// call. It waits for no other shard, which may be blocked (guarantee
+    /// `disk-failure-isolation`).
     pub async fn wait_for_views(&self, ids: &[PartitionId]) {
         let router = &self.shared.router;
         // A shard publishes at the end of the round in which it responds.

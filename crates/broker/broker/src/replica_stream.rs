@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// Maximum size of a message from a follower. It fits acknowledgements for 100,000 partitions and
-/// bounds the memory used for decoding.
+/// bounds the memory used for decoding (guarantee `access-control`).
 pub(crate) const FOLLOWER_MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// How long a new high watermark waits for records to travel with. A message of its own wakes
 /// the follower's network thread and its shard.
@@ -329,7 +329,7 @@ mod tests {
     };
 
     #[test]
-    fn r19_closing_the_catch_up_lane_closes_the_live_lane() {
+    fn closing_the_catch_up_lane_closes_the_live_lane() {
         for first in [0, 1] {
             let streams = FollowerStreams::new(
                 Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[])),

@@ -1,4 +1,5 @@
-//! Ends the delay of deleted topics, and checks their logs for an undelete (P-39).
+//! Ends the delay of deleted topics, and checks their logs for an undelete (guarantee
+//! `complete-undelete`).
 //!
 //! Any broker asks the controller to purge a topic when its own timer runs out or its disk is nearly
 //! full. Files are removed only once the metadata shows that purge.
@@ -194,8 +195,9 @@ fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), Lo
     Ok(())
 }
 
-/// Returns `None` for a log that is still retained, or that its shard is about to restore (S-20).
-/// With `is_elsewhere`, the partition is open on another disk.
+/// Returns `None` for a log that is still retained, or that its shard is about to restore
+/// (guarantee `no-unrequested-deletion`). With `is_elsewhere`, the partition is open on another
+/// disk.
 fn disposal(
     image: &Image,
     id: PartitionId,
@@ -300,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p39_blocked_writes_cause_a_purge_only_if_they_stay_blocked_without_relief() {
+    fn blocked_writes_cause_a_purge_only_if_they_stay_blocked_without_relief() {
         let mut pressure = Pressure::default();
         let mut check = |lacks_space, is_blocked, ms| {
             let found = Measurement {

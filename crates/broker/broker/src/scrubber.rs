@@ -1,5 +1,5 @@
 //! The log scrubber: periodically verifies every flushed byte, to find corruption while another
-//! replica can still repair it (P-28).
+//! replica can still repair it (guarantee `corruption-detected`).
 //!
 //! It bypasses the page cache and spreads its reads over the scrub period, within a rate limit.
 //! Corruption is recorded in the log, and the partition acts on it.
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn p28_logs_that_grow_during_a_pass_do_not_stall_it() {
+    fn logs_that_grow_during_a_pass_do_not_stall_it() {
         let mut pace = Pace::new(100, 100_000, 1 << 20, MonotonicMs(0));
         assert_eq!(
             pace.pause(1 << 20, MonotonicMs(10_000)),

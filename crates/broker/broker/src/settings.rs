@@ -229,7 +229,8 @@ fn changed_topics<'a>(a: &'a Image, b: &'a Image) -> Option<Vec<&'a str>> {
     Some(topics)
 }
 
-/// Logs each of this broker's configs that other nodes have begun to overrule (P-47).
+/// Logs each of this broker's configs that other nodes have begun to overrule (guarantee
+/// `described-config-is-enforced`).
 fn warn_of_conflicts(broker: &BrokerConfig, before: &Image, image: &Image) {
     // The declaration may end a conflict.
     let conflicts =
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn p35_cached_settings_equal_resolved_ones_after_any_changes() {
+    fn cached_settings_equal_resolved_ones_after_any_changes() {
         let broker = Arc::new(BrokerConfig::for_tests(
             BrokerId(1),
             "/data".into(),
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn g8_an_internal_topic_without_configs_has_no_retention() {
+    fn an_internal_topic_without_configs_has_no_retention() {
         let broker = Arc::new(BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]));
         let declared = Record::InternalTopic {
             name: "state".to_owned(),

@@ -195,7 +195,8 @@ impl Shard {
     fn round(&mut self, now: Now, mut batch: Batch) -> Option<End> {
         self.postpone_frames(now, &mut batch.inputs);
         if self.member != Member::Home {
-            // If this round hangs, the other disks need the credit (P-60).
+            // If this round hangs, the other disks need the credit (guarantee
+            // `disk-failure-isolation`).
             batch.inputs.iter_mut().for_each(Input::release_credit);
         }
         for input in batch.inputs {

@@ -7,7 +7,7 @@
 //! could otherwise hold them up. What is appended meanwhile is not counted, so that a move always ends.
 //!
 //! # Invariant
-//! Traffic to a member of the ISR is neither delayed nor counted.
+//! Traffic to a member of the ISR is neither delayed nor counted (guarantee `tenant-fairness`).
 
 use std::{
     cell::LazyCell,

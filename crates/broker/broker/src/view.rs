@@ -1,7 +1,8 @@
 //! Immutable partition snapshots, published by the shards and readable from any thread.
 //!
 //! # Invariants
-//! * `log_start <= last_stable_offset <= high_watermark <= log_end` in every snapshot.
+//! * `log_start <= last_stable_offset <= high_watermark <= log_end` in every snapshot (guarantee
+//!   `monotonic-offsets`).
 //! * A fetch registers before it reads the view, and a shard publishes before it wakes fetches, so
 //!   no wake-up is lost.
 
@@ -75,7 +76,8 @@ pub enum Verification {
     Done,
     /// It serves clients meanwhile, because its own log goes further than the bucket.
     Pending,
-    /// It serves no client, because the bucket may have later records, or transactions to end (P-62).
+    /// It serves no client, because the bucket may have later records, or transactions to end
+    /// (guarantee `upload-before-delete`).
     Blocking,
 }
 
@@ -143,7 +145,8 @@ impl View {
         self.reader.as_ref().map_or(0, LogReader::size_bytes)
     }
 
-    /// Returns the offset below which every transaction has a replicated marker (T-8).
+    /// Returns the offset below which every transaction has a replicated marker (guarantee
+    /// `read-committed-isolation`).
     pub(crate) fn last_stable_offset(&self) -> Offset {
         // The transaction state is not refreshed after the log has failed.
         self.transactions
@@ -164,8 +167,8 @@ impl View {
         })
     }
 
-    /// Panics if the view's offsets are out of order, because fetches would return wrong
-    /// data.
+    /// Panics if the view's offsets are out of order (guarantee `monotonic-offsets`), because
+    /// fetches would return wrong data.
     pub(crate) fn check(&self) {
         let (start, end) = (self.log_start_offset, self.log_end_offset);
         let (stable, high_watermark) = (self.transactions.last_stable_offset, self.high_watermark);
@@ -297,7 +300,8 @@ pub(crate) struct PartitionHandle {
 }
 
 impl PartitionHandle {
-    /// Returns the replica's directory under `log_dir`, or `None` after a disk failure (S-6).
+    /// Returns the replica's directory under `log_dir`, or `None` after a disk failure (guarantee
+    /// `disk-failure-isolation`).
     pub(crate) fn dir(&self, log_dir: &std::path::Path) -> Option<std::path::PathBuf> {
         let view = self.view.load();
         let failed = view.reader.as_ref().is_none_or(LogReader::directory_failed);
@@ -488,7 +492,7 @@ mod tests {
             busy.wake();
             waiter.notify.notified().await;
         }
-        assert_eq!(quiet.waiters.lock().len(), 1, "X-12");
+        assert_eq!(quiet.waiters.lock().len(), 1, "bounded-resources");
         quiet.wake();
         waiter.notify.notified().await;
     }

@@ -1,5 +1,5 @@
 //! Probes this broker's disks, shards and links. The heartbeats carry the results to the controller,
-//! which compares them with those of the other brokers (P-24, ADR 58).
+//! which compares them with those of the other brokers (guarantee `slow-nodes-demoted`, ADR 58).
 
 mod disks;
 mod links;

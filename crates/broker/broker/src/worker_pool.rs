@@ -4,8 +4,9 @@
 //! flush per log, one read per follower session and one job per fetch. Tenants share the threads equally.
 //!
 //! A panic in a job started with [`WorkerPool::run`] is caught and returned as `None`, so that data
-//! which crashes a reader cannot take down one broker after another. A panic in any other job
-//! aborts the process, because no caller would notice the unfinished work.
+//! which crashes a reader cannot take down one broker after another (guarantee
+//! `malformed-input-rejected`). A panic in any other job aborts the process, because no caller
+//! would notice the unfinished work.
 
 use std::{
     panic::resume_unwind,
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x2_a_panicking_job_returns_none_and_its_thread_survives() {
+    async fn a_panicking_job_returns_none_and_its_thread_survives() {
         let pool = WorkerPool::start("test", 1).unwrap();
         let panicked: Option<u32> = pool
             .run(|| {

@@ -1,8 +1,9 @@
 //! The objects and chunks that clients read, in memory.
 //!
 //! # Invariants
-//! * Half of the capacity is for downloads in flight, which tenants share, and half for what
-//!   they brought. At most half of that is read ahead, so that it is not evicted before its use.
+//! * Half of the capacity is for downloads in flight, which tenants share (guarantee
+//!   `tenant-fairness`), and half for what they brought. At most half of that is read ahead, so
+//!   that it is not evicted before its use.
 //! * A download runs to its end, so a client makes progress even if each of its fetches times out.
 
 use std::{any::Any, fmt, sync::Arc};

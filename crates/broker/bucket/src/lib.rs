@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //! * An object is never changed, and no name is used twice.
-//! * A write succeeds only once the object was read back (P-62).
+//! * A write succeeds only once the object was read back (guarantee `upload-before-delete`).
 //! * Everything that is read is checked against a checksum, and an error names the object.
 //!
 //! Start with [`Bucket`], then [`Manifest`] and [`Point`].

@@ -135,7 +135,7 @@ async fn a_sequential_read_takes_many_chunks_per_request() {
 }
 
 #[tokio::test]
-async fn p62_a_write_that_the_store_drops_is_not_confirmed() {
+async fn a_write_that_the_store_drops_is_not_confirmed() {
     let (store, bucket, _) = rig(1 << 20);
     assert_eq!(bucket.honors_conditions().await, Ok(true));
     store.contents.lock().fault = Fault::IgnoresConditions;

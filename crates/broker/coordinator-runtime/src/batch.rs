@@ -136,7 +136,8 @@ impl<S: StateMachine> Batcher<S> {
     }
 }
 
-/// Returns the acks for writes: callers get a response only after replication (G-1).
+/// Returns the acks for writes: callers get a response only after replication (guarantee
+/// `committed-offsets-survive`).
 pub(crate) fn acks() -> Acks {
     if active(Mutant::CommitBeforeReplication) {
         Acks::Leader

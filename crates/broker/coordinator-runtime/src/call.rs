@@ -18,9 +18,9 @@ use crate::{
 pub trait Call<S: StateMachine>: Send + 'static {
     type Response: Send + 'static;
 
-    /// Whether a deposed leader must not return success (P-29). If set, a success produced in the
-    /// step that served the call waits for a leadership confirmation. A later reply is sent
-    /// directly, so it must follow a committed write.
+    /// Whether a deposed leader must not return success (guarantee `epoch-fencing`). If set, a
+    /// success produced in the step that served the call waits for a leadership confirmation. A
+    /// later reply is sent directly, so it must follow a committed write.
     const CONFIRM_LEADERSHIP: bool;
 
     /// Returns whether a successful response only reports that nothing has changed. A recent
@@ -131,7 +131,8 @@ impl<S: StateMachine> Request<S> {
         )
     }
 
-    /// Like [`Request::call`], but `caller` owns the state that the call creates.
+    /// Like [`Request::call`], but `caller` owns the state that the call creates (guarantee
+    /// `tenant-fairness`).
     pub fn call_as<C: Call<S>>(
         caller: Option<Tenant>,
         call: C,

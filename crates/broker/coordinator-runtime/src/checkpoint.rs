@@ -2,11 +2,12 @@
 //!
 //! The file is stored next to the segments and replaced atomically. Its envelope holds the
 //! partition id, the replay position, and the records that rebuild the state.
-//! It is derived data (S-3): if it is missing or invalid, the whole log is replayed.
+//! It is derived data (guarantee `crash-recovery`): if it is missing or invalid, the whole log is
+//! replayed.
 //!
 //! A checkpoint is encoded in slices while records keep arriving, so it may contain records from
 //! after its position. Replaying those again is harmless: the last record of a key wins, and nothing
-//! is served until the whole log is applied (G-6).
+//! is served until the whole log is applied (guarantee `committed-offsets-survive`).
 //!
 //! # Invariant
 //! A checkpoint is used only if its topic id matches, its position lies within the log, and the
@@ -364,7 +365,7 @@ mod tests {
         assert_eq!(
             read::<Coordinator>(&OsFiles, dir.path(), id(2)),
             None,
-            "R-18"
+            "epoch-fencing"
         );
     }
 
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn s3_a_damaged_checkpoint_is_ignored() {
+    fn a_damaged_checkpoint_is_ignored() {
         let mut small = Coordinator::new(GroupRules::default());
         small.apply(NOW, record(1, 1));
         let (bytes, _) = encode(&small);

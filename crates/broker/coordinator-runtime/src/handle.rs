@@ -83,7 +83,8 @@ impl<S: StateMachine> Handle<S> {
         self.send(request, response).await
     }
 
-    /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns.
+    /// Like [`Handle::call`], for a call that may create state, which `tenant` then owns (guarantee
+    /// `tenant-fairness`).
     ///
     /// # Errors
     /// See [`Handle::call`].

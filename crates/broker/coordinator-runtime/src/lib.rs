@@ -10,9 +10,9 @@
 //!
 //! # Invariants
 //! * A partition serves only in the leader epoch in which it was activated, and only after all
-//!   records of earlier epochs were applied (G-6, P-44).
+//!   records of earlier epochs were applied (guarantee `committed-offsets-survive`).
 //! * A response that grants something without writing a record waits for a leadership confirmation
-//!   that started after the request arrived (P-29, C-12).
+//!   that started after the request arrived (guarantees `epoch-fencing`, `durable-metadata`).
 //! * Only committed records are applied, in log order.
 //! * Every call gets exactly one response.
 

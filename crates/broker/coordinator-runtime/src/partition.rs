@@ -278,7 +278,8 @@ impl<S: StateMachine> Partition<S> {
     pub(crate) fn on_confirmed(&mut self, ticket: Ticket, leads: bool) {
         let was_awaited = self.responses.finish_confirmation(ticket, leads);
         if was_awaited && !leads && S::CONFIRMS_TIMERS {
-            // Calls would wait for timers that do not fire, or for a second confirmation (G-5).
+            // Calls would wait for timers that do not fire, or for a second confirmation (guarantee
+            // `groups-stabilize`).
             self.responses.reject_all();
         }
         self.dirty = true;

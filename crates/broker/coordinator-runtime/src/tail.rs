@@ -176,8 +176,8 @@ fn decode_batch<S: StateMachine>(
     if !check_crc(batch) {
         return Err(BatchError::Crc);
     }
-    // The CRC is valid, so this is not disk damage (P-28). Skip an undecodable batch, because
-    // stopping at it would block the partition permanently.
+    // The CRC is valid, so this is not disk damage (guarantee `corruption-detected`). Skip an
+    // undecodable batch, because stopping at it would block the partition permanently.
     let entries = decode_entries::<S>(id, header, batch).unwrap_or_else(|error| {
         error!(partition = %id, offset = header.base_offset, %error, "skipped invalid batch");
         Vec::new()
@@ -192,7 +192,7 @@ fn decode_batch<S: StateMachine>(
 }
 
 /// Decodes the entries of a batch. Only valid records are collected, because a small compressed
-/// batch can hold millions of invalid ones.
+/// batch can hold millions of invalid ones (guarantee `bounded-resources`).
 fn decode_entries<S: StateMachine>(
     id: PartitionId,
     header: &BatchHeader,

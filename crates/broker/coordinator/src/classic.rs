@@ -2,9 +2,10 @@
 //!
 //! # Invariants
 //! * A generation is committed before any JoinGroup response carries it, and an assignment before
-//!   any SyncGroup response (G-4). No two coordinators issue the same generation with different
-//!   members.
-//! * Members receive only assignments computed by the current generation's leader (G-3).
+//!   any SyncGroup response (guarantee `one-owner-per-partition`). No two coordinators issue the
+//!   same generation with different members.
+//! * Members receive only assignments computed by the current generation's leader (guarantee
+//!   `one-owner-per-partition`).
 //! * `Empty` and `Dead` groups have no members; a `Stable` group has no parked requests.
 
 mod commit;
@@ -197,7 +198,7 @@ impl ClassicGroup {
     }
 
     /// Returns the member, or an error if it is unknown or another member now holds its instance id
-    /// (G-2).
+    /// (guarantee `one-owner-per-partition`).
     fn check_member(
         &mut self,
         member_id: &str,

@@ -1,8 +1,9 @@
 //! The committed state of one offsets partition: the result of applying its records up to the high
 //! watermark.
 //!
-//! Every replica maintains this state, so a new leader starts warm (G-6). It depends only on the
-//! records, except for the monotonic time at which each was applied, which offset expiry uses (G-8).
+//! Every replica maintains this state, so a new leader starts warm (guarantee
+//! `committed-offsets-survive`). It depends only on the records, except for the monotonic time at
+//! which each was applied, which offset expiry uses (guarantee `no-early-expiry`).
 
 pub(crate) mod costs;
 

@@ -2,7 +2,8 @@
 //!
 //! On a follower it holds only the committed state. On the leader it also holds live groups, which
 //! start from the committed state and run ahead of it. A response that depends on a record waits
-//! until that record is committed. Losing the leadership discards the live groups (G-6).
+//! until that record is committed. Losing the leadership discards the live groups (guarantee
+//! `committed-offsets-survive`).
 
 mod accounts;
 mod admin;
@@ -108,7 +109,8 @@ impl Coordinator {
         }
     }
 
-    /// Buffers a replicated record of a transaction that is still open (G-7).
+    /// Buffers a replicated record of a transaction that is still open (guarantee
+    /// `atomic-transactions`).
     pub fn apply_transactional(
         &mut self,
         now: Now,
@@ -302,7 +304,8 @@ impl Coordinator {
             && !self.committed.has_open_transaction(group_id);
         if removable {
             // This group was never stored. A group that has had a generation is kept instead: its
-            // record may still be in flight, and the generation id must not be reused (G-4).
+            // record may still be in flight, and the generation id must not be reused (guarantee
+            // `one-owner-per-partition`).
             self.groups.remove(group_id);
         }
         self.schedule(group_id);

@@ -1,4 +1,5 @@
-//! The rules of a consistent cut, for restore points and mirrors alike (P-63, P-65).
+//! The rules of a consistent cut, for restore points and mirrors alike (guarantees
+//! `consistent-restore`, `consistent-mirror`).
 //!
 //! A *reading* is a set of end offsets that were read in the order of [`Step`]. If some partitions lack
 //! records of a reading, [`Ties`] tells which others can move there from an earlier consistent cut.
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn p65_a_transaction_beyond_the_limit_of_dependencies_is_not_split() {
+    fn a_transaction_beyond_the_limit_of_dependencies_is_not_split() {
         let mut ties = Ties {
             dependency_count: DEPENDENCIES_MAX,
             ..Ties::default()
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn p65_a_partition_holds_up_only_what_depends_on_it() {
+    fn a_partition_holds_up_only_what_depends_on_it() {
         for (lacking, reach, expected) in [
             ("table", Reach::Stuck, "groups table"),
             ("debits", Reach::Stuck, "credits debits groups log1"),

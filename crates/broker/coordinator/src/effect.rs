@@ -9,16 +9,16 @@ use ottla_types::{MonotonicMs, WallClockMs};
 pub struct Now {
     /// Monotonic time, used for all deadlines.
     pub monotonic: MonotonicMs,
-    /// Wall-clock time, used only for timestamps in records (P-22).
+    /// Wall-clock time, used only for timestamps in records (guarantee `no-early-expiry`).
     pub wall: WallClockMs,
     /// How far `wall` may be ahead of the true time. Expiry by timestamp waits that much longer
-    /// (P-35).
+    /// (guarantee `no-early-expiry`).
     pub uncertainty_ms: u64,
 }
 
 impl Now {
     /// Returns `wall` for a timestamp from which state expires, or zero if no other node has ever
-    /// confirmed this one's clock (P-35).
+    /// confirmed this one's clock (guarantee `no-early-expiry`).
     pub(crate) fn confirmed_wall(self) -> WallClockMs {
         let is_confirmed = self.wall.0.saturating_sub_unsigned(self.uncertainty_ms) > 0;
         WallClockMs(if is_confirmed { self.wall.0 } else { 0 })

@@ -13,7 +13,8 @@ pub enum GroupError {
     /// The offsets partition has no leader yet, or the record was not replicated in time.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
-    /// The coordinator has just moved and has not yet applied its whole log (G-6).
+    /// The coordinator has just moved and has not yet applied its whole log (guarantee
+    /// `committed-offsets-survive`).
     #[error("the coordinator is loading the group")]
     CoordinatorLoadInProgress,
     /// Another broker coordinates this group.
@@ -23,7 +24,8 @@ pub enum GroupError {
     InvalidGroupId,
     #[error("unknown member id")]
     UnknownMemberId,
-    /// The request's generation id is not the group's current one (G-2).
+    /// The request's generation id is not the group's current one (guarantee
+    /// `one-owner-per-partition`).
     #[error("not the current generation")]
     IllegalGeneration,
     /// The group is rebalancing, and the member must rejoin.

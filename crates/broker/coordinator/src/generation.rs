@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A group's generation id. Each rebalance increments it, and it is durable before any member
-/// receives it (G-4).
+/// receives it (guarantee `one-owner-per-partition`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GenerationId(pub i32);
 

@@ -44,11 +44,13 @@ pub(crate) enum Kind {
 #[derive(Debug)]
 pub(crate) struct ManagedGroup {
     pub(crate) membership: Membership,
-    /// When a member last left, or else when the group was loaded or created (G-8).
+    /// When a member last left, or else when the group was loaded or created (guarantee
+    /// `no-early-expiry`).
     pub(crate) departed_at: MonotonicMs,
     /// Whether the group's tombstones are being written.
     is_dead: bool,
-    /// The last generation under this id, where a later classic group continues (G-4).
+    /// The last generation under this id, where a later classic group continues (guarantee
+    /// `one-owner-per-partition`).
     classic_generation: GenerationId,
 }
 

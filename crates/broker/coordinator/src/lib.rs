@@ -5,9 +5,12 @@
 //! I/O: `ottla-coordinator-runtime` writes the records and delivers the responses.
 //!
 //! # Invariants
-//! * A response that depends on a record waits until that record is committed (G-1, G-4).
-//! * Requests from an old generation, an unknown member or a fenced instance change nothing (G-2).
-//! * Offsets are fetched from committed state only, so uncommitted state can be discarded (G-6).
+//! * A response that depends on a record waits until that record is committed (guarantees
+//!   `committed-offsets-survive`, `one-owner-per-partition`).
+//! * Requests from an old generation, an unknown member or a fenced instance change nothing
+//!   (guarantee `one-owner-per-partition`).
+//! * Offsets are fetched from committed state only, so uncommitted state can be discarded
+//!   (guarantee `committed-offsets-survive`).
 //!
 //! Start at [`Coordinator`], which serves one offsets partition, then read `group.rs`. A group runs
 //! the state machine of `classic.rs`, or that of `membership.rs` (consumer, share, streams).

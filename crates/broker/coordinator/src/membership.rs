@@ -7,7 +7,7 @@
 //! # Invariants
 //! * Member epoch ≤ target epoch ≤ group epoch.
 //! * An active unit has at most one holder, which keeps it until it reports the revocation or is
-//!   removed (G-9).
+//!   removed (guarantee `one-owner-per-partition`).
 //! * A heartbeat that changes nothing takes no time in proportion to the group's size.
 
 mod admit;
@@ -206,7 +206,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Stores when the group became empty, so that its offsets age across restarts (G-8).
+    /// Stores when the group became empty, so that its offsets age across restarts (guarantee
+    /// `no-early-expiry`).
     pub(crate) fn stamp_if_empty(&mut self, now: Now) {
         let has_offsets = self.header.group_type != GroupType::Share;
         if has_offsets && self.members.is_empty() && self.header.emptied_at.0 == 0 {

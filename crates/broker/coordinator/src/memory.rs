@@ -1,4 +1,4 @@
-//! Charges the memory of a coordinator's state to tenants.
+//! Charges the memory of a coordinator's state to tenants (guarantee `tenant-fairness`).
 //!
 //! All local partitions of an internal topic share one [`StateBudget`], standbys included. It has
 //! two ledgers, so that a tenant that has stored all it may can still join groups and run

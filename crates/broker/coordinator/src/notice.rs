@@ -17,7 +17,8 @@ pub enum GroupChange {
     Rebalance(Rebalance),
     /// A client outside the group has set this many offsets.
     OffsetsReset(usize),
-    /// A member has committed this many offsets below the stored ones (P-44).
+    /// A member has committed this many offsets below the stored ones (guarantee
+    /// `committed-offsets-survive`).
     OffsetsRewound(usize),
 }
 

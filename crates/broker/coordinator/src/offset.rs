@@ -15,7 +15,8 @@ pub struct CommittedOffset {
     pub commit_timestamp: WallClockMs,
     /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,
-    /// The topic id, if known, which distinguishes a recreated topic with the same name.
+    /// The topic id, if known, which distinguishes a recreated topic with the same name (guarantee
+    /// `epoch-fencing`).
     pub topic_id: Option<TopicId>,
     pub is_mirrored: bool,
     /// The monotonic time at which this process applied the commit record.

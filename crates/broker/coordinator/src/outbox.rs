@@ -52,7 +52,8 @@ impl Reply {
 /// The reason for an in-flight write, which determines what happens when it completes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A new generation, written before the JoinGroup responses are sent (G-4).
+    /// A new generation, written before the JoinGroup responses are sent (guarantee
+    /// `one-owner-per-partition`).
     Generation {
         group_id: String,
         generation: GenerationId,

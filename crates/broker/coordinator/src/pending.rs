@@ -1,4 +1,5 @@
-//! Offsets that open transactions have written and that wait for a commit or abort marker (G-7).
+//! Offsets that open transactions have written and that wait for a commit or abort marker
+//! (guarantee `atomic-transactions`).
 //!
 //! # Invariant
 //! Among a partition's committed offset records, the one latest in the log wins, regardless of the

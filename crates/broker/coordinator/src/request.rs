@@ -187,7 +187,8 @@ pub struct FetchOffsetsRequest {
     pub member: Option<(String, i32)>,
     /// The partitions to fetch offsets for; `None` fetches all of the group's offsets.
     pub topics: Option<Vec<(String, Vec<PartitionIndex>)>>,
-    /// Whether to flag offsets that have a pending transactional commit (KIP-447, G-7).
+    /// Whether to flag offsets that have a pending transactional commit (KIP-447, guarantee
+    /// `atomic-transactions`).
     pub require_stable: bool,
 }
 

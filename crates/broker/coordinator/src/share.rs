@@ -5,11 +5,12 @@
 //! group coordinator ([`ShareLeader`]), which stores it in `__consumer_offsets`.
 //!
 //! # Invariants
-//! * A record has at most one live lock.
+//! * A record has at most one live lock (guarantee `share-group-delivery`).
 //! * An acknowledgement succeeds, and a record is delivered, only after a sync that started later
-//!   has succeeded. A deposed leader or a state from before an offset reset fails that sync.
+//!   has succeeded. A deposed leader or a state from before an offset reset fails that sync
+//!   (guarantee `share-group-delivery`).
 //! * A record leaves the window only when it is accepted, rejected, at the delivery limit, aborted
-//!   or no longer in the log.
+//!   or no longer in the log (guarantee `share-group-delivery`).
 
 mod api;
 mod leader;

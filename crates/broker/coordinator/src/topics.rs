@@ -12,7 +12,8 @@ pub trait Topics {
     fn partition_count(&self, name: &str) -> i32;
     fn topic_name(&self, topic_id: TopicId) -> Option<&str>;
     /// Returns whether the topic with this name and id is known to be deleted. The default treats
-    /// any missing topic as deleted, which is safe only if metadata cannot be lost (S-20).
+    /// any missing topic as deleted, which is safe only if metadata cannot be lost (guarantee
+    /// `no-unrequested-deletion`).
     fn is_deleted(&self, name: &str, topic_id: TopicId) -> bool {
         self.topic_id(name) != Some(topic_id)
     }

@@ -5,9 +5,10 @@
 //! persists the new state, orders responses after it, and sends the markers (`markers.rs`).
 //!
 //! # Invariants
-//! * A response is sent only after the state that it depends on is committed (T-1).
+//! * A response is sent only after the state that it depends on is committed (guarantee
+//!   `atomic-transactions`).
 //! * Markers are sent only after the decision is committed, and the next transaction starts only
-//!   after all markers are committed (T-2).
+//!   after all markers are committed (guarantee `atomic-transactions`).
 //! * A transition is never rolled back. A failed write may still commit, so it is repeated until it
 //!   succeeds or the leadership ends.
 

@@ -82,7 +82,8 @@ pub(crate) fn topic_bytes(name: &str) -> usize {
 }
 
 /// Escapes the padding with which a name could wrap into what looks like a line of its own, and the
-/// marks that would reverse the text after it. Control characters are left to each output.
+/// marks that would reverse the text after it (guarantee `malformed-input-rejected`). Control
+/// characters are left to each output.
 fn escape_layout(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars().take(TEXT_BYTES_MAX + 1) {

@@ -222,7 +222,7 @@ mod tests {
     use crate::{Subject, pool::POOL_BYTES};
 
     #[test]
-    fn x20_a_flood_of_events_evicts_only_its_own() {
+    fn a_flood_of_events_evicts_only_its_own() {
         let events = Events::new(BrokerId(1));
         let event = |kind, name: &str| Event {
             kind,

@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //! * Nothing in the cluster depends on the history, and recording an event does no file I/O.
-//! * Memory and disk are bounded, and no tenant evicts failures or a smaller tenant's events.
+//! * Memory and disk are bounded, and no tenant evicts failures or a smaller tenant's events
+//!   (guarantee `tenant-fairness`).
 
 mod event;
 mod file;

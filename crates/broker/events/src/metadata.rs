@@ -296,7 +296,8 @@ fn partition_event((change, affected): (Change, Affected<'_>)) -> Event {
         message,
         ..Event::default()
     };
-    // Owners take turns, so that the topics of one do not displace those of all others.
+    // Owners take turns, so that the topics of one do not displace those of all others (guarantee
+    // `tenant-fairness`).
     let mut topics = Vec::new();
     for owned in affected.topics.into_values() {
         let mut owner_bytes = 0;

@@ -1,4 +1,5 @@
-//! A fixed amount of memory for events, in which the largest holder loses its oldest.
+//! A fixed amount of memory for events, in which the largest holder loses its oldest (guarantee
+//! `tenant-fairness`).
 
 use std::{
     collections::{BTreeMap, VecDeque},

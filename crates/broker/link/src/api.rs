@@ -72,8 +72,8 @@ pub trait Host: Send + Sync + 'static {
     /// Reads the gauges of the broker's disks, shards and links.
     fn vitals(&self) -> Vitals;
 
-    /// Persists a new broker epoch in the log directory. Resolves to `None` if the broker
-    /// is shutting down.
+    /// Persists a new broker epoch in the log directory (guarantee `stale-disks-detected`).
+    /// Resolves to `None` if the broker is shutting down.
     fn persist_epoch(
         &self,
         epoch: BrokerEpoch,

@@ -1,4 +1,5 @@
-//! Checks the controllers' cluster id and feature level before the log directory is opened (S-21).
+//! Checks the controllers' cluster id and feature level before the log directory is opened
+//! (guarantee `no-unrequested-deletion`).
 //!
 //! Registration makes the same checks, but by then recovery has written to the directory.
 

@@ -466,7 +466,8 @@ impl Controllers {
     }
 }
 
-/// Returns the configured controllers, followed by the voters that only the metadata names (C-17).
+/// Returns the configured controllers, followed by the voters that only the metadata names
+/// (guarantee `durable-metadata`).
 fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
     let quorum = &image.quorum;
     let mut known = configured.to_vec();
@@ -539,7 +540,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c17_voters_from_the_metadata_follow_the_configured_ones() {
+    fn voters_from_the_metadata_follow_the_configured_ones() {
         let mut image = Image::default();
         for (id, host) in [(1, "other-name"), (4, "d")] {
             let (host, port) = (host.to_owned(), 9093);

@@ -5,9 +5,9 @@
 //! through [`Host`].
 //!
 //! # Invariants
-//! * The metadata image never moves backwards (P-45).
+//! * The metadata image never moves backwards (guarantee `consistent-metadata`).
 //! * The host receives no image before its logs are recovered, and none older than the current
-//!   registration: a restart ends every leadership.
+//!   registration: a restart ends every leadership (guarantee `epoch-fencing`).
 
 mod api;
 mod barrier;

@@ -148,7 +148,8 @@ impl Link {
     }
 
     /// Registers again, naming replicas that lost durable data, so that the controller does not
-    /// elect them before they are back in sync. Does nothing if `damaged` is empty.
+    /// elect them before they are back in sync (guarantee `leader-completeness`). Does nothing if
+    /// `damaged` is empty.
     pub fn reregister_with_damage(&self, damaged: &[PartitionId]) {
         if !damaged.is_empty() {
             self.inner.registration.report_damage(damaged);
@@ -157,8 +158,8 @@ impl Link {
     }
 
     /// Registers again, naming replicas whose directory does not exist, so that the controller
-    /// prefers any other eligible replica (P-34). `unwritten` are those of them that never had a record.
-    /// Does nothing if `missing` is empty.
+    /// prefers any other eligible replica (guarantee `stale-disks-detected`). `unwritten` are those
+    /// of them that never had a record. Does nothing if `missing` is empty.
     pub fn reregister_without(&self, missing: &[PartitionId], unwritten: &[PartitionId]) {
         if !missing.is_empty() {
             self.inner.registration.report_missing(missing, unwritten);
@@ -251,7 +252,8 @@ impl Link {
         });
     }
 
-    /// Reports whether all disks are full or stalled; if so, leaderships move away (P-23, P-24).
+    /// Reports whether all disks are full or stalled; if so, leaderships move away (guarantees
+    /// `full-disk-tolerance`, `slow-nodes-demoted`).
     pub fn set_no_space(&self, no_space: bool) {
         self.update_status(|status| status.no_space = no_space);
     }
@@ -261,7 +263,8 @@ impl Link {
         let status = self.inner.status.lock().clone();
         Beat {
             metadata_index: self.metadata().load().index,
-            // Directories are reported here only once all have failed (S-6).
+            // Directories are reported here only once all have failed (guarantee
+            // `disk-failure-isolation`).
             ready: status.ready && status.offline_directories.is_empty(),
             want_shutdown: status.want_shutdown,
             offline_directories: status.offline_directories,
@@ -335,7 +338,8 @@ impl Link {
     }
 
     /// Replaces the image with a snapshot. Returns false and keeps the current image if the
-    /// snapshot is older: metadata that a client has seen must not be rolled back (P-45).
+    /// snapshot is older: metadata that a client has seen must not be rolled back (guarantee
+    /// `consistent-metadata`).
     pub fn replace_image(&self, image: Image) -> bool {
         let is_current = image.index >= self.metadata().load().index;
         if is_current {

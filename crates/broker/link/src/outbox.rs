@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //! * An ISR proposal is sent at most once and gets exactly one result. Without a clear decision the
-//!   result is `Unknown`, and the partition proposes again.
+//!   result is `Unknown`, and the partition proposes again (guarantee `isr-completeness`).
 //! * A decision is released only after the image that includes it, so that the partition has seen
 //!   every config change committed before it.
 
@@ -36,13 +36,16 @@ pub enum Report {
     /// A leader's ISR change (KIP-497). The result arrives through [`crate::Host::on_isr_result`].
     Isr(PartitionId, IsrProposal),
     /// The log end of a leaderless partition, so that the controller can elect the longest log
-    /// . It is resent until the controller responds.
+    /// (guarantee `leader-completeness`). It is resent until the controller responds.
     Log(LogReport),
-    /// A challenge to a leader, or its answer. It is resent until the controller responds.
+    /// A challenge to a leader, or its answer (guarantee `safe-truncation`). It is resent until the
+    /// controller responds.
     Comparison(Comparison),
-    /// The local replica is damaged (P-28). Sent once; the partition repeats it until repaired.
+    /// The local replica is damaged (guarantee `corruption-detected`). Sent once; the partition
+    /// repeats it until repaired.
     Damage(PartitionId),
-    /// The leader of this epoch lacks committed records. Sent once; the follower repeats it.
+    /// The leader of this epoch lacks committed records (guarantee `safe-truncation`). Sent once;
+    /// the follower repeats it.
     StaleLeader(PartitionId, LeaderEpoch),
 }
 
@@ -405,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn r12_a_late_response_does_not_complete_the_next_proposal() {
+    fn a_late_response_does_not_complete_the_next_proposal() {
         let mut outbox = Outbox::default();
         let first = send(&mut outbox, proposal());
         outbox.push(proposal());

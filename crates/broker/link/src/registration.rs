@@ -2,7 +2,8 @@
 //!
 //! # Invariant
 //! Both change under one lock, so an epoch never belongs to a superseded request. Otherwise a
-//! broker that found data loss could serve under a registration that did not report it.
+//! broker that found data loss could serve under a registration that did not report it (guarantee
+//! `leader-completeness`).
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -104,8 +105,8 @@ impl OwnRegistration {
     /// again.
     ///
     /// `recorded` is the result of persisting the epoch in the log directory. If that failed, the
-    /// broker registers again without promising to persist it, because a broker with a full
-    /// disk must still serve (P-23).
+    /// broker registers again without promising to persist it (guarantee `stale-disks-detected`),
+    /// because a broker with a full disk must still serve (guarantee `full-disk-tolerance`).
     pub(crate) fn on_accepted(
         &self,
         incarnation: Uuid,
@@ -218,7 +219,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn r22_an_epoch_is_not_used_if_the_promised_write_failed() {
+    fn an_epoch_is_not_used_if_the_promised_write_failed() {
         let own = OwnRegistration::new();
         let mut first = registration(1, false);
         first.directory_epoch.will_record = true;

@@ -1,10 +1,10 @@
 //! Interprets the outcome of a command that was retried after an attempt with an unknown result.
 //!
 //! If the first attempt was applied, the controller may reject the retry. A rejection promises the
-//! client that nothing changed (P-6), so it is passed on only if the first attempt must have been
-//! rejected too. If the cluster is in the requested state, the result is a success (C-10);
-//! otherwise it is "outcome unknown". CreateTopics needs none of this, because the controller
-//! recognizes a retry by its topic id.
+//! client that nothing changed (guarantee `rejected-means-not-written`), so it is passed on only if
+//! the first attempt must have been rejected too. If the cluster is in the requested state, the
+//! result is a success (guarantee `durable-metadata`); otherwise it is "outcome unknown".
+//! CreateTopics needs none of this, because the controller recognizes a retry by its topic id.
 
 use std::sync::Arc;
 
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_deleting_acls_or_credentials_twice_has_an_unknown_outcome() {
+    fn deleting_acls_or_credentials_twice_has_an_unknown_outcome() {
         let retried = |command| RetriedCommand::new(command, Arc::default());
         assert!(retried(Command::DeleteAcls(Vec::new())).pin().is_none());
         let scram = retried(Command::AlterScram {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_retried_deletion_names_the_original_topic_id() {
+    fn a_retried_deletion_names_the_original_topic_id() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("t".to_owned()),
             delay: None,
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_deletion_of_an_unknown_topic_is_not_retried() {
+    fn a_deletion_of_an_unknown_topic_is_not_retried() {
         let topics = vec![DeleteTopic {
             topic: TopicRef::Name("u".to_owned()),
             delay: None,
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_retried_partition_increase_succeeds_if_the_count_matches() {
+    fn a_retried_partition_increase_succeeds_if_the_count_matches() {
         let request = CreatePartitions {
             name: "t".to_owned(),
             count: 3,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_retry_that_finds_no_topic_has_an_unknown_outcome() {
+    fn a_retry_that_finds_no_topic_has_an_unknown_outcome() {
         let command = Command::AlterConfigs {
             alterations: Vec::new(),
             validate_only: false,
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_retried_unregistration_succeeds() {
+    fn a_retried_unregistration_succeeds() {
         let broker_id = BrokerId(4);
         let mut before = Image::default();
         let retried = |before: &Image| {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_a_retried_cancellation_succeeds_if_the_replicas_are_restored() {
+    fn a_retried_cancellation_succeeds_if_the_replicas_are_restored() {
         let at = |epoch: i32, replicas: &[i32], adding: &[i32], removing: &[i32]| {
             let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
             let mut image = image(topic_id(1), 1);

@@ -5,7 +5,8 @@
 //! both logs are read whole.
 //!
 //! # Invariant
-//! No cut passes over such records before the two sides were found equal (P-65).
+//! No cut passes over such records before the two sides were found equal (guarantee
+//! `consistent-mirror`).
 
 use std::{collections::BTreeMap, hash::RandomState, time::Duration};
 
@@ -325,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p65_a_late_comparison_is_a_problem_and_holds_up_no_other_table() {
+    fn a_late_comparison_is_a_problem_and_holds_up_no_other_table() {
         let mut status = MirrorStatus::default();
         assert!(
             report("t-0", Some(&State::Due), false, &mut status) == Limit::NotBefore(Offset::MAX)

@@ -1,4 +1,5 @@
-//! Commits a reading as the cut of the whole mirror, once the copy has it (P-65).
+//! Commits a reading as the cut of the whole mirror, once the copy has it (guarantee
+//! `consistent-mirror`).
 
 use std::collections::BTreeMap;
 

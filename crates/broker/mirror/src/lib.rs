@@ -9,7 +9,7 @@
 //! # Invariants
 //! * The source is only read.
 //! * Log starts and group offsets follow the source only as far as the last cut, to which a forced
-//!   promotion returns (P-65).
+//!   promotion returns (guarantee `consistent-mirror`).
 //!
 //! Start with [`Mirrors`].
 

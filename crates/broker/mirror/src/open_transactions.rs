@@ -1,4 +1,5 @@
-//! Notices that a gap in the source may hide the marker of a transaction that is open in the copy (P-65).
+//! Notices that a gap in the source may hide the marker of a transaction that is open in the copy
+//! (guarantee `consistent-mirror`).
 //!
 //! The producer's next marker would then commit records that may have been aborted. In version 1 of the
 //! transaction protocol no batch shows that. But the source removes a marker only `delete.retention.ms`

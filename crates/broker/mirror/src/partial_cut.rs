@@ -1,4 +1,5 @@
-//! Moves the cut of some partitions while that of the whole mirror waits (P-65).
+//! Moves the cut of some partitions while that of the whole mirror waits (guarantee
+//! `consistent-mirror`).
 //!
 //! [`Ties`] decides which. The time of the cut and the log starts stay, because they must hold for
 //! the partitions and groups that stay too.

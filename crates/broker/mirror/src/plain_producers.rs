@@ -1,7 +1,8 @@
 //! Notices a compaction of the source that has removed no record.
 //!
 //! Ottla's cleaner turns committed batches into plain ones, so a cut between such a batch and its marker
-//! would commit a part of a transaction (P-65). Only the marker shows that the batch was rewritten.
+//! would commit a part of a transaction (guarantee `consistent-mirror`). Only the marker shows that
+//! the batch was rewritten.
 
 use std::collections::BTreeSet;
 
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn p65_a_marker_after_a_plain_batch_of_its_producer_shows_a_compaction() {
+    fn a_marker_after_a_plain_batch_of_its_producer_shows_a_compaction() {
         let mut plain = PlainProducers::default();
         assert!(!plain.shows_compaction(&data(BatchBuilder::new(0).transactional(), 1)));
         assert!(plain.is_empty());

@@ -1,4 +1,4 @@
-//! Reads end offsets at which the source could have crashed (P-65).
+//! Reads end offsets at which the source could have crashed (guarantee `consistent-mirror`).
 //!
 //! They are read in the order of [`Step`], and those of the transaction log once more at the end. The
 //! source's coordinators cannot be paused, so a partition of that log counts only if no commit began or

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn p65_only_a_missed_tombstone_makes_a_difference_and_in_exactly_one_pass() {
+    fn only_a_missed_tombstone_makes_a_difference_and_in_exactly_one_pass() {
         let log = [
             (0, "a", Some("1")),
             (1, "b", Some("1")),

@@ -18,7 +18,7 @@ use crate::protocol::{Backlog, Position};
 const HISTORY_MAX: usize = 90;
 /// The number of partitions without a commit that one measurement lists. Any more are only counted,
 /// because a small subscription can name very many partitions. The groups' owners share this limit
-/// and the next.
+/// and the next (guarantee `tenant-fairness`).
 const UNCOMMITTED_MAX: usize = 100_000;
 /// The bytes of subscriptions that one measurement parses on the coordinator's task, in total and
 /// for one group. The lag of any other group counts as partial.
@@ -134,7 +134,8 @@ fn partitions(group: &CommittedGroup, image: &Image) -> Vec<PartitionLag> {
         let Some(topic_id) = image.topic_ids.get(name) else {
             continue;
         };
-        // Skip "no offset" and the offsets of an earlier topic with this name.
+        // Skip "no offset" and the offsets of an earlier topic with this name (guarantee
+        // `epoch-fencing`).
         let valid = offsets.iter().filter(|(_, commit)| {
             commit.offset >= 0 && commit.topic_id.is_none_or(|id| id == *topic_id)
         });

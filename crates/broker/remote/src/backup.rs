@@ -371,7 +371,8 @@ fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<Par
     (parts, missing.map(|(id, _)| id).collect())
 }
 
-/// Returns false if a partition lacks records of its mirror's cut, which a restored standby needs (P-65).
+/// Returns false if a partition lacks records of its mirror's cut, which a restored standby needs
+/// (guarantee `consistent-mirror`).
 fn reaches_mirror_cut(image: &Image, partition: &PartitionPoint) -> bool {
     let topic = image.mirrored.get(&partition.id.topic_id);
     let has_cut = topic.is_some_and(|topic| image.mirror_cut(&topic.mirror).time.is_some());

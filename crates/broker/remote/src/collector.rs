@@ -3,8 +3,8 @@
 //! # Invariants
 //! * It judges by a *basis*: the oldest point that is kept or, without backups, the metadata of its
 //!   previous run. An object that is older than the basis and not part of it is part of nothing later.
-//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion (S-20),
-//!   or a takeover has abandoned them.
+//! * The objects of a topic that the basis does not know stay, unless it shows the topic's deletion
+//!   (guarantee `no-unrequested-deletion`), or a takeover has abandoned them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

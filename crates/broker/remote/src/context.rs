@@ -144,7 +144,8 @@ impl Context {
         owner.filter(|_| !state.is_copy).map(|owner| owner.era)
     }
 
-    /// Returns the longest retention of any broker, so that one broker's file does not decide (P-35).
+    /// Returns the longest retention of any broker, so that one broker's file does not decide
+    /// (guarantee `no-early-expiry`).
     pub(crate) fn backup_retention_ms(&self) -> u64 {
         let image = self.broker.image();
         let files = image.broker_files();

@@ -131,8 +131,9 @@ fn is_foreign(image: &Image, era: u64, (id, position): &(ObjectId, Position)) ->
     id.version > names::era_start(era) && !image.history.contains(*position, image.index)
 }
 
-/// Fails if the cluster went back to older disks, or has come back from them (P-64). The other disks
-/// may need objects that these know nothing of, so their heartbeat stays until an operator removes it.
+/// Fails if the cluster went back to older disks, or has come back from them (guarantee
+/// `consistent-restore`). The other disks may need objects that these know nothing of, so their
+/// heartbeat stays until an operator removes it.
 pub(crate) async fn check_history(
     cx: &Context,
     era: u64,

@@ -11,7 +11,7 @@ pub struct IsrProposal {
     /// The proposing leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on. The controller commits the proposal only
-    /// if this epoch is still current.
+    /// if this epoch is still current (guarantee `isr-completeness`).
     pub partition_epoch: PartitionEpoch,
     /// The proposed ISR members, each with the broker epoch at which it was in sync (KIP-903).
     pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
@@ -41,7 +41,7 @@ pub enum Effect {
     /// and drop the follower subscriptions.
     LeadershipEnded,
     /// This replica became a follower. Remove trailing epochs without records from the leader epoch
-    /// cache, because the new leader may send records of an older epoch.
+    /// cache, because the new leader may send records of an older epoch (guarantee `log-matching`).
     BecameFollower {
         /// The new leader, or `None` if the partition has no leader.
         leader: Option<BrokerId>,

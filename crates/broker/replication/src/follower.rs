@@ -2,13 +2,14 @@
 //! the leader. The broker performs the appends and truncations.
 //!
 //! # Invariants
-//! * A frame is used only if its leader epoch and subscription id are current.
+//! * A frame is used only if its leader epoch and subscription id are current (guarantee
+//!   `epoch-fencing`).
 //! * Appended batches start at the log end offset, or contain the start offset of an empty log.
 //!   Their epoch is never newer than the follower's.
 //! * The first frame of a subscription is always acknowledged, because the leader may have dropped
 //!   acknowledgements that arrived before the subscription.
-//! * Truncation offsets come from the leader epoch history. The follower resubscribes after
-//!   each truncation.
+//! * Truncation offsets come from the leader epoch history (guarantee `safe-truncation`). The
+//!   follower resubscribes after each truncation.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, LeaderEpoch, MonotonicMs, Offset};
@@ -111,8 +112,8 @@ impl Follower {
         }
     }
 
-    /// Resubscribes after a truncation, so that the leader checks for divergence again. A
-    /// disconnected follower subscribes in `on_link_up` instead.
+    /// Resubscribes after a truncation, so that the leader checks for divergence again (guarantee
+    /// `safe-truncation`). A disconnected follower subscribes in `on_link_up` instead.
     pub(crate) fn on_truncated(&mut self, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Disconnected {
             self.subscribe(effects);
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn r19_a_follower_truncated_while_disconnected_subscribes_on_connect() {
+    fn a_follower_truncated_while_disconnected_subscribes_on_connect() {
         let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn r19_the_first_frame_of_each_subscription_is_acknowledged() {
+    fn the_first_frame_of_each_subscription_is_acknowledged() {
         let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);

@@ -1,4 +1,5 @@
-//! Inputs to the replica state machine. They carry the epochs needed to detect stale input.
+//! Inputs to the replica state machine. They carry the epochs needed to detect stale input
+//! (guarantee `epoch-fencing`).
 
 use std::collections::BTreeMap;
 
@@ -22,12 +23,14 @@ pub struct Settings {
 pub struct Registered {
     /// The broker epoch (KIP-903).
     pub epoch: BrokerEpoch,
-    /// Whether the broker may join an ISR: it is neither fenced nor shutting down.
+    /// Whether the broker may join an ISR: it is neither fenced nor shutting down (guarantee
+    /// `isr-completeness`).
     pub eligible: bool,
     pub fitness: Fitness,
 }
 
-/// How a demotion of its broker or disk affects a replica's place in the ISR (P-24).
+/// How a demotion of its broker or disk affects a replica's place in the ISR (guarantee
+/// `slow-nodes-demoted`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fitness {
     Fit,
@@ -78,7 +81,7 @@ pub struct FollowerReport {
 /// Why the leader did not accept a follower's report of its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportRejected {
-    /// The report belongs to a different leader epoch (KIP-101, R-11).
+    /// The report belongs to a different leader epoch (KIP-101, guarantee `epoch-fencing`).
     #[error("the leader epoch does not match")]
     WrongEpoch,
     /// The leader has already seen a newer broker epoch from this follower (KIP-903).

@@ -1,11 +1,11 @@
 //! The leader's view of the ISR: the committed members and the pending proposal.
 //!
-//! # Invariants
+//! # Invariants (guarantee `isr-completeness`)
 //! * At most one proposal is in flight. It is a compare-and-set on the partition epoch.
 //! * [`Isr::maximal`] contains every member that a pending proposal could commit. An addition
 //!   counts immediately, a removal only once committed.
 //! * A retried proposal keeps the broker epochs at which its members were in sync, because a
-//!   restarted broker may have lost its log.
+//!   restarted broker may have lost its log (guarantee `isr-completeness`).
 
 use std::collections::BTreeSet;
 

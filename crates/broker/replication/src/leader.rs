@@ -1,11 +1,14 @@
 //! The leader state machine: follower progress, the ISR and the high watermark.
 //!
 //! # Invariants
-//! * `high_watermark` never decreases within a leader epoch and never exceeds the log end
-//!   offset.
-//! * Every member of the maximal ISR stores every record below `high_watermark`.
-//! * The high watermark does not advance while the ISR is below `min.insync.replicas` (P-5).
-//! * A replica cannot join the ISR until it has applied every acknowledged DeleteRecords.
+//! * `high_watermark` never decreases within a leader epoch (guarantee `monotonic-offsets`) and
+//!   never exceeds the log end offset.
+//! * Every member of the maximal ISR stores every record below `high_watermark` (guarantee
+//!   `acked-means-replicated`).
+//! * The high watermark does not advance while the ISR is below `min.insync.replicas` (guarantee
+//!   `acked-means-replicated`).
+//! * A replica cannot join the ISR until it has applied every acknowledged DeleteRecords (guarantee
+//!   `monotonic-offsets`).
 
 use std::collections::BTreeSet;
 
@@ -153,7 +156,8 @@ impl Leader {
             .max(1)
     }
 
-    /// Returns whether the committed ISR is large enough for acks=all (P-5).
+    /// Returns whether the committed ISR is large enough for acks=all (guarantee
+    /// `acked-means-replicated`).
     pub fn has_min_isr(&self) -> bool {
         self.isr.committed().len() >= self.min_isr()
     }
@@ -217,7 +221,8 @@ impl Leader {
     /// Records a follower's replication progress.
     ///
     /// # Errors
-    /// Returns an error, and changes nothing, if the report is stale or invalid.
+    /// Returns an error, and changes nothing, if the report is stale or invalid (guarantee
+    /// `epoch-fencing`).
     pub(crate) fn on_report(
         &mut self,
         now: MonotonicMs,
@@ -348,7 +353,8 @@ impl Leader {
     }
 
     /// Completes a switch to flush mode `Ack` once the ISR has flushed up to the high watermark.
-    /// Until then, committed records may exist only in page caches.
+    /// Until then, committed records may exist only in page caches (guarantee
+    /// `acked-means-replicated`).
     fn complete_flush_mode_switch(&mut self) {
         if self.flush_mode == self.settings.flush_mode {
             return;
@@ -429,7 +435,8 @@ impl Leader {
             && self.unconfirmed_ms(now, broker) <= self.joining_lag_ms_max(broker)
     }
 
-    /// A demoted follower joins only when it is needed, and may be too slow ever to come close (P-24).
+    /// A demoted follower joins only when it is needed, and may be too slow ever to come close
+    /// (guarantee `slow-nodes-demoted`).
     fn joining_lag_ms_max(&self, broker: BrokerId) -> u64 {
         match self.fitness(broker) {
             Fitness::Fit => NEARLY_CAUGHT_UP_MS,
@@ -467,7 +474,7 @@ impl Leader {
         }
     }
 
-    /// Returns the size below which slowness never takes the ISR (P-24).
+    /// Returns the size below which slowness never takes the ISR (guarantee `slow-nodes-demoted`).
     fn members_needed(&self) -> usize {
         self.settings.min_insync_replicas.max(2)
     }

@@ -1,8 +1,8 @@
 //! Finds where two logs diverge, using their leader epoch histories (KIP-101, KIP-279).
 //!
-//! Truncation offsets always come from here, never from a high watermark. A history is a
-//! list of (epoch, start offset), strictly ascending in both. The last epoch has no records if its
-//! leader has not appended yet.
+//! Truncation offsets always come from here, never from a high watermark (guarantee
+//! `safe-truncation`). A history is a list of (epoch, start offset), strictly ascending in both.
+//! The last epoch has no records if its leader has not appended yet (guarantee `log-matching`).
 
 use std::ops::Range;
 
@@ -146,7 +146,8 @@ pub fn compare(
 }
 
 /// Returns whether a log has every record of another log, except those that it has deleted below its
-/// log start offset. `other_epoch` and `other_end` are that log's last epoch and end offset.
+/// log start offset (guarantee `leader-completeness`). `other_epoch` and `other_end` are that log's
+/// last epoch and end offset.
 pub fn contains(
     epochs: &[EpochStart],
     log: Range<Offset>,
@@ -186,7 +187,8 @@ pub fn truncation_point(
     }
 }
 
-/// Whether truncating to `to` would remove committed records that the leader must have.
+/// Whether truncating to `to` would remove committed records that the leader must have (guarantee
+/// `safe-truncation`).
 ///
 /// `committed` runs from the follower's log start to its high watermark. An unclean election gives
 /// up records written before `last_unclean_epoch`. A log with a committed record from that epoch or
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn r23_only_an_unclean_election_gives_up_committed_records() {
+    fn only_an_unclean_election_gives_up_committed_records() {
         let (at, epoch) = (Offset::saturating, LeaderEpoch::saturating);
         let epochs = [(epoch(1), at(0)), (epoch(4), at(10))];
         let loses = |start, high_watermark, to, unclean| {
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn r26_a_log_contains_only_its_prefixes() {
+    fn a_log_contains_only_its_prefixes() {
         let epochs = [(e(2), o(10)), (e(4), o(20))];
         let has = |epoch, end| contains(&epochs, o(10)..o(30), LeaderEpoch::new(epoch), o(end));
         assert!(has(2, 15) && has(2, 20) && has(4, 30) && has(-1, 0));

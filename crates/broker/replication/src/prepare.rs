@@ -4,8 +4,10 @@
 //! the metadata. [`Replica`](crate::Replica) takes no role until it fits.
 //!
 //! # Invariants
-//! * A cut removes only copied records, never those of this cluster's own leaders (P-65).
-//! * A log is emptied only to continue at a later offset, so no offset is used twice (P-62).
+//! * A cut removes only copied records, never those of this cluster's own leaders (guarantee
+//!   `consistent-mirror`).
+//! * A log is emptied only to continue at a later offset, so no offset is used twice (guarantee
+//!   `upload-before-delete`).
 
 use std::ops::Range;
 

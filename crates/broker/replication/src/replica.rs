@@ -1,9 +1,11 @@
 //! One replica of a partition: its log offsets and its current role.
 //!
 //! # Invariants
-//! * log start offset ≤ high watermark ≤ log end offset.
-//! * A role belongs to one leader epoch. Metadata from an older epoch is ignored.
-//! * A replica leads or follows only with a log that fits the assignment's bounds (P-62, P-65).
+//! * log start offset ≤ high watermark ≤ log end offset (guarantee `monotonic-offsets`).
+//! * A role belongs to one leader epoch. Metadata from an older epoch is ignored (guarantee
+//!   `epoch-fencing`).
+//! * A replica leads or follows only with a log that fits the assignment's bounds (guarantees
+//!   `upload-before-delete`, `consistent-mirror`).
 
 use std::collections::BTreeSet;
 
@@ -212,7 +214,7 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         // A leadership cannot begin twice in one epoch: followers would keep their subscriptions,
-        // and a pending ISR proposal would be forgotten.
+        // and a pending ISR proposal would be forgotten (guarantee `isr-completeness`).
         if self.leads_in(assignment.leader_epoch) {
             return effects.push(Effect::LogUnfit);
         }
@@ -246,7 +248,8 @@ impl Replica {
     }
 
     /// Continues leadership in a new epoch. Keeps the high watermark but discards follower
-    /// progress, because a removed replica may return without its log.
+    /// progress, because a removed replica may return without its log (guarantee
+    /// `safe-reassignment`).
     fn continue_leadership(
         &mut self,
         now: MonotonicMs,
@@ -340,7 +343,7 @@ impl Replica {
     /// Updates the log offsets after a truncation, which must already be durable.
     ///
     /// The high watermark is clamped to the new log end offset. A follower truncates committed
-    /// records for its leader only after an unclean election.
+    /// records for its leader only after an unclean election (guarantee `safe-truncation`).
     pub fn on_truncated(&mut self, marks: LogMarks, effects: &mut Vec<Effect>) {
         assert!(self.leader().is_none(), "a leader never truncates its log");
         self.marks = marks;
@@ -366,7 +369,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error, and changes nothing, if this replica is not the leader or the report is
-    /// stale or invalid.
+    /// stale or invalid (guarantee `epoch-fencing`).
     pub fn on_report(
         &mut self,
         now: MonotonicMs,
@@ -407,7 +410,7 @@ impl Replica {
     }
 
     /// Handles the controller's response to an ISR proposal. A response for an older partition
-    /// epoch does not affect the proposal that is pending now.
+    /// epoch does not affect the proposal that is pending now (guarantee `isr-completeness`).
     pub fn on_isr_response(
         &mut self,
         now: MonotonicMs,
@@ -571,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn p60_a_leader_waits_for_its_disk_only_as_long_as_a_follower_may_lag() {
+    fn a_leader_waits_for_its_disk_only_as_long_as_a_follower_may_lag() {
         let settings = Settings {
             flush_mode: FlushMode::Ack,
             min_insync_replicas: 1,

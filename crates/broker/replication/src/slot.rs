@@ -7,8 +7,9 @@
 //! # Invariants
 //! * A log is deleted only if the metadata records that its topic was deleted or this replica was
 //!   reassigned. Absence from the metadata is not enough, because the controllers may have been
-//!   restored from a backup (S-20).
-//! * An undeleted log that lacks records is not opened again while the partition counts on it (P-39).
+//!   restored from a backup (guarantee `no-unrequested-deletion`).
+//! * An undeleted log that lacks records is not opened again while the partition counts on it
+//!   (guarantee `complete-undelete`).
 
 use std::{
     collections::BTreeSet,
@@ -84,9 +85,11 @@ pub enum Placement {
 /// What the metadata expects of an assigned replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Expectations {
-    /// Whether the partition was undeleted, and counts on this replica's old log (P-39).
+    /// Whether the partition was undeleted, and counts on this replica's old log (guarantee
+    /// `complete-undelete`).
     pub must_be_complete: bool,
-    /// Whether the log may be on a disk that is gone. An empty one must not take its place (P-60).
+    /// Whether the log may be on a disk that is gone. An empty one must not take its place
+    /// (guarantee `disk-failure-isolation`).
     pub is_offline: bool,
 }
 
@@ -239,7 +242,8 @@ impl<H, P, C> Slots<H, P, C> {
     pub fn removal(&self, id: PartitionId, placement: Placement) -> Option<Removal> {
         Some(match (self.removing(id)?.remains, placement) {
             (Remains::OutlivedDeletion, _) | (_, Placement::Unknown) => Removal::KeepAsStray,
-            // An undeleted log is parked too, because bringing it back records the undelete (S-20).
+            // An undeleted log is parked too, because bringing it back records the undelete
+            // (guarantee `no-unrequested-deletion`).
             (_, Placement::Retained) | (Remains::Retained, Placement::Assigned(_)) => {
                 Removal::Retain
             }

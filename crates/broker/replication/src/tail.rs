@@ -1,4 +1,5 @@
-//! Decides what becomes of the records that a follower has and its leader lacks.
+//! Decides what becomes of the records that a follower has and its leader lacks (guarantee
+//! `safe-truncation`).
 //!
 //! # Invariant
 //! Records are discarded only on evidence that nobody acknowledged them with acks=all: the leader
@@ -84,7 +85,8 @@ pub struct Tail<'a> {
 pub enum Verdict {
     /// Truncate: the records were not committed.
     Discard,
-    /// Keep the records, which are committed, and have the leader removed.
+    /// Keep the records, which are committed, and have the leader removed (guarantee
+    /// `safe-truncation`).
     RemoveLeader,
     /// Keep the records and ask for the leadership, because the log contains the leader's.
     Challenge { leader_end: Offset },
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn r23_a_leader_that_lacks_deleted_offsets_is_stale() {
+    fn a_leader_that_lacks_deleted_offsets_is_stale() {
         let at = Offset::saturating;
         let tail = Tail {
             epochs: &[(LeaderEpoch::saturating(1), at(20))],
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn r29_only_a_handover_within_the_isr_lets_a_follower_discard_records() {
+    fn only_a_handover_within_the_isr_lets_a_follower_discard_records() {
         assert_eq!(
             judge(0, Elections::default(), leader(1, 5, 2)),
             Verdict::Discard
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn r29_after_an_outage_the_longer_log_wins_and_a_diverged_one_is_kept() {
+    fn after_an_outage_the_longer_log_wins_and_a_diverged_one_is_kept() {
         let leader_end = Offset::saturating(5);
         for (witnesses, leader, expected) in [
             (2, leader(1, 5, 4), Verdict::Challenge { leader_end }),
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn r29_an_unclean_election_stands_and_what_it_gave_up_is_kept() {
+    fn an_unclean_election_stands_and_what_it_gave_up_is_kept() {
         let mut elections = outage_until_epoch_4(2);
         elections.last_unclean_epoch = LeaderEpoch::new(4);
         assert_eq!(
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn p33_controllers_that_went_back_in_time_may_have_forgotten_an_outage() {
+    fn controllers_that_went_back_in_time_may_have_forgotten_an_outage() {
         let epoch = LeaderEpoch::new(3);
         let leader = LeaderLog {
             last_epoch: epoch,

@@ -1,7 +1,8 @@
 //! The in-memory index of a log's aborted transactions, which `read_committed` fetches query.
 //!
 //! # Invariants
-//! * Every transactional batch whose abort marker is in the log is covered by an entry (T-7).
+//! * Every transactional batch whose abort marker is in the log is covered by an entry (guarantee
+//!   `read-committed-isolation`).
 //! * The marker of every entry is in the log. Without the marker, a consumer would also discard the
 //!   producer's later, committed transactions.
 //! * Removing an entry changes the version, so that a reader never combines records located before

@@ -263,7 +263,8 @@ impl ActiveSegment {
         let result = self.state.check_write("append", &path, Err(error));
         if matches!(result, Err(DiskError::NoSpace)) && file.size().ok() != Some(self.end.position)
         {
-            // Remove the partial write, so that the file ends with a complete batch (S-7).
+            // Remove the partial write, so that the file ends with a complete batch (guarantee
+            // `full-disk-tolerance`).
             self.reservation.end();
             let removed = file.set_size(self.end.position);
             let removed = self.state.check_write("truncate", &path, removed);

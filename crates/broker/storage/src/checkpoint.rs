@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn s3_malformed_checkpoint_is_ignored() {
+    fn malformed_checkpoint_is_ignored() {
         for malformed in [
             "",
             "1\n0\n",

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //! * The marks that allow a gap or a missing tombstone are durable before the swap that causes it,
-//!   and the clean offset rises only after every swap is durable (S-9).
+//!   and the clean offset rises only after every swap is durable (guarantee `crash-recovery`).
 //! * A pass changes nothing after its log was truncated, closed or deleted.
 
 use std::borrow::Cow;

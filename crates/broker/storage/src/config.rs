@@ -38,7 +38,8 @@ pub struct LogConfig {
     pub producer_id_expiration_ms: u64,
     /// Maximum number of idempotent producers tracked. The least recently active are evicted first.
     pub producer_ids_max: usize,
-    /// Bytes appended between producer state snapshots, which bounds the replay at startup (S-12).
+    /// Bytes appended between producer state snapshots, which bounds the replay at startup
+    /// (guarantee `crash-recovery`).
     pub producer_snapshot_bytes: u64,
     /// Whether to preallocate disk space for a whole segment on its first append.
     pub preallocate: bool,

@@ -2,13 +2,15 @@
 //! flushed offset and log start offset.
 //!
 //! # Invariants
-//! * A failed directory stays offline until the process restarts, and accepts no writes (S-6).
+//! * A failed directory stays offline until the process restarts, and accepts no writes (guarantee
+//!   `disk-failure-isolation`).
 //! * A checkpointed recovery point never exceeds the log's current flushed offset, which truncation
-//!   lowers first (S-4).
+//!   lowers first (guarantee `crash-recovery`).
 //! * A checkpoint that begins after a truncation has no offset from before it, even if it was given
-//!   outdated offsets for that log, or none. So any checkpoint supersedes every recovery floor.
+//!   outdated offsets for that log, or none. So any checkpoint supersedes every recovery floor
+//!   (guarantee `safe-truncation`).
 //! * Checkpoints use the current log start offset, so a stale value cannot undo an acknowledged
-//!   DeleteRecords.
+//!   DeleteRecords (guarantee `monotonic-offsets`).
 
 use std::collections::HashMap;
 use std::io;
@@ -230,7 +232,7 @@ impl DirState {
     }
 
     /// Classifies the result of a write, rename or removal. Any error except a full disk or a lack
-    /// of file descriptors takes the log directory offline (S-6, P-25).
+    /// of file descriptors takes the log directory offline (guarantee `disk-failure-isolation`).
     pub(crate) fn check_write<T>(
         &self,
         operation: &'static str,
@@ -254,7 +256,8 @@ impl DirState {
     }
 
     /// Takes the log directory offline if there was no space to remove bytes that a log has already
-    /// forgotten, as on a copy-on-write file system. The log must not be written on top of them (S-7).
+    /// forgotten, as on a copy-on-write file system. The log must not be written on top of them
+    /// (guarantee `full-disk-tolerance`).
     pub(crate) fn check_removal(
         &self,
         path: &Path,
@@ -278,8 +281,8 @@ impl DirState {
     }
 
     /// Classifies the result of an fsync. Any error, even a full disk, takes the log directory
-    /// offline, because dirty pages may be lost (S-6). The exception is a lack of file
-    /// descriptors, where the fsync never ran.
+    /// offline, because dirty pages may be lost (guarantee `disk-failure-isolation`). The exception
+    /// is a lack of file descriptors, where the fsync never ran.
     pub(crate) fn check_sync(
         &self,
         operation: &'static str,
@@ -415,7 +418,7 @@ impl DirState {
         match self.files.rename(path, Path::new(&deleted)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             // Even a rename can fail on a full disk, so delete the file immediately to free
-            // space (P-23). Readers either have it open or retry.
+            // space (guarantee `full-disk-tolerance`). Readers either have it open or retry.
             Err(error) if is_no_space(&error) => self.remove_file(path),
             result => self.check_write("rename", path, result),
         }
@@ -528,8 +531,8 @@ impl DirState {
 }
 
 /// Classifies the result of reading one partition's file, without taking the log directory offline.
-/// A bad sector then affects only that replica (P-28); a dead disk is detected by the next write or
-/// fsync (P-25).
+/// A bad sector then affects only that replica (guarantee `corruption-detected`); a dead disk is
+/// detected by the next write or fsync (guarantee `disk-failure-isolation`).
 pub(crate) fn check_partition_read<T>(
     operation: &'static str,
     path: &Path,

@@ -2,7 +2,7 @@
 //! diverge.
 //!
 //! # Invariants
-//! * Entries strictly increase in both epoch and start offset.
+//! * Entries strictly increase in both epoch and start offset (guarantee `log-matching`).
 //! * The entries match the log's batches, except for at most one final epoch without batches.
 
 use ottla_types::{LeaderEpoch, Offset};
@@ -191,7 +191,7 @@ impl EpochFile<'_> {
 }
 
 impl EpochLine {
-    /// Returns whether this line may come after `last`.
+    /// Returns whether this line may come after `last` (guarantee `log-matching`).
     pub fn follows(self, last: EpochLine) -> bool {
         self.epoch > last.epoch && self.start_offset > last.start_offset
     }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn r8_an_epoch_ends_where_the_next_begins() {
+    fn an_epoch_ends_where_the_next_begins() {
         let cache = cache(&[(2, 10), (4, 20), (7, 30)]);
         let end = |e| {
             cache
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn r9_new_entry_removes_conflicting_entries() {
+    fn new_entry_removes_conflicting_entries() {
         let mut entries = cache(&[(1, 0), (2, 10), (3, 20)]);
         assert!(!entries.assign(epoch(3), offset(25)));
         // An epoch without batches is replaced by the next one.

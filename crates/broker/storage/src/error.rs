@@ -10,7 +10,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, UnsupportedLevel
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// The disk is full. Nothing changed, and the operation can be retried once there is space
-    /// (S-7).
+    /// (guarantee `full-disk-tolerance`).
     #[error("no space is left in the log directory")]
     NoSpace,
     /// The process is out of file descriptors or memory. Nothing changed, and the operation can be
@@ -21,10 +21,12 @@ pub enum DiskError {
     /// the operation can be retried.
     #[error("another operation on the partition directory has not finished")]
     Busy,
-    /// An earlier error made the whole directory unusable in this process (S-6).
+    /// An earlier error made the whole directory unusable in this process (guarantee
+    /// `disk-failure-isolation`).
     #[error("the log directory failed earlier")]
     DirectoryFailed,
-    /// Any other I/O error. After a failed write or fsync, the log directory is offline (S-6).
+    /// Any other I/O error. After a failed write or fsync, the log directory is offline (guarantee
+    /// `disk-failure-isolation`).
     #[error("{operation} {}", path.display())]
     Io {
         operation: &'static str,
@@ -60,7 +62,8 @@ pub enum ForeignFile {
 /// A failed append. None of the batches were added to the log.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The disk is full. The log is intact and ends at its last complete batch (S-7).
+    /// The disk is full. The log is intact and ends at its last complete batch (guarantee
+    /// `full-disk-tolerance`).
     #[error("no space is left in the log directory")]
     NoSpace,
     /// The process is out of file descriptors. The log is intact.
@@ -69,7 +72,8 @@ pub enum AppendError {
     /// See [`DiskError::Busy`].
     #[error("another operation on the partition directory has not finished")]
     Busy,
-    /// The log directory is offline, because of this or an earlier I/O error (S-6).
+    /// The log directory is offline, because of this or an earlier I/O error (guarantee
+    /// `disk-failure-isolation`).
     #[error("the log directory is offline")]
     Io(#[source] DiskError),
     /// A batch is truncated, malformed or fails its CRC check.
@@ -90,7 +94,7 @@ pub enum AppendError {
         /// The batch's base offset.
         found: Offset,
     },
-    /// A batch has an older leader epoch than the log's latest epoch.
+    /// A batch has an older leader epoch than the log's latest epoch (guarantee `log-matching`).
     #[error("batch has leader epoch {found}, older than the latest epoch {latest}")]
     EpochRegressed {
         /// The newest epoch of the log.
@@ -120,14 +124,15 @@ pub enum LogError {
     Disk(#[from] DiskError),
     #[error(transparent)]
     Foreign(#[from] ForeignFile),
-    /// The directory belongs to another topic of the same name.
+    /// The directory belongs to another topic of the same name (guarantee `epoch-fencing`).
     #[error("the directory belongs to topic id {found:?}, not to {expected}")]
     TopicIdMismatch {
         expected: TopicId,
         /// The topic id on disk, if it is readable.
         found: Option<TopicId>,
     },
-    /// The topic name is invalid and unsafe to use in a path.
+    /// The topic name is invalid and unsafe to use in a path (guarantee
+    /// `malformed-input-rejected`).
     #[error("{0:?} is not a valid topic name")]
     TopicName(String),
     #[error("offset {offset} is outside the log, which ends at {log_end_offset}")]
@@ -135,7 +140,7 @@ pub enum LogError {
         offset: Offset,
         log_end_offset: Offset,
     },
-    /// Stored data is corrupt (P-28).
+    /// Stored data is corrupt (guarantee `corruption-detected`).
     #[error("the log is damaged at offset {offset}")]
     Corrupt { offset: Offset },
 }
@@ -164,7 +169,8 @@ pub enum ReadError {
         log_start_offset: Offset,
         log_end_offset: Offset,
     },
-    /// The batch at this offset is corrupt and must not be served (P-28).
+    /// The batch at this offset is corrupt and must not be served (guarantee
+    /// `corruption-detected`).
     #[error("the log is damaged at offset {offset}")]
     Corrupt {
         /// The first offset that cannot be read.
@@ -227,7 +233,7 @@ pub enum LogDirError {
     /// A log that is being moved cannot be synced or opened.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Another process holds the directory's lock (S-10).
+    /// Another process holds the directory's lock (guarantee `unique-node-identity`).
     #[error("{} is locked by another process", path.display())]
     Locked { path: PathBuf },
     /// `meta.properties` cannot be read.
@@ -237,7 +243,7 @@ pub enum LogDirError {
         path: PathBuf,
         reason: MetaError,
     },
-    /// The directory belongs to another node (S-10).
+    /// The directory belongs to another node (guarantee `unique-node-identity`).
     #[error("the log directory belongs to node {found}, this is node {expected}")]
     NodeId {
         /// The configured `node.id`.
@@ -245,7 +251,7 @@ pub enum LogDirError {
         /// The id stored in `meta.properties`.
         found: i32,
     },
-    /// The directory belongs to another cluster (S-10).
+    /// The directory belongs to another cluster (guarantee `unique-node-identity`).
     #[error("the log directory belongs to cluster {found:?}, this is {expected:?}")]
     ClusterId {
         /// The id of the cluster that this node is joining.
@@ -254,13 +260,14 @@ pub enum LogDirError {
         found: String,
     },
     /// The controller quorum was bootstrapped again after it assigned this directory's partitions
-    /// (S-10).
+    /// (guarantee `unique-node-identity`).
     #[error("the log directory belongs to an earlier formation of the controllers")]
     Formation,
-    /// The topic name is invalid and unsafe to use in a path.
+    /// The topic name is invalid and unsafe to use in a path (guarantee
+    /// `malformed-input-rejected`).
     #[error("{0:?} is not a valid topic name")]
     TopicName(String),
-    /// A log was not closed, so the shutdown cannot be marked clean (S-5).
+    /// A log was not closed, so the shutdown cannot be marked clean (guarantee `crash-recovery`).
     #[error("the log of {topic}-{partition} was not closed")]
     NotClosed {
         topic: String,

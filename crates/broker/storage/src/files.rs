@@ -82,7 +82,7 @@ pub trait Lock: Send + Sync + fmt::Debug {
 /// The file system operations that storage uses, so that tests can substitute an in-memory disk that
 /// injects faults.
 pub trait Files: fmt::Debug + Send + Sync + 'static {
-    /// Opens a file. Symbolic links are not followed.
+    /// Opens a file. Symbolic links are not followed (guarantee `malformed-input-rejected`).
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
     /// Returns a read-only handle to the file that is at `path` now. It may take no descriptor, and
     /// report no error, until it is first used.

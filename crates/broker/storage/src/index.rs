@@ -1,9 +1,9 @@
 //! A segment's sparse indexes: offset to file position, and timestamp to offset.
 //!
-//! Indexes are only hints (S-3). A lookup verifies the batch that an entry points to, and scans
-//! from the start of the segment on a mismatch. The active segment's indexes are in memory and
-//! written lazily. A sealed segment's entries are read from its files on demand, so they use no
-//! memory.
+//! Indexes are only hints (guarantee `crash-recovery`). A lookup verifies the batch that an entry
+//! points to, and scans from the start of the segment on a mismatch. The active segment's indexes
+//! are in memory and written lazily. A sealed segment's entries are read from its files on demand,
+//! so they use no memory.
 
 use std::io;
 use std::path::Path;
@@ -402,7 +402,7 @@ impl Indexes {
         self.hint(found)
     }
 
-    /// Treats an index with a media error like a missing index (S-3).
+    /// Treats an index with a media error like a missing index (guarantee `crash-recovery`).
     fn hint<E>(&self, found: io::Result<Option<E>>) -> io::Result<Option<E>> {
         match found {
             Err(error) if is_unreadable(&error) => {

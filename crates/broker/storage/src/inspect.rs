@@ -82,7 +82,8 @@ pub fn segment_base_offset(name: &str) -> Option<Offset> {
     (suffix == names::LOG).then_some(base_offset)
 }
 
-/// Returns whether a file is a segment that a broker has quarantined as damaged (S-2).
+/// Returns whether a file is a segment that a broker has quarantined as damaged (guarantee
+/// `crash-recovery`).
 pub fn is_quarantined(name: &str) -> bool {
     let mut ends = [names::DAMAGED, names::LOST].into_iter();
     let segment = ends.find_map(|end| name.strip_suffix(end)?.rsplit_once('.'));

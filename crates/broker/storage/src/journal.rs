@@ -6,8 +6,10 @@
 //!
 //! # Invariants
 //! * An entry is replayed only while its [`Link`] covers its segment, and journaled bytes do not change
-//!   while it does. So entries can be replayed in any order, any number of times (S-22).
-//! * A journal file is overwritten only after all segments with entries in it are synced (S-23).
+//!   while it does. So entries can be replayed in any order, any number of times (guarantee
+//!   `crash-recovery`).
+//! * A journal file is overwritten only after all segments with entries in it are synced (guarantee
+//!   `crash-recovery`).
 //! * A file is used only after the name of an empty file has recorded the number and size of all files.
 //!   So a replay notices any that is missing or shortened.
 //! * Without space in the journal, a flush syncs its segment instead of waiting.

@@ -14,13 +14,15 @@
 //!
 //! # Invariants
 //! * After a crash, the log is a prefix of the appended batches and includes every batch that was
-//!   reported as flushed (S-1).
-//! * Recovery never silently truncates data that was durable (S-2). Indexes, producer snapshots and
-//!   leader epoch checkpoints can be deleted and are rebuilt from the batches (S-3).
-//! * A failed fsync takes the log directory offline until restart (S-6). A write to a full disk
-//!   does not (S-7).
-//! * An offset is reported as flushed only when its data and directory entries are durable (S-8),
-//!   and only within the same log generation.
+//!   reported as flushed (guarantee `crash-recovery`).
+//! * Recovery never silently truncates data that was durable (guarantee `crash-recovery`). Indexes,
+//!   producer snapshots and leader epoch checkpoints can be deleted and are rebuilt from the
+//!   batches (guarantee `crash-recovery`).
+//! * A failed fsync takes the log directory offline until restart (guarantee
+//!   `disk-failure-isolation`). A write to a full disk does not (guarantee `full-disk-tolerance`).
+//! * An offset is reported as flushed only when its data and directory entries are durable
+//!   (guarantee `crash-recovery`), and only within the same log generation (guarantee
+//!   `acked-means-replicated`).
 //!
 //! Start with [`LogDir`], then [`Log`]. Tools that only read files use [`inspect`].
 

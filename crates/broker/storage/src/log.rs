@@ -8,9 +8,9 @@
 //! * `log_start_offset <= flushed_offset <= log_end_offset`, except that the log start offset may
 //!   advance past unflushed data.
 //! * Only the newest segment is written. The segments cover every offset from the log start offset
-//!   on, unless the log reports damage (S-24).
+//!   on, unless the log reports damage (guarantee `corruption-detected`).
 //! * Opening or truncating a log starts a new log generation. Flush completions from another
-//!   generation are ignored.
+//!   generation are ignored (guarantee `acked-means-replicated`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -275,14 +275,16 @@ impl Log {
     }
 
     /// Declares the batches up to this leader epoch as imported. Their producer ids may be another
-    /// cluster's, so they make no new batch a duplicate and fence no producer (C-19).
+    /// cluster's, so they make no new batch a duplicate and fence no producer (guarantee
+    /// `ids-never-reused`).
     pub fn set_imported_epoch(&mut self, epoch: Option<LeaderEpoch>) {
         self.producers.set_imported_epoch(epoch);
     }
 
     /// Reports the high watermark to the log and returns the last stable offset: the first offset of
-    /// the oldest transaction without a marker below the high watermark (T-8). The result lies
-    /// between the log start offset and the high watermark.
+    /// the oldest transaction without a marker below the high watermark (guarantee
+    /// `read-committed-isolation`). The result lies between the log start offset and the high
+    /// watermark.
     pub fn advance_last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
         self.producers
             .advance_last_stable_offset(self.start.offset(), high_watermark)
@@ -309,7 +311,8 @@ impl Log {
     }
 
     /// Ensures that the producer state matches the log, which a leader needs to accept batches. A
-    /// disk error or corruption can prevent its rebuild after a truncation (P-8, T-8).
+    /// disk error or corruption can prevent its rebuild after a truncation (guarantees
+    /// `idempotent-writes`, `read-committed-isolation`).
     ///
     /// # Errors
     /// The log still cannot be read. It has no stable records until it can.

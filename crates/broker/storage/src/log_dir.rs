@@ -1,8 +1,10 @@
 //! A log directory: its identity, partitions and shutdown state.
 //!
 //! # Invariants
-//! * Only one process uses the directory (S-10). The lock is held until the [`LogDir`] is dropped.
-//! * The clean-shutdown marker is durably removed before the first write (S-5).
+//! * Only one process uses the directory (guarantee `unique-node-identity`). The lock is held until
+//!   the [`LogDir`] is dropped.
+//! * The clean-shutdown marker is durably removed before the first write (guarantee
+//!   `crash-recovery`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,7 +64,8 @@ const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// The identity and shutdown state read when a log directory is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedDir {
-    /// The directory id. A changed id shows that the disk was wiped or replaced (P-30).
+    /// The directory id. A changed id shows that the disk was wiped or replaced (guarantee
+    /// `unique-node-identity`).
     pub directory_id: Uuid,
     /// The cluster id, or `None` if the directory has not joined a cluster.
     pub cluster_id: Option<String>,
@@ -71,7 +74,8 @@ pub struct OpenedDir {
     pub clean_shutdown: bool,
     /// The broker epoch in the clean-shutdown marker.
     pub previous_broker_epoch: Option<BrokerEpoch>,
-    /// The broker epoch of the last recorded registration, available after a crash too.
+    /// The broker epoch of the last recorded registration, available after a crash too (guarantee
+    /// `stale-disks-detected`).
     pub recorded_broker_epoch: Option<BrokerEpoch>,
     /// Whether the directory had never been used by a broker.
     pub new_directory: bool,
@@ -80,7 +84,8 @@ pub struct OpenedDir {
 }
 
 /// An open log directory, with its identity, checkpoints and journal. It opens and deletes the logs of
-/// its partitions, and is locked against other processes until it is dropped (S-10).
+/// its partitions, and is locked against other processes until it is dropped (guarantee
+/// `unique-node-identity`).
 #[derive(Debug)]
 pub struct LogDir {
     state: Arc<DirState>,
@@ -192,7 +197,8 @@ impl LogDir {
     /// Writes and syncs one page of a file without a name. The caller measures how long that takes.
     ///
     /// # Errors
-    /// The disk is full, or has failed, which takes the directory offline (P-25).
+    /// The disk is full, or has failed, which takes the directory offline (guarantee
+    /// `disk-failure-isolation`).
     pub fn probe(&self) -> Result<(), crate::DiskError> {
         self.probe.run(&self.state)
     }
@@ -214,7 +220,8 @@ impl LogDir {
         self.meta.lock().directory_id
     }
 
-    /// Returns whether an I/O error has taken the directory offline (S-6).
+    /// Returns whether an I/O error has taken the directory offline (guarantee
+    /// `disk-failure-isolation`).
     pub fn failed(&self) -> bool {
         self.state.failed()
     }

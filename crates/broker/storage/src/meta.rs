@@ -120,7 +120,7 @@ fn no_epoch() -> i64 {
     -1
 }
 
-/// Encodes the clean-shutdown marker, which holds the broker epoch (S-5).
+/// Encodes the clean-shutdown marker, which holds the broker epoch (guarantee `crash-recovery`).
 pub(crate) fn encode_clean_shutdown(broker_epoch: Option<BrokerEpoch>) -> Vec<u8> {
     let broker_epoch = broker_epoch.map_or(-1, BrokerEpoch::get);
     // Serializing two integers cannot fail.

@@ -1,4 +1,5 @@
-//! Names of files and directories, written and parsed in one place.
+//! Names of files and directories, written and parsed in one place (guarantee
+//! `malformed-input-rejected`).
 
 use ottla_types::{Offset, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
@@ -14,7 +15,7 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const TEMPORARY: &str = ".tmp";
-/// Suffix of a quarantined corrupt segment (S-2).
+/// Suffix of a quarantined corrupt segment (guarantee `crash-recovery`).
 pub(crate) const DAMAGED: &str = ".damaged";
 /// Suffix of a quarantined segment whose records no other replica has.
 pub(crate) const LOST: &str = ".lost";
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn x14_invalid_names_are_not_partitions() {
+    fn invalid_names_are_not_partitions() {
         for name in [
             "..-0",
             "a/b-0",

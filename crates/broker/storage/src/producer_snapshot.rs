@@ -1,9 +1,9 @@
 //! Producer state snapshot formats.
 //!
 //! Kafka's `.snapshot` holds each producer's last batch. Ottla's `.producers` holds the last five,
-//! so that a retry of any in-flight batch is still detected as a duplicate after a restart (P-8).
-//! The state of transaction markers follows the producers, then their idle times, then the forgotten
-//! ids.
+//! so that a retry of any in-flight batch is still detected as a duplicate after a restart
+//! (guarantee `idempotent-writes`). The state of transaction markers follows the producers, then
+//! their idle times, then the forgotten ids.
 
 use bytes::{Buf, BufMut};
 
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn s3_corrupt_snapshot_is_ignored() {
+    fn corrupt_snapshot_is_ignored() {
         for bytes in [
             encode(&sample_producers(), &sample_manifest()),
             encode_kafka(&sample_producers()),

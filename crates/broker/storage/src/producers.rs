@@ -2,13 +2,16 @@
 //!
 //! # Invariants
 //! * The state depends only on the batches in the log. The leader checks sequences before
-//!   appending; followers and recovery reach the same state through [`Producers::apply`].
-//! * The last five batches of each producer are kept, matching the in-flight limit (P-8).
+//!   appending; followers and recovery reach the same state through [`Producers::apply`] (guarantee
+//!   `idempotent-writes`).
+//! * The last five batches of each producer are kept, matching the in-flight limit (guarantee
+//!   `idempotent-writes`).
 //! * Expiration uses the broker's monotonic clock and, across restarts, the cluster's clock. It never
-//!   uses client-supplied timestamps (P-8, P-50, P-35).
-//! * At most `producer_ids_max` producers without an open transaction are tracked. A
-//!   producer with an open transaction is never removed.
-//! * A producer that is dropped before it expires stays listed in [`Forgotten`] (P-8).
+//!   uses client-supplied timestamps (guarantees `idempotent-writes`, `no-early-expiry`).
+//! * At most `producer_ids_max` producers without an open transaction are tracked (guarantee
+//!   `bounded-resources`). A producer with an open transaction is never removed.
+//! * A producer that is dropped before it expires stays listed in [`Forgotten`] (guarantee
+//!   `idempotent-writes`).
 
 mod forgotten;
 mod producer;
@@ -86,7 +89,8 @@ impl Producers {
         self.producers.insert(id, producer);
     }
 
-    /// Returns a producer, unless all that is known of it was imported and is complete (C-19).
+    /// Returns a producer, unless all that is known of it was imported and is complete (guarantee
+    /// `ids-never-reused`).
     pub(crate) fn own(&self, id: i64, imported_end: i64) -> Option<&Producer> {
         self.producers.get(&id).filter(|producer| {
             imported_end == 0

@@ -4,7 +4,7 @@
 //! * Readers and the writer never block each other. The segment list is an immutable snapshot that
 //!   is replaced as a whole, and the active segment's end is one atomic word. Only a query for
 //!   aborted transactions below the last abort marker takes a lock.
-//! * Only complete batches are served, and never corrupt ones (P-28).
+//! * Only complete batches are served, and never corrupt ones (guarantee `corruption-detected`).
 //! * A read that overlaps a truncation is retried.
 
 use std::io;
@@ -57,7 +57,8 @@ pub(crate) struct Snapshot {
     /// The log generation, which increases with every truncation.
     pub(crate) generation: u64,
     pub(crate) segments: Box<[Arc<Segment>]>,
-    /// The offsets from the log start offset on that no segment covers, in order (S-24).
+    /// The offsets from the log start offset on that no segment covers, in order (guarantee
+    /// `corruption-detected`).
     pub(crate) missing: Box<[Range<Offset>]>,
 }
 
@@ -211,7 +212,8 @@ impl LogReader {
         &self.shared
     }
 
-    /// Returns whether an I/O error has taken the log directory offline (S-6).
+    /// Returns whether an I/O error has taken the log directory offline (guarantee
+    /// `disk-failure-isolation`).
     pub fn directory_failed(&self) -> bool {
         self.shared.state.failed()
     }

@@ -38,7 +38,8 @@ pub(crate) enum Corruption {
 }
 
 impl ScanError {
-    /// Classifies a failed read at `position`. A media error counts as corruption (P-28).
+    /// Classifies a failed read at `position`. A media error counts as corruption (guarantee
+    /// `corruption-detected`).
     pub(crate) fn of_read(position: u64, error: io::Error) -> ScanError {
         if is_unreadable(&error) {
             let error = Corruption::Unreadable(error);

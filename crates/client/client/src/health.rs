@@ -1,7 +1,8 @@
 //! Judges a cluster's health from observations. Nothing here does I/O.
 //!
 //! # Invariant
-//! Whatever could not be checked is a problem, and makes it unsafe to stop a node (P-55).
+//! Whatever could not be checked is a problem, and makes it unsafe to stop a node (guarantee
+//! `accurate-health`).
 
 mod links;
 #[cfg(test)]

@@ -74,7 +74,7 @@ impl ClusterState {
     ///
     /// # Panics
     /// If the index is not above that of the previous command. Applying an entry twice would make
-    /// the controllers diverge permanently (C-2).
+    /// the controllers diverge permanently (guarantee `consistent-metadata`).
     pub fn apply(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Applied {
         let last = self.image.index;
         assert!(index > last, "index {index} applied after {last}");
@@ -105,7 +105,7 @@ impl ClusterState {
         self.image.to_records()
     }
 
-    /// Returns a hash of the state, for comparing controllers (C-2).
+    /// Returns a hash of the state, for comparing controllers (guarantee `consistent-metadata`).
     pub fn state_hash(&self) -> u64 {
         let mut hash = DefaultHasher::new();
         hash.write(&self.encode());

@@ -65,10 +65,10 @@ pub struct BrokerRecord {
     /// Whether the broker is in controlled shutdown and cannot be elected.
     pub in_controlled_shutdown: bool,
     /// Set once all log directories have failed in this registration, which takes all of the
-    /// broker's replicas offline (P-25).
+    /// broker's replicas offline (guarantee `disk-failure-isolation`).
     pub offline_directories: Vec<Uuid>,
     /// Whether all of the broker's disks are full or stalled. If so, it leads only as a last resort
-    /// (P-23, P-24).
+    /// (guarantees `full-disk-tolerance`, `slow-nodes-demoted`).
     pub no_space: bool,
     /// The broker's flush mode for topics that do not configure one.
     pub default_flush_mode: FlushMode,
@@ -82,7 +82,7 @@ pub struct BrokerRecord {
 }
 
 /// The broker epoch stored in a log directory, which identifies an older copy of that directory
-/// (R-22; the previous broker epoch of KIP-966).
+/// (guarantee `stale-disks-detected`; the previous broker epoch of KIP-966).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryEpoch {
@@ -200,7 +200,7 @@ pub struct Registration {
     /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
     /// The broker epoch that this registration replaces. It must be the current one, so that a
-    /// delayed request cannot replace a newer registration (C-8).
+    /// delayed request cannot replace a newer registration (guarantee `unique-node-identity`).
     pub replaces: Option<BrokerEpoch>,
     pub directory_ids: Vec<Uuid>,
     /// Advertised Kafka listeners.
@@ -211,11 +211,13 @@ pub struct Registration {
     pub rack: Option<String>,
     pub supported_levels: Levels,
     /// Whether every replica on the broker may have lost acknowledged data, as with a new log
-    /// directory.
+    /// directory (guarantee `leader-completeness`).
     pub unclean: bool,
-    /// Replicas that lost durable records or whose log cannot be opened.
+    /// Replicas that lost durable records or whose log cannot be opened (guarantee
+    /// `leader-completeness`).
     pub damaged: BTreeSet<PartitionId>,
-    /// Replicas in the ISR or ELR whose directory does not exist (P-34).
+    /// Replicas in the ISR or ELR whose directory does not exist (guarantee
+    /// `stale-disks-detected`).
     pub missing: BTreeSet<PartitionId>,
     /// Those of `missing` that never had a record, as far as the broker's disks can tell (ADR 63).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -225,7 +227,8 @@ pub struct Registration {
     pub power_cut: Option<FlushMode>,
     /// The broker's flush mode for topics that do not configure one.
     pub default_flush_mode: FlushMode,
-    /// The last broker epoch persisted in the log directory; the highest, if there are several.
+    /// The last broker epoch persisted in the log directory (guarantee `stale-disks-detected`); the
+    /// highest, if there are several.
     pub directory_epoch: DirectoryEpoch,
     /// The epoch in each of `directory_ids`. Empty if the process started with one directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

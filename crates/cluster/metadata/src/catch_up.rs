@@ -1,5 +1,5 @@
 //! Decides when a broker has caught up after its start or a demotion, so that the next one may be
-//! stopped or wiped (P-36).
+//! stopped or wiped (guarantee `safe-rolling-restart`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! What replicas and controllers exchange to compare logs after an outage (R-29, ADR 52).
+//! What replicas and controllers exchange to compare logs after an outage (guarantee
+//! `safe-truncation`, ADR 52).
 
 use std::collections::BTreeSet;
 

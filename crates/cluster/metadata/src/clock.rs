@@ -1,4 +1,4 @@
-//! The cluster's clock: the median of the nodes' wall clocks (P-35, ADR 31).
+//! The cluster's clock: the median of the nodes' wall clocks (guarantee `no-early-expiry`, ADR 31).
 //!
 //! Each heartbeat carries a broker's [`ClockReading`]. The active controller collects them in a
 //! [`ClockPoll`] and replies with the [`Medians`], from which the broker's [`NodeClock`] derives its
@@ -7,7 +7,8 @@
 //! # Invariants
 //! * One wrong clock never makes data expire early on any node: expiry follows the lower median, and
 //!   a lone node has no median while another broker holds a replica.
-//! * Forward jumps of running nodes expire nothing, even if all of them jump (P-22).
+//! * Forward jumps of running nodes expire nothing, even if all of them jump (guarantee
+//!   `no-early-expiry`).
 //! * A period that protects data never starts before the time for timestamps. A restart takes a
 //!   forward jump for true, and would otherwise end the period early.
 //! * A late message can only make the medians too early.

@@ -58,13 +58,14 @@ pub enum Command {
         levels: BTreeMap<String, i16>,
         validate_only: bool,
     },
-    /// Records that a controller became active (C-18), and skips the producer ids that a forgotten
-    /// predecessor may have issued (C-19).
+    /// Records that a controller became active (guarantee `safe-quorum-recovery`), and skips the
+    /// producer ids that a forgotten predecessor may have issued (guarantee `ids-never-reused`).
     Activate {
         /// A random id for this activation.
         id: Uuid,
     },
-    /// Registers a broker, replacing its previous incarnation if there is one (C-8).
+    /// Registers a broker, replacing its previous incarnation if there is one (guarantee
+    /// `unique-node-identity`).
     RegisterBroker(Registration),
     /// Fences a broker whose heartbeat stream broke or timed out, and elects new leaders.
     FenceBroker {
@@ -86,7 +87,8 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
     },
     /// Marks a broker's log directories as failed. The broker loses its leaderships and leaves the
-    /// ISR and ELR until it registers again with healthy directories (P-25).
+    /// ISR and ELR until it registers again with healthy directories (guarantee
+    /// `disk-failure-isolation`).
     FailDirectories {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -94,7 +96,7 @@ pub enum Command {
         directories: Vec<Uuid>,
     },
     /// Records whether a broker's disk is full, and moves leaderships to brokers with free space
-    /// (P-23).
+    /// (guarantee `full-disk-tolerance`).
     ReportSpace {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -103,7 +105,7 @@ pub enum Command {
         no_space: bool,
     },
     /// Replaces the demotions of a broker and its disks, and moves its leaderships to fitter replicas
-    /// (P-24).
+    /// (guarantee `slow-nodes-demoted`).
     SetDemotions {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -111,7 +113,7 @@ pub enum Command {
         demotions: Vec<crate::Demotion>,
     },
     /// Reports a broker's log ends for leaderless partitions with an empty ISR and ELR, so that the
-    /// longest log can be elected.
+    /// longest log can be elected (guarantee `leader-completeness`).
     ReportLogs {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -119,14 +121,15 @@ pub enum Command {
         /// The log ends. Reports that no election needs are ignored.
         logs: Vec<LogReport>,
     },
-    /// Challenges leaders with longer logs, or answers such challenges.
+    /// Challenges leaders with longer logs, or answers such challenges (guarantee
+    /// `safe-truncation`).
     CompareLogs {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
         reports: Vec<crate::Comparison>,
     },
     /// Reports replicas that a running broker found damaged. Leadership moves away, and the broker
-    /// copies the data from the new leader (P-28).
+    /// copies the data from the new leader (guarantee `corruption-detected`).
     ReportDamage {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -141,7 +144,8 @@ pub enum Command {
         condition: crate::ReplicaCondition,
         replicas: crate::ReportedReplicas,
     },
-    /// A follower holds committed records that its cleanly elected leader lacks.
+    /// A follower holds committed records that its cleanly elected leader lacks (guarantee
+    /// `safe-truncation`).
     ReportStaleLeaders {
         /// The node id of the reporting follower.
         broker_id: BrokerId,
@@ -170,7 +174,8 @@ pub enum Command {
     PurgeTopics(Vec<Deletion>),
     /// Stores the markers of transactions that ended while these partitions were deleted.
     RecordMissedMarkers(Vec<(PartitionId, MissedMarker)>),
-    /// Declares the internal topics in a starting broker's configuration (P-38).
+    /// Declares the internal topics in a starting broker's configuration (guarantee
+    /// `no-unrequested-deletion`).
     DeclareInternalTopics(BrokerId, Vec<InternalTopicSpec>),
     /// Adds partitions to topics. Each topic succeeds or fails independently.
     CreatePartitions {
@@ -220,14 +225,14 @@ pub enum Command {
         allow_replication_factor_change: bool,
     },
     /// Advances producer ids and leader epochs past those found in a starting broker's logs. Needed
-    /// after the controllers were restored from a backup (C-6, C-11).
+    /// after the controllers were restored from a backup (guarantee `ids-never-reused`).
     AdvanceCounters {
         /// The highest producer id in use.
         producer_id: Option<ProducerId>,
         /// The last leader epoch of each log that is ahead of the metadata.
         leader_epochs: Vec<(PartitionId, LeaderEpoch)>,
     },
-    /// Allocates a block of 1000 producer ids (C-11).
+    /// Allocates a block of 1000 producer ids (guarantee `ids-never-reused`).
     AllocateProducerIds {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -350,7 +355,7 @@ pub struct AlterPartition {
     pub id: PartitionId,
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the leader last saw. The change applies only if it is still current
-    ///
+    /// (guarantee `isr-completeness`).
     pub partition_epoch: PartitionEpoch,
     /// The new ISR, with the broker epoch in which the leader saw each member in sync (KIP-903).
     pub isr: Vec<(BrokerId, Option<BrokerEpoch>)>,
@@ -367,7 +372,8 @@ pub struct LogReport {
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
-    /// The reported ends of the other logs that are a prefix of this one.
+    /// The reported ends of the other logs that are a prefix of this one (guarantee
+    /// `leader-completeness`).
     pub contains: BTreeSet<LogEnd>,
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -12,7 +12,8 @@ pub enum ConfigResource {
     ClusterDefault,
     /// The active controller's static configuration, which every dynamic config overrides.
     ControllerFile,
-    /// The defaults in one broker's static configuration that affect durability or deletion (P-47).
+    /// The defaults in one broker's static configuration that affect durability or deletion
+    /// (guarantee `described-config-is-enforced`).
     BrokerFile(BrokerId),
     Group(String),
     /// A subscription to client metrics (KIP-714).

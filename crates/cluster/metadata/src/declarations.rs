@@ -1,4 +1,5 @@
-//! Puts a node's static configs into the metadata, where all nodes read the same values (P-47).
+//! Puts a node's static configs into the metadata, where all nodes read the same values (guarantee
+//! `described-config-is-enforced`).
 //!
 //! `min.insync.replicas` has one value for the cluster, which eligible leader replicas rely on
 //! (KIP-966). A new value in any node's file raises it, and only an operator's request lowers it.

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use ottla_types::DemotionCause;
 
 /// The detector's verdict on a broker or a disk. Its replicas go on replicating, but lead and stay in
-/// an ISR only where they are needed (P-24).
+/// an ISR only where they are needed (guarantee `slow-nodes-demoted`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Demotion {

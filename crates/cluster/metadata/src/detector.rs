@@ -5,8 +5,8 @@
 //! controller compares them. This is a pure state machine: events carry their time.
 //!
 //! # Invariants
-//! * A subject is demoted only in comparison with others that do better (P-24), and not for being
-//!   slow under more load than they have.
+//! * A subject is demoted only in comparison with others that do better (guarantee
+//!   `slow-nodes-demoted`), and not for being slow under more load than they have.
 //! * It returns after a healthy period, which doubles with each relapse, or as soon as it is healthy
 //!   if the cluster needs it.
 

@@ -4,9 +4,10 @@
 //! is full, and those whose log may be on a disk that the broker no longer runs on.
 //!
 //! # Invariants
-//! * An offline replica does not lead or join the ISR, and its broker creates no log for it (P-60).
+//! * An offline replica does not lead or join the ISR, and its broker creates no log for it
+//!   (guarantee `disk-failure-isolation`).
 //! * The mark ends only with a log from a directory that it names, with a live leader that has the
-//!   records, or with an operator's unclean election (P-61).
+//!   records, or with an operator's unclean election (guarantee `stale-disks-detected`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,8 @@ use ottla_types::{BrokerEpoch, PartitionEpoch, PartitionIndex, TopicId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum DiskFault {
-    /// The replica's disk is full or stalled, so it leads only as a last resort (P-23, P-24).
+    /// The replica's disk is full or stalled, so it leads only as a last resort (guarantees
+    /// `full-disk-tolerance`, `slow-nodes-demoted`).
     Full,
     /// The broker has not shown that it still has the replica's log.
     Offline {

@@ -9,7 +9,8 @@ use ottla_types::BrokerId;
 use crate::partition::{Context, Electable, Event, MoveEvent};
 use crate::{BrokerRecord, CommandError, Image, PartitionRecord, PlannedMove};
 
-/// Returns the brokers that may be elected: in service, with a live heartbeat stream.
+/// Returns the brokers that may be elected: in service, with a live heartbeat stream (guarantee
+/// `fast-failover`).
 pub(crate) fn electable(image: &Image, live: &BTreeSet<BrokerId>) -> Electable {
     let is_live = |broker: &&BrokerRecord| live.contains(&broker.broker_id);
     let disconnected = in_service(&image.brokers).filter(|broker| !is_live(broker));

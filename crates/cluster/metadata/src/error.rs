@@ -36,10 +36,11 @@ pub enum CommandError {
     #[error("broker {0} is not registered")]
     BrokerNotRegistered(BrokerId),
     /// A process with other log directories or another address is registered under this broker id
-    /// and has not been fenced yet (C-8).
+    /// and has not been fenced yet (guarantee `unique-node-identity`).
     #[error("broker {0} is registered by another process that has not been fenced yet")]
     DuplicateBroker(BrokerId),
-    /// The process that is registered under this broker id is sending heartbeats (C-8).
+    /// The process that is registered under this broker id is sending heartbeats (guarantee
+    /// `unique-node-identity`).
     #[error(
         "broker {broker_id} is already running at {address}: stop that process first, or give this \
          node its own node.id and an empty log directory"
@@ -52,7 +53,7 @@ pub enum CommandError {
         address: String,
     },
     /// The registration does not name the current broker epoch as the one it replaces. A live
-    /// sender retries with that epoch (C-8).
+    /// sender retries with that epoch (guarantee `unique-node-identity`).
     #[error("the present registration is {present}")]
     RegisteredSince { present: BrokerEpoch },
     #[error(
@@ -62,7 +63,8 @@ pub enum CommandError {
         /// The controller's cluster id.
         expected: String,
     },
-    /// The quorum lost all its metadata and was formed again after this broker joined (S-10).
+    /// The quorum lost all its metadata and was formed again after this broker joined (guarantee
+    /// `unique-node-identity`).
     #[error(
         "the controller quorum was recreated and has no metadata for the partitions in this broker's log \
          directory, which is left unchanged: restore the metadata directory of a controller, or \
@@ -70,7 +72,7 @@ pub enum CommandError {
     )]
     ForgottenByControllers,
     /// The broker has registered with a recovered quorum that this one does not descend from
-    /// (C-16).
+    /// (guarantee `safe-quorum-recovery`).
     #[error(
         "this broker has joined a quorum made by `ottla quorum recover`, and these controllers have \
          metadata from before that recovery or from another one: stop them and start the recovered \

@@ -1,5 +1,5 @@
 //! Identifies the history that led to a metadata image, so that a broker notices controllers that
-//! went back in time (C-18).
+//! went back in time (guarantee `safe-quorum-recovery`).
 //!
 //! Log indices and raft terms cannot show that: a restored controller uses both again. So each
 //! activation of a controller gets a random id, and the image lists the recent ones.

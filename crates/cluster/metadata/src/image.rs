@@ -67,13 +67,14 @@ pub struct Image {
     pub quorum: QuorumRecord,
     pub topics: BTreeMap<TopicId, Arc<TopicImage>>,
     pub topic_ids: BTreeMap<String, TopicId>,
-    /// Purged topics: brokers delete their logs (S-20), and a retried creation must not bring one
-    /// back (C-6).
+    /// Purged topics: brokers delete their logs (guarantee `no-unrequested-deletion`), and a
+    /// retried creation must not bring one back (guarantee `ids-never-reused`).
     pub deleted_topics: Tombstones,
-    /// Deleted topics that can still be undeleted (P-39).
+    /// Deleted topics that can still be undeleted (guarantee `complete-undelete`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retained_topics: BTreeMap<TopicId, Arc<RetainedTopic>>,
-    /// The internal topics by name, whether or not they exist (P-38).
+    /// The internal topics by name, whether or not they exist (guarantee
+    /// `no-unrequested-deletion`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: Arc<BTreeMap<String, InternalTopic>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,7 +92,8 @@ pub struct Image {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mirrored: Arc<BTreeMap<TopicId, Arc<crate::MirroredTopic>>>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerRecord>>,
-    /// The log directories of decommissioned brokers, with their last registrations (P-57).
+    /// The log directories of decommissioned brokers, with their last registrations (guarantee
+    /// `safe-reassignment`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub decommissioned: Arc<BTreeMap<Uuid, (BrokerId, BrokerEpoch)>>,
     #[serde(default, skip_serializing_if = "Acls::is_empty")]

@@ -1,4 +1,4 @@
-//! What a broker's vitals and demotions mean to an operator (P-55).
+//! What a broker's vitals and demotions mean to an operator (guarantee `accurate-health`).
 //!
 //! The detector demotes only in comparison with other brokers. A hang is reported here regardless,
 //! so also on a single broker, and if all brokers have it.

@@ -1,4 +1,5 @@
-//! Internal topics: which topics they are, and what their protection forbids (P-38).
+//! Internal topics: which topics they are, and what their protection forbids (guarantee
+//! `no-unrequested-deletion`).
 //!
 //! Brokers declare the internal topics when they start. A declaration is never withdrawn, so a
 //! broker with a wrong configuration cannot remove the protection.

@@ -1,4 +1,5 @@
-//! Invariant checks for one metadata image (C-7) and for consecutive images (C-6, C-8, R-1).
+//! Invariant checks for one metadata image (guarantee `consistent-metadata`) and for consecutive
+//! images (guarantees `ids-never-reused`, `unique-node-identity`, `epoch-fencing`).
 //!
 //! Used by tests, the simulator and live cluster checks. Applying commands does not depend on them.
 //! That the ISR and ELR are disjoint, and that only a vacancy has reported logs, follows from the
@@ -27,7 +28,7 @@ impl Image {
         for broker in self.brokers.values() {
             if u64::try_from(broker.epoch.get()).is_ok_and(|epoch| epoch > self.index) {
                 found.push(format!(
-                    "C-6: broker {} has an epoch beyond the metadata index",
+                    "ids-never-reused: broker {} has an epoch beyond the metadata index",
                     broker.broker_id
                 ));
             }
@@ -45,7 +46,7 @@ impl Image {
                 for description in self.partition_violations(record, min_isr) {
                     let name = &topic.name;
                     found.push(format!(
-                        "C-7: {name}-{partition}: {description}: {record:?}"
+                        "consistent-metadata: {name}-{partition}: {description}: {record:?}"
                     ));
                 }
             }
@@ -130,10 +131,13 @@ impl Image {
 pub fn violations_between(before: &Image, after: &Image) -> Vec<String> {
     let mut found = Vec::new();
     if after.index < before.index {
-        found.push(format!("C-6: index {} after {}", after.index, before.index));
+        found.push(format!(
+            "ids-never-reused: index {} after {}",
+            after.index, before.index
+        ));
     }
     if after.next_producer_id < before.next_producer_id {
-        found.push("C-11: producer ids are handed out again".to_owned());
+        found.push("ids-never-reused: producer ids are handed out again".to_owned());
     }
     if before.cluster_id.is_some() && before.cluster_id != after.cluster_id {
         found.push("the cluster id changed".to_owned());
@@ -158,10 +162,12 @@ pub fn violations_between(before: &Image, after: &Image) -> Vec<String> {
 fn broker_violations(former: &BrokerRecord, broker: &BrokerRecord) -> Option<String> {
     let id = broker.broker_id;
     if broker.epoch < former.epoch {
-        return Some(format!("C-6: the epoch of broker {id} fell"));
+        return Some(format!("ids-never-reused: the epoch of broker {id} fell"));
     }
     if broker.epoch == former.epoch && broker.incarnation != former.incarnation {
-        return Some(format!("C-6: two incarnations of broker {id} in one epoch"));
+        return Some(format!(
+            "ids-never-reused: two incarnations of broker {id} in one epoch"
+        ));
     }
     let same_disk = former
         .directory_ids
@@ -170,7 +176,7 @@ fn broker_violations(former: &BrokerRecord, broker: &BrokerRecord) -> Option<Str
         || (former.directory_ids.is_empty() && broker.directory_ids.is_empty());
     if broker.epoch > former.epoch && !former.fenced && !same_disk {
         return Some(format!(
-            "C-8: broker {id} was superseded by a process with other disks"
+            "unique-node-identity: broker {id} was superseded by a process with other disks"
         ));
     }
     None
@@ -188,18 +194,18 @@ fn partition_violations(
         || record.partition_epoch() < former.partition_epoch()
     {
         found.push(format!(
-            "C-6: an epoch of {id} fell: {former:?} to {record:?}"
+            "ids-never-reused: an epoch of {id} fell: {former:?} to {record:?}"
         ));
     }
     if former.needs_new_epoch(record) && record.partition_epoch() <= former.partition_epoch() {
         found.push(format!(
-            "C-6: {id} changed in one partition epoch: {former:?} to {record:?}"
+            "ids-never-reused: {id} changed in one partition epoch: {former:?} to {record:?}"
         ));
     }
     let same_epoch = record.leader_epoch() == former.leader_epoch();
     if same_epoch && record.leader() != former.leader() {
         found.push(format!(
-            "R-1: two leaders of {id} in one epoch: {former:?} to {record:?}"
+            "epoch-fencing: two leaders of {id} in one epoch: {former:?} to {record:?}"
         ));
     }
     if same_epoch
@@ -209,7 +215,7 @@ fn partition_violations(
             .all(|id| record.replicas().contains(id))
     {
         found.push(format!(
-            "R-20: a replica of {id} was dropped within a leader epoch: {former:?} to {record:?}"
+            "safe-reassignment: a replica of {id} was dropped within a leader epoch: {former:?} to {record:?}"
         ));
     }
     let arrived = |id: &BrokerId| record.isr().contains(id);
@@ -219,7 +225,7 @@ fn partition_violations(
         && !former.adding_replicas().iter().all(arrived)
     {
         found.push(format!(
-            "R-21: the move of {id} ended early: {former:?} to {record:?}"
+            "safe-reassignment: the move of {id} ended early: {former:?} to {record:?}"
         ));
     }
     let epoch_of = |image: &Image, leader| image.broker(leader).map(|broker| broker.epoch);
@@ -229,7 +235,7 @@ fn partition_violations(
         && epoch_of(before, leader) != epoch_of(after, leader)
     {
         found.push(format!(
-            "R-1: broker {leader} leads {id} on through a restart"
+            "epoch-fencing: broker {leader} leads {id} on through a restart"
         ));
     }
     found

@@ -5,7 +5,8 @@
 //! generates no random numbers; both come with its inputs.
 //!
 //! # Invariants
-//! * The same commands in the same order produce the same state on every node (C-2).
+//! * The same commands in the same order produce the same state on every node (guarantee
+//!   `consistent-metadata`).
 //! * Replaying the records of every command reproduces the controller's image.
 //! * [`Image::violations`] and [`violations_between`] always return an empty list.
 //!

@@ -116,7 +116,8 @@ impl MirrorState {
 pub struct MirrorCut {
     /// Rises with every change of the topics or their bounds.
     pub version: u64,
-    /// When the source was in this state; `None` if the ends are not known to be consistent (P-65).
+    /// When the source was in this state; `None` if the ends are not known to be consistent
+    /// (guarantee `consistent-mirror`).
     pub time: Option<WallClockMs>,
     /// The last `time` that was set. The copy has all that the source had then. `None` if the
     /// records below the ends are not known to be the source's.

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //! * Every ISR and ELR member has all committed records. A replica enters the ELR only when the ISR
-//!   falls below `min.insync.replicas`, which stops the high watermark (P-5, KIP-966).
+//!   falls below `min.insync.replicas`, which stops the high watermark (guarantee
+//!   `acked-means-replicated`, KIP-966).
 //! * The ELR is empty whenever there is a leader and the ISR has `min.insync.replicas` members.
 //! * An ISR contains an out-of-service broker only if that broker is its sole member.
 
@@ -52,7 +53,7 @@ use crate::{Challenge, DiskFault, MissedOutage, RestoreSource};
 
 /// The committed state of a partition.
 ///
-/// # Invariants (C-7)
+/// # Invariants (guarantee `consistent-metadata`)
 /// * The leader is in the ISR, unless the topic is deleted.
 /// * Without a leader, the ISR may be one fenced broker, or empty after an unclean restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,13 +121,15 @@ impl PartitionRecord {
     }
 
     /// Returns the replicas that are the best candidates once the ISR and ELR are empty. As a rule
-    /// they are former members that left while nothing could be committed.
+    /// they are former members that left while nothing could be committed (guarantee
+    /// `leader-completeness`).
     pub fn last_known_elr(&self) -> Members<'_> {
         self.replicas.members(|replica| replica.is_last_known)
     }
 
     /// Returns the replicas whose log was replaced by an empty one or an older copy, or was damaged
-    /// as the last in-sync one, and that have not been in the ISR since (P-36).
+    /// as the last in-sync one, and that have not been in the ISR since (guarantee
+    /// `safe-rolling-restart`).
     pub fn refilling(&self) -> Members<'_> {
         (self.replicas).members(|replica| replica.standing == Standing::Refilling)
     }
@@ -143,7 +146,8 @@ impl PartitionRecord {
         self.complete_replicas().contains(&broker_id)
     }
 
-    /// Returns whether every broker in the ISR, ELR, last known ELR or refill is assigned (C-7).
+    /// Returns whether every broker in the ISR, ELR, last known ELR or refill is assigned
+    /// (guarantee `consistent-metadata`).
     pub(crate) fn has_only_assigned_members(&self) -> bool {
         self.replicas.iter().all(|replica| {
             self.replicas().contains(&replica.broker_id)
@@ -163,7 +167,7 @@ impl PartitionRecord {
     }
 
     /// Returns the outage since which the replica has not been in the ISR. It may have acknowledged
-    /// records that the leader's disk has lost.
+    /// records that the leader's disk has lost (guarantee `safe-truncation`).
     pub fn missed_outage(&self, broker_id: BrokerId) -> Option<&MissedOutage> {
         self.replicas.get(broker_id)?.missed_outage.as_deref()
     }
@@ -178,13 +182,14 @@ impl PartitionRecord {
         (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.reported_logs)
     }
 
-    /// Returns the log directories that hold all committed records but are not in use.
+    /// Returns the log directories that hold all committed records but are not in use (guarantee
+    /// `leader-completeness`).
     pub fn absent_logs(&self) -> &[AbsentLog] {
         self.leadership.absent_logs()
     }
 
     /// Returns, from a quorum recovery until the next election, the former ISR and ELR members that
-    /// still have their log (P-37).
+    /// still have their log (guarantee `safe-quorum-recovery`).
     pub fn recovered_isr(&self) -> &[BrokerId] {
         (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.recovered_isr)
     }
@@ -194,7 +199,8 @@ impl PartitionRecord {
         !self.recovered_isr().is_empty()
     }
 
-    /// Returns whether the last leader lacked committed records, or its whole log (P-34).
+    /// Returns whether the last leader lacked committed records (guarantee `safe-truncation`), or
+    /// its whole log (guarantee `stale-disks-detected`).
     pub fn leader_was_stale(&self) -> bool {
         (self.leadership.vacancy()).is_some_and(|vacancy| vacancy.leader_was_stale)
     }
@@ -207,7 +213,8 @@ impl PartitionRecord {
             .is_some_and(|vacancy| vacancy.was_found_unwritten)
     }
 
-    /// Returns the claim of an uncompared replica to have more than the last leader.
+    /// Returns the claim of an uncompared replica to have more than the last leader (guarantee
+    /// `safe-truncation`).
     pub fn challenge(&self) -> Option<&Challenge> {
         self.leadership.vacancy()?.challenge.as_ref()
     }
@@ -223,15 +230,15 @@ impl PartitionRecord {
     }
 
     /// Returns whether the last leader was elected because its log was the longest. Records that no
-    /// replica has any more are gone: unflushed ones (P-13), or those newer than every restored
-    /// snapshot.
+    /// replica has any more are gone: unflushed ones (guarantee `acked-records-survive`), or those
+    /// newer than every restored snapshot (guarantee `leader-completeness`).
     pub fn possible_loss(&self) -> bool {
         self.possible_loss
     }
 
     /// Returns the leader epoch of the last election that was allowed to lose committed records
     /// (unclean or longest-log). Followers may truncate committed records of earlier epochs only
-    ///
+    /// (guarantee `safe-truncation`).
     pub fn last_unclean_epoch(&self) -> Option<LeaderEpoch> {
         self.last_unclean_epoch
     }
@@ -247,14 +254,15 @@ impl PartitionRecord {
     }
 
     /// Returns, for each broker that a reassignment has ever removed, the leader epoch of its last
-    /// removal: its evidence that it may delete its log (S-20). The entry stays if the broker is
-    /// added again.
+    /// removal: its evidence that it may delete its log (guarantee `no-unrequested-deletion`). The
+    /// entry stays if the broker is added again.
     pub fn removals(&self) -> &BTreeMap<BrokerId, LeaderEpoch> {
         &self.removals
     }
 
     /// Returns whether an operator gave this partition of an internal topic fewer replicas than it
-    /// could have. Its replication factor then does not rise by itself (P-38).
+    /// could have. Its replication factor then does not rise by itself (guarantee
+    /// `no-unrequested-deletion`).
     pub fn replicas_pinned(&self) -> bool {
         self.placement.is_pinned
     }

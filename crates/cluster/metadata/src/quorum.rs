@@ -1,7 +1,7 @@
 //! What the metadata records about the controller quorum: its voters, the changes that operators
 //! requested (KIP-853), and its recoveries.
 //!
-//! # Invariant (C-16)
+//! # Invariant (guarantee `safe-quorum-recovery`)
 //! Each recovery continues the metadata log in an era of its own, a range of 2^40 indexes. A broker
 //! epoch is a log index, so it is never reissued, and it shows which recovery issued it.
 
@@ -98,7 +98,8 @@ impl QuorumRecord {
         *self == QuorumRecord::default()
     }
 
-    /// Returns the nodes that should be voters, given those in `controller.quorum.voters` (C-17).
+    /// Returns the nodes that should be voters, given those in `controller.quorum.voters`
+    /// (guarantee `durable-metadata`).
     pub fn wanted(&self, configured: impl IntoIterator<Item = BrokerId>) -> BTreeSet<BrokerId> {
         let listed = configured.into_iter().chain(self.added.keys().copied());
         listed.filter(|id| !self.removed.contains(id)).collect()

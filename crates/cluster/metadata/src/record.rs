@@ -75,7 +75,8 @@ pub enum Record {
     RemoveBroker {
         broker_id: BrokerId,
     },
-    /// The log directories of a decommissioned broker, which may not register again (P-57).
+    /// The log directories of a decommissioned broker, which may not register again (guarantee
+    /// `safe-reassignment`).
     Decommissioned {
         broker_id: BrokerId,
         /// Its last registration.

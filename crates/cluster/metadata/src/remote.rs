@@ -31,7 +31,8 @@ pub struct RemoteLog {
     /// Whether records may have left the brokers by tiering. A restore or an unclean election also
     /// leaves records only in the bucket, but `remote.log.delete.on.disable` does not apply to those.
     pub is_tiered: bool,
-    /// Whether the bucket may have a later version, which a quorum recovery has lost (P-37).
+    /// Whether the bucket may have a later version, which a quorum recovery has lost (guarantee
+    /// `safe-quorum-recovery`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_outdated: bool,
 }
@@ -62,7 +63,7 @@ pub struct Restored {
     pub point: PointId,
     /// The era that the cluster claims in the bucket; `None` in a drill.
     pub era: Option<u64>,
-    /// All lower producer ids are the old cluster's (P-64).
+    /// All lower producer ids are the old cluster's (guarantee `consistent-restore`).
     pub first_producer_id: ProducerId,
 }
 

@@ -1,4 +1,5 @@
-//! Deleted topics whose logs the brokers still keep, so that they can be undeleted (P-39).
+//! Deleted topics whose logs the brokers still keep, so that they can be undeleted (guarantee
+//! `complete-undelete`).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use ottla_types::{
 pub struct DeleteDelay {
     /// The clock of the broker that received the request.
     pub deleted_at: WallClockMs,
-    /// Whether the cluster's clock had confirmed that broker's (P-35).
+    /// Whether the cluster's clock had confirmed that broker's (guarantee `no-early-expiry`).
     pub is_confirmed: bool,
     /// See [`DeleteDelay::has_passed`].
     pub delay_ms: u64,
@@ -63,7 +64,7 @@ pub struct MissedMarker {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     pub commit: bool,
-    /// The epoch of the coordinator that sent the marker (T-3).
+    /// The epoch of the coordinator that sent the marker (guarantee `transaction-fencing`).
     pub coordinator_epoch: LeaderEpoch,
     /// The partition's last leader epoch before the deletion. The marker does not apply to a
     /// transaction that began in a later one.

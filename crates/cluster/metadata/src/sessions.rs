@@ -4,12 +4,14 @@
 //! commands to propose.
 //!
 //! # Invariants
-//! * Missed heartbeats fence a broker only after its full timeout under this controller (C-9), not
-//!   counting the controller's own pauses. Earlier fencing needs evidence of failure; see
-//!   [`FenceReason`].
-//! * Only messages from the registered incarnation have an effect (C-8).
+//! * Missed heartbeats fence a broker only after its full timeout under this controller (guarantee
+//!   `fast-failover`), not counting the controller's own pauses. Earlier fencing needs evidence of
+//!   failure; see [`FenceReason`].
+//! * Only messages from the registered incarnation have an effect (guarantee
+//!   `unique-node-identity`).
 //! * At most one proposal per broker is in flight.
-//! * A controller that has lost most brokers resigns before it fences them (P-66).
+//! * A controller that has lost most brokers resigns before it fences them (guarantee
+//!   `majority-stays-writable`).
 
 mod resignation;
 mod session;
@@ -122,7 +124,7 @@ pub struct Limits {
     /// the grace period ends.
     pub dead: Duration,
     /// How long a broker that has not connected since a controller failover must refuse connections
-    /// to be considered dead (C-9).
+    /// to be considered dead (guarantee `fast-failover`).
     pub refused: Duration,
 }
 
@@ -342,8 +344,9 @@ impl Sessions {
         session.is_some_and(|session| session.streams > 0)
     }
 
-    /// Returns the brokers with an open stream and a recent heartbeat, which may be elected.
-    /// An open stream is not enough, because a machine that loses power closes no connections.
+    /// Returns the brokers with an open stream and a recent heartbeat, which may be elected
+    /// (guarantee `fast-failover`). An open stream is not enough, because a machine that loses
+    /// power closes no connections.
     pub fn live(&self, now: Instant) -> BTreeSet<BrokerId> {
         let live = self
             .brokers
@@ -353,8 +356,8 @@ impl Sessions {
     }
 
     /// Returns whether the broker has recent heartbeats, but only from before `since`. Its process
-    /// may have died, for example with its machine (C-8). This state protects a running broker
-    /// from being replaced.
+    /// may have died, for example with its machine (guarantee `unique-node-identity`). This state
+    /// protects a running broker from being replaced (guarantee `unique-node-identity`).
     pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
             session.is_live(&self.limits, now) && session.last_heartbeat <= since

@@ -1,8 +1,8 @@
 //! The configs that affect elections and the ISR, which controllers and leaders must read
 //! identically.
 //!
-//! Values come only from the image, so that all controllers apply a command the same way (C-2). The
-//! active controller copies its static values into the image.
+//! Values come only from the image, so that all controllers apply a command the same way (guarantee
+//! `consistent-metadata`). The active controller copies its static values into the image.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ impl Image {
     /// with at least 3 replicas and 1 otherwise. It is capped at `replicas`.
     ///
     /// A leader must not advance its high watermark while the ISR is smaller, because ELR elections
-    /// rely on that (P-5).
+    /// rely on that (guarantee `acked-means-replicated`).
     pub fn min_insync_replicas(&self, topic: &str, replicas: usize) -> usize {
         self.topic_rules(topic).min_isr(replicas)
     }

@@ -1,4 +1,5 @@
-//! The ids of deleted topics: a broker's evidence that it may delete their logs (S-20).
+//! The ids of deleted topics: a broker's evidence that it may delete their logs (guarantee
+//! `no-unrequested-deletion`).
 
 use std::{collections::VecDeque, sync::Arc};
 

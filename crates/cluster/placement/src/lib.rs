@@ -1,7 +1,8 @@
 //! Chooses the brokers of replicas: [`Striping`] for new ones, and [`plan`] to move existing ones.
 //!
 //! Pure: the result depends only on the arguments. Controllers rely on that when they apply a
-//! command (C-2), so a change to the results of [`Striping`] needs a feature level.
+//! command (guarantee `consistent-metadata`), so a change to the results of [`Striping`] needs a
+//! feature level.
 
 mod plan;
 mod striping;

@@ -27,7 +27,8 @@ pub enum Encoding {
     Blocks,
 }
 
-/// One subscription of a follower to a partition. Rows of any other subscription have no effect.
+/// One subscription of a follower to a partition. Rows of any other subscription have no effect
+/// (guarantee `epoch-fencing`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscription {
     pub id: PartitionId,

@@ -1,8 +1,10 @@
-//! Authenticates and authorizes connections from other nodes before gRPC sees them.
+//! Authenticates and authorizes connections from other nodes before gRPC sees them (guarantee
+//! `access-control`).
 //!
 //! # Invariants
 //! * A gRPC server reads only from a [`Connection`], so no service needs a check of its own.
-//! * All handshakes of a listener run in one task, so a login flood occupies one thread.
+//! * All handshakes of a listener run in one task, so a login flood occupies one thread (guarantee
+//!   `bounded-resources`).
 //! * Unfinished handshakes do not count against the limit on established connections.
 
 mod pending;
@@ -35,7 +37,8 @@ use pending::{PENDING_MAX, Pending};
 /// The backoff after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(50);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The time until the HTTP/2 preface must arrive. Afterwards pings detect dead peers.
+/// The time until the HTTP/2 preface must arrive (guarantee `bounded-resources`). Afterwards pings
+/// detect dead peers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before closing a rejected connection, which slows down the peer's retries.
 const REJECTION_DELAY: Duration = Duration::from_millis(100);

@@ -1,7 +1,8 @@
 //! Opens TCP connections to other nodes by name.
 //!
 //! # Invariant
-//! A refusal is evidence against a node only at an address that was just looked up (C-9).
+//! A refusal is evidence against a node only at an address that was just looked up (guarantee
+//! `fast-failover`).
 
 use std::{io, net::IpAddr, time::Duration};
 
@@ -111,7 +112,7 @@ mod tests {
     use crate::resolver::tests::scripted;
 
     #[tokio::test]
-    async fn c9_a_closed_port_refuses_unless_its_address_is_a_kept_one() {
+    async fn a_closed_port_refuses_unless_its_address_is_a_kept_one() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (resolver, results) = scripted();

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn x10_open_access_excludes_cluster_action() {
+    fn open_access_excludes_cluster_action() {
         let open = Authorizer {
             allow_if_no_acl: true,
             ..Authorizer::default()

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x20_background_work_has_a_lower_priority() {
+    async fn background_work_has_a_lower_priority() {
         let niceness = || rustix::process::nice(0).unwrap();
         let lowered = super::background().spawn_blocking(niceness).await.unwrap();
         assert_eq!(lowered, (niceness() + 10).min(19));

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_tenants_take_turns_for_a_single_slot() {
+    fn tenants_take_turns_for_a_single_slot() {
         let budget = Budget::new("slots", 1);
         let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
         let mut held = budget.try_acquire(&greedy, 1).unwrap();
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_waiting_tenant_delays_no_other_and_is_asked_to_give_back() {
+    fn a_waiting_tenant_delays_no_other_and_is_asked_to_give_back() {
         let budget = Budget::new("bytes", 100);
         let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
         let mut held = budget.try_acquire(&greedy, 75).unwrap();
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_small_requests_do_not_starve_a_large_one() {
+    fn small_requests_do_not_starve_a_large_one() {
         let budget = Budget::new("bytes", 100);
         let (busy, large) = (Tenant::named("busy"), Tenant::named("large"));
         let mut held = budget.try_acquire(&busy, 50).unwrap();

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_each_tenant_leaves_a_quarter_of_what_it_found() {
+    fn each_tenant_leaves_a_quarter_of_what_it_found() {
         let mut ledger = Ledger::new("bytes", 6400);
         assert_eq!(ledger.share_max(), 4800);
         let shares = ["a", "b", "c"].map(|tenant| fill(&mut ledger, tenant));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_small_pool_is_usable_and_keeps_a_slot_for_another_tenant() {
+    fn a_small_pool_is_usable_and_keeps_a_slot_for_another_tenant() {
         for (capacity, expected) in [(1, [1, 0]), (2, [1, 1]), (4, [3, 1])] {
             let mut ledger = Ledger::new("slots", capacity);
             assert_eq!(ledger.share_max(), expected[0]);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_stored_state_loads_beyond_the_capacity() {
+    fn stored_state_loads_beyond_the_capacity() {
         let (mut ledger, tenant) = (Ledger::new("bytes", 10), Tenant::named("a"));
         ledger.charge(&tenant, 50);
         assert!(ledger.admits(&tenant, 0) && !ledger.admits(&tenant, 1));

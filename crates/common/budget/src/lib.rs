@@ -1,4 +1,5 @@
-//! Shares a limited resource between tenants, so that none can take it from the others.
+//! Shares a limited resource between tenants, so that none can take it from the others (guarantee
+//! `tenant-fairness`).
 //!
 //! Everything that a client can make a node hold is charged to a [`Tenant`]. [`Ledger`] has the
 //! rule and no I/O, for state machines and for state that is stored. [`Budget`] adds leases and

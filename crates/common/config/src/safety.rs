@@ -1,5 +1,5 @@
 //! The topic keys that affect durability or deletion and that each broker has its own default for,
-//! with the rule for brokers that disagree (P-47).
+//! with the rule for brokers that disagree (guarantee `described-config-is-enforced`).
 
 use std::collections::BTreeMap;
 

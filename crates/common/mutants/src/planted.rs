@@ -8,18 +8,18 @@ use std::{
 
 use crate::Mutant;
 
-/// Environment variable that selects a mutant, such as `MU-4`.
+/// Environment variable that selects a mutant, such as `TruncateToOwnHighWatermark`.
 const VARIABLE: &str = "OTTLA_MUTANT";
 
 /// Value of `CHOSEN` before the environment variable has been read.
 const UNREAD: u8 = 255;
 /// Value of `CHOSEN` when no mutant is enabled.
-const NONE: u8 = 0;
+const NONE: u8 = 254;
 
 static CHOSEN: AtomicU8 = AtomicU8::new(UNREAD);
 
 impl Mutant {
-    /// All mutants, ordered by number.
+    /// All mutants.
     pub const ALL: [Mutant; 63] = [
         Mutant::AckBeforeReplication,
         Mutant::PendingRemovalCounts,
@@ -85,86 +85,20 @@ impl Mutant {
         Mutant::FollowerReportsTail,
         Mutant::AckWritesTail,
     ];
-
-    /// Returns the number in the mutant's name, such as 4 for MU-4.
-    pub const fn number(self) -> u8 {
-        match self {
-            Mutant::AckBeforeReplication => 1,
-            Mutant::PendingRemovalCounts => 2,
-            Mutant::ReportBeforeFlush => 3,
-            Mutant::TruncateToOwnHighWatermark => 4,
-            Mutant::UnknownEpochMatches => 5,
-            Mutant::EpochNotChecked => 6,
-            Mutant::AnyReplicaElected => 7,
-            Mutant::IncarnationNotChecked => 8,
-            Mutant::UncleanStaysEligible => 9,
-            Mutant::FetchBeyondHighWatermark => 10,
-            Mutant::ProducersForgotten => 11,
-            Mutant::AnswerBeforeLoaded => 12,
-            Mutant::EndTxnEpochNotChecked => 13,
-            Mutant::AbortedIndexNotRebuilt => 14,
-            Mutant::RaftNotSynced => 15,
-            Mutant::HashOrder => 16,
-            Mutant::TornBatchKept => 17,
-            Mutant::CommitBeforeReplication => 18,
-            Mutant::FailedSyncBelieved => 19,
-            Mutant::RevokedKept => 20,
-            Mutant::TombstoneRemovedEarly => 21,
-            Mutant::SwapNotAtomic => 22,
-            Mutant::StaleDirectoryStaysEligible => 23,
-            Mutant::CommittedRecordsTruncated => 24,
-            Mutant::MarkerBeforeDecision => 25,
-            Mutant::JournalNotSynced => 26,
-            Mutant::JournalReusedEarly => 27,
-            Mutant::TruncatedBatchesReplayed => 28,
-            Mutant::TailNotCompared => 29,
-            Mutant::EvictedProducerAccepted => 30,
-            Mutant::UnsavedProducersNotRecorded => 31,
-            Mutant::MissingProducersSnapshotted => 32,
-            Mutant::FileMinIsrIgnored => 33,
-            Mutant::DeletedBatchesCountAsImported => 40,
-            Mutant::RecoveryTrustsIsr => 41,
-            Mutant::UndeleteTrustsAnyLog => 42,
-            Mutant::ImportKeepsFullIsr => 43,
-            Mutant::OutdatedDiskTrusted => 44,
-            Mutant::ReplacedBatchAcknowledged => 45,
-            Mutant::DemotionIgnoresMinIsr => 46,
-            Mutant::SlowWithoutComparison => 47,
-            Mutant::ControllerNeverResigns => 48,
-            Mutant::StuckLeaderYieldsToAny => 49,
-            Mutant::EpochsOnlyLocal => 50,
-            Mutant::NewerManifestIgnored => 51,
-            Mutant::LastBatchNotCompared => 52,
-            Mutant::CompactedCopyTrusted => 53,
-            Mutant::ObjectsNotAudited => 54,
-            Mutant::HeldOffsetsForgotten => 55,
-            Mutant::OnePartitionHoldsAll => 56,
-            Mutant::TransactionsTieNothing => 57,
-            Mutant::ShareGroupNotMovedBack => 58,
-            Mutant::RetentionNotHeld => 59,
-            Mutant::RestoreDropsCut => 60,
-            Mutant::CommitsCountOutOfOrder => 61,
-            Mutant::RolledSegmentNotReplayed => 62,
-            Mutant::DirectoryChangesAssumedInOrder => 63,
-            Mutant::AbsentLeaderKeepsIsr => 64,
-            Mutant::SyncSkipsTail => 65,
-            Mutant::TailWithoutReservation => 66,
-            Mutant::LeaderAckFromTail => 67,
-            Mutant::FollowerReportsTail => 68,
-            Mutant::AckWritesTail => 69,
-        }
-    }
 }
 
 pub fn active(mutant: Mutant) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
     let chosen = if chosen == UNREAD { read() } else { chosen };
-    chosen == mutant.number()
+    chosen == mutant as u8
 }
 
 /// Enables one mutant or none for the whole process, overriding the environment variable.
 pub fn choose(mutant: Option<Mutant>) {
-    CHOSEN.store(mutant.map_or(NONE, Mutant::number), Ordering::Relaxed);
+    CHOSEN.store(
+        mutant.map_or(NONE, |mutant| mutant as u8),
+        Ordering::Relaxed,
+    );
 }
 
 /// Reads the selected mutant from the environment. Panics on an unknown name, so that a typo cannot
@@ -173,7 +107,7 @@ fn read() -> u8 {
     let chosen = match std::env::var(VARIABLE) {
         Err(_) => None,
         Ok(name) => {
-            let named = |mutant: &Mutant| name == format!("MU-{}", mutant.number());
+            let named = |mutant: &Mutant| name == format!("{mutant:?}");
             let found = Mutant::ALL.into_iter().find(named);
             assert!(found.is_some(), "{VARIABLE}={name} is not a known mutant");
             eprintln!("this process runs with a planted bug: {name}");
@@ -181,7 +115,7 @@ fn read() -> u8 {
         }
     };
     choose(chosen);
-    chosen.map_or(NONE, Mutant::number)
+    chosen.map_or(NONE, |mutant| mutant as u8)
 }
 
 /// Returns `members` in an order that differs from call to call.

@@ -1,4 +1,5 @@
-//! Limits the total decompressed size of the batches in one produce request.
+//! Limits the total decompressed size of the batches in one produce request (guarantee
+//! `bounded-resources`).
 //!
 //! # Invariant
 //! * The whole request has the same limit as a single batch. Otherwise a small request could hold
@@ -93,7 +94,7 @@ mod tests {
     };
 
     #[test]
-    fn x5_batch_over_the_request_budget_succeeds_when_retried_alone() {
+    fn batch_over_the_request_budget_succeeds_when_retried_alone() {
         let rules = ProduceRules {
             max_message_bytes: 1 << 20,
             timestamp_type: TimestampType::CreateTime,

@@ -1,4 +1,5 @@
-//! Compression and size-limited decompression for gzip, Snappy, LZ4 and zstd.
+//! Compression and size-limited decompression (guarantee `bounded-resources`) for gzip, Snappy, LZ4
+//! and zstd.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn x5_decompression_stops_at_the_size_limit() {
+    fn decompression_stops_at_the_size_limit() {
         let zeros = vec![0u8; 64 << 20];
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let bomb = compress(codec, &zeros).unwrap();
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn x5_overstated_snappy_size_is_not_allocated() {
+    fn overstated_snappy_size_is_not_allocated() {
         // A block that declares 4 GiB - 1 bytes but contains no data.
         let block = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
         assert!(matches!(

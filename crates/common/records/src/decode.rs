@@ -155,7 +155,7 @@ mod tests {
         }
 
         #[test]
-        fn x2_damaged_batches_never_panic(
+        fn damaged_batches_never_panic(
             at in 0usize..400, byte: u8, removed_bytes in 0usize..400,
         ) {
             let mut builder = BatchBuilder::new(7);

@@ -49,7 +49,7 @@ pub enum BatchError {
     Codec(u8),
     #[error("decompress {codec}: {reason}")]
     Decompress { codec: Codec, reason: String },
-    /// The decompressed records exceed the size limit.
+    /// The decompressed records exceed the size limit (guarantee `bounded-resources`).
     #[error("records decompress to more than {max_bytes} bytes")]
     DecompressedTooLarge { max_bytes: usize },
     #[error("record {index}: {reason}")]

@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //! * Lengths, counts and codecs in a batch are untrusted. Every read is bounds-checked, every
-//!   decompression has a size limit, and no input causes a panic.
+//!   decompression has a size limit (guarantees `malformed-input-rejected`, `bounded-resources`),
+//!   and no input causes a panic.
 //! * [`stamp`] never changes a byte that the CRC covers.
 //!
 //! Start with [`BatchHeader`], then [`validate_client_batch`].

@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //! * Memory use is limited to the codec's state, one buffer, and the output, which stops growing at
-//!   the maximum batch size.
+//!   the maximum batch size (guarantee `bounded-resources`).
 //! * An accepted batch holds exactly the records that its header declares, and
 //!   [`crate::RecordIter`] parses the same records from the decompressed bytes.
 
@@ -81,7 +81,7 @@ pub(crate) fn stream(
 /// `from` and a timestamp of at least `timestamp`.
 ///
 /// Records are streamed, up to `max_bytes` decompressed, because a small compressed batch can hold
-/// millions of them. The CRC is not checked.
+/// millions of them (guarantee `bounded-resources`). The CRC is not checked.
 ///
 /// # Errors
 /// A malformed record or the size limit is reached before a match.
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn x5_a_search_ends_at_its_record_or_at_its_limit() {
+    fn a_search_ends_at_its_record_or_at_its_limit() {
         for codec in CODECS {
             let mut builder = BatchBuilder::new(100).codec(codec);
             for _ in 0..50_000 {

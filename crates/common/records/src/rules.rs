@@ -5,11 +5,11 @@ use ottla_types::WallClockMs;
 use crate::header::{BatchError, BatchHeader, Codec, TimestampType};
 use crate::record::RecordSummary;
 
-/// Largest size of a batch's records once decompressed.
+/// Largest size of a batch's records once decompressed (guarantee `bounded-resources`).
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum record errors reported per batch. A small compressed batch can hold millions of records
-///
+/// (guarantee `bounded-resources`).
 const RECORD_ERRORS_MAX: usize = 10_000;
 
 /// Sentinel for a record without a timestamp.
@@ -60,8 +60,9 @@ pub enum InvalidBatch {
         /// `max.message.bytes`.
         max_bytes: usize,
     },
-    /// The request's decompression budget is exhausted. The batch may be accepted in a
-    /// request of its own or, after [`crate::DecompressionBudget::inline`], with the full budget.
+    /// The request's decompression budget is exhausted (guarantee `bounded-resources`). The batch
+    /// may be accepted in a request of its own or, after [`crate::DecompressionBudget::inline`],
+    /// with the full budget.
     #[error("the batches of the request exceed the total decompressed size limit")]
     BudgetExceeded,
     /// The CRC matches, but the codec rejects the records: a retry would send the same bytes.

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn p28_corrupt_base_offset_of_the_last_batch_is_detected() {
+    fn corrupt_base_offset_of_the_last_batch_is_detected() {
         let (mut bytes, starts) = segment();
         let check = |bytes: &[u8], end| {
             let (mut check, mut found) = (StreamCheck::new(10), Vec::new());

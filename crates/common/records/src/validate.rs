@@ -1,4 +1,5 @@
-//! Validation of produced batches before the leader appends them.
+//! Validation of produced batches before the leader appends them (guarantee
+//! `malformed-input-rejected`).
 //!
 //! Runs all checks that need no log state, in Kafka's order. The first failure determines the error
 //! code and rejects the whole batch. Every record is checked, compressed or not.

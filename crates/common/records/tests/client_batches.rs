@@ -1,4 +1,5 @@
-//! Tests which produced batches are accepted and which error each invalid batch gets.
+//! Tests which produced batches are accepted and which error each invalid batch gets (guarantee
+//! `malformed-input-rejected`).
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
@@ -50,7 +51,7 @@ fn with(mut batch: BytesMut, at: usize, bytes: &[u8]) -> BytesMut {
 }
 
 #[test]
-fn x4_format_violations_are_rejected_as_invalid() {
+fn format_violations_are_rejected_as_invalid() {
     let good = || builder(Codec::None).build();
     let invalid = |batch: BytesMut| match validate_client_batch(&batch, &rules()) {
         Err(InvalidBatch::Invalid(reason)) => reason,
@@ -89,7 +90,7 @@ fn x4_format_violations_are_rejected_as_invalid() {
 }
 
 #[test]
-fn x4_impossible_record_count_is_rejected() {
+fn impossible_record_count_is_rejected() {
     let rules = ProduceRules {
         max_message_bytes: 10 << 20,
         ..rules()
@@ -110,7 +111,7 @@ fn x4_impossible_record_count_is_rejected() {
 }
 
 #[test]
-fn x4_damaged_batches_are_rejected_as_corrupt() {
+fn damaged_batches_are_rejected_as_corrupt() {
     let good = builder(Codec::None).build();
     let mut flipped = good.clone();
     flipped[70] ^= 1;
@@ -377,7 +378,7 @@ fn a_batch_that_grows_beyond_the_limit_is_too_large() {
 }
 
 #[test]
-fn x5_oversized_records_are_invalid_with_or_without_recompression() {
+fn oversized_records_are_invalid_with_or_without_recompression() {
     let compacted = ProduceRules {
         compacted: true,
         ..large_batch_rules()
@@ -405,7 +406,7 @@ fn x5_oversized_records_are_invalid_with_or_without_recompression() {
 }
 
 #[test]
-fn x12_number_of_record_errors_is_bounded() {
+fn number_of_record_errors_is_bounded() {
     let compacted = ProduceRules {
         compacted: true,
         ..large_batch_rules()

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::{error::AuthError, principal::Principal};
 
-/// Maximum length of a client-supplied name in the log.
+/// Maximum length of a client-supplied name in the log (guarantee `malformed-input-rejected`).
 const FIELD_BYTES_MAX: usize = 256;
 /// Escaping can make text six times as long, and the logger cuts a line at 16 KiB.
 const PART_BYTES_MAX: usize = 1024;
@@ -33,7 +33,7 @@ const FAILURES_MAX: usize = 2_000;
 /// Process-wide, like the log that it protects.
 static FAILURES: LazyLock<Mutex<FailureLimit>> = LazyLock::new(Mutex::default);
 
-/// Limits the log lines that clients without permissions can cause.
+/// Limits the log lines that clients without permissions can cause (guarantee `bounded-resources`).
 #[derive(Default)]
 struct FailureLimit {
     window_ends: Option<Instant>,

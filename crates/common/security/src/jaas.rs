@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn x11_errors_do_not_quote_the_input() {
+    fn errors_do_not_quote_the_input() {
         for text in [
             "a hunter2;",
             "a required hunter2;",

@@ -4,9 +4,12 @@
 //! SASL exchanges take and return bytes, so the Kafka protocol, gRPC and HTTP share them.
 //!
 //! # Invariants
-//! * An invalid or unsupported setting is a [`SettingError`], never a weaker fallback.
-//! * No error message and no `Debug` output contains a password, key or token.
-//! * An unknown user and a wrong password get the same responses after the same work.
+//! * An invalid or unsupported setting is a [`SettingError`], never a weaker fallback (guarantee
+//!   `access-control`).
+//! * No error message and no `Debug` output contains a password, key or token (guarantee
+//!   `malformed-input-rejected`).
+//! * An unknown user and a wrong password get the same responses after the same work (guarantee
+//!   `access-control`).
 
 mod audit;
 mod authority;

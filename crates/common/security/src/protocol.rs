@@ -95,7 +95,8 @@ impl Mechanism {
         }
     }
 
-    /// Returns Kafka's message for a failed login, which does not reveal the cause.
+    /// Returns Kafka's message for a failed login, which does not reveal the cause (guarantee
+    /// `access-control`).
     pub fn failure_message(self) -> String {
         match self {
             Self::Plain => "Authentication failed: Invalid username or password".to_owned(),

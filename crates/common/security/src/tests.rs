@@ -58,7 +58,7 @@ async fn login(
 }
 
 #[tokio::test]
-async fn x9_only_the_right_password_logs_in() {
+async fn only_the_right_password_logs_in() {
     for mechanism in ["PLAIN", "SCRAM-SHA-512"] {
         let attempt = |user, password| login(mechanism, user, password, |message| message);
         assert_eq!(
@@ -74,7 +74,7 @@ async fn x9_only_the_right_password_logs_in() {
 }
 
 #[tokio::test]
-async fn x9_scram_checks_its_own_nonce() {
+async fn scram_checks_its_own_nonce() {
     let extend_nonce = |message| {
         String::from_utf8(message)
             .unwrap()
@@ -88,7 +88,7 @@ async fn x9_scram_checks_its_own_nonce() {
 }
 
 #[tokio::test]
-async fn x13_a_client_checks_the_issuer_and_the_host_name() {
+async fn a_client_checks_the_issuer_and_the_host_name() {
     let [ours, other] = ["ours", "other"].map(|name| CertificateAuthority::new(name).unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for (issuer, common_name, hosts, algorithm, pinned, expected) in [

@@ -73,7 +73,8 @@ epoch!(
 
 impl LeaderEpoch {
     /// A distance between leader epochs that takes more than elections. Controllers skip at least twice
-    /// as many when their metadata has gone back in time (C-16, C-19), and so do restores and promotions.
+    /// as many when their metadata has gone back in time (guarantees `safe-quorum-recovery`,
+    /// `ids-never-reused`), and so do restores and promotions.
     pub const JUMP_MIN: u16 = 5_000;
 
     /// Returns whether this epoch is later than `earlier`, without a jump between them.

@@ -67,8 +67,8 @@ names!(Severity {
     Critical = "critical",
 });
 
-/// Events that share a limit, so that a flood in one class hides nothing in another. The
-/// discriminant is the index of the class's memory pool on a broker.
+/// Events that share a limit, so that a flood in one class hides nothing in another (guarantee
+/// `tenant-fairness`). The discriminant is the index of the class's memory pool on a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventClass {
     /// Changes of nodes and of the quorum, and critical changes of leaders.

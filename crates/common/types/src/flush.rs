@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FlushMode {
     /// Acknowledge after fsync (group commit). Survives a simultaneous power loss on all machines
-    /// (P-13).
+    /// (guarantee `acked-records-survive`).
     #[default]
     Ack,
     /// Acknowledge from the page cache and flush in the background, as Apache Kafka does by

@@ -51,7 +51,8 @@ number_id!(
     i64
 );
 
-/// A topic's unique id (KIP-516). A topic recreated under the same name gets a new id.
+/// A topic's unique id (KIP-516). A topic recreated under the same name gets a new id (guarantee
+/// `epoch-fencing`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicId(Uuid);

@@ -79,7 +79,8 @@ pub struct ScramUser {
 pub struct ScramUsers {
     /// The users by name.
     pub users: BTreeMap<String, ScramUser>,
-    /// The key from which all nodes derive the same decoy salt for an unknown user.
+    /// The key from which all nodes derive the same decoy salt for an unknown user (guarantee
+    /// `access-control`).
     pub decoy_key: Option<SecretBytes>,
 }
 

@@ -5,10 +5,12 @@ use uuid::Uuid;
 /// Why a broker keeps records that it does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StrayKind {
-    /// A log that is neither assigned to the broker nor known to be deleted (S-20).
+    /// A log that is neither assigned to the broker nor known to be deleted (guarantee
+    /// `no-unrequested-deletion`).
     WholeLog,
     /// The end of a log that a follower truncated after an outage. An unclean election gave the
-    /// records up, or two other replicas lack them too, as they do with unacknowledged writes.
+    /// records up, or two other replicas lack them too, as they do with unacknowledged writes
+    /// (guarantee `safe-truncation`).
     Truncated,
     /// Like `Truncated`, with neither explanation.
     PossibleLoss,

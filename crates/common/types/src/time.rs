@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The largest difference between two nodes' clocks that counts as agreement (P-35).
+/// The largest difference between two nodes' clocks that counts as agreement (guarantee
+/// `no-early-expiry`).
 pub const CLOCK_TOLERANCE_MS: u64 = 30_000;
 
 /// Returns how long a node must have run before it expires, by a stored timestamp, something that
@@ -34,7 +35,7 @@ impl MonotonicMs {
 }
 
 /// Milliseconds since the Unix epoch. Used only for record timestamps and retention, never for
-/// safety or liveness (P-22).
+/// safety or liveness (guarantee `no-early-expiry`).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -47,7 +48,8 @@ impl fmt::Display for WallClockMs {
     }
 }
 
-/// The range in which the true time lies, according to the clocks of the cluster (P-35).
+/// The range in which the true time lies, according to the clocks of the cluster (guarantee
+/// `no-early-expiry`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeBounds {
     /// The time that has certainly been reached, or zero if none is known. Data expires by it.
@@ -65,7 +67,7 @@ impl From<WallClockMs> for TimeBounds {
     }
 }
 
-/// The time on one node, corrected by the clocks of the other nodes (P-35).
+/// The time on one node, corrected by the clocks of the other nodes (guarantee `no-early-expiry`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTime {
     /// The time for timestamps: the node's wall clock, unless the cluster contradicts it.
@@ -88,6 +90,7 @@ impl ClusterTime {
 pub struct ClockReading {
     /// The wall clock.
     pub wall: WallClockMs,
-    /// The wall clock without the forward jumps that no other node has confirmed (P-22).
+    /// The wall clock without the forward jumps that no other node has confirmed (guarantee
+    /// `no-early-expiry`).
     pub steady: WallClockMs,
 }

@@ -1,4 +1,5 @@
-//! Kafka's rule for topic names, which become part of file paths and metric names.
+//! Kafka's rule for topic names, which become part of file paths and metric names (guarantee
+//! `malformed-input-rejected`).
 
 /// Why a topic name is illegal. The text is shown to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,8 @@
 //! Checks a message against its schema, without allocating, before the message is decoded.
 //!
 //! A message passes if every declared array element is present and its element and tag counts are
-//! within the limits. That bounds the memory used by the decoder.
+//! within the limits. That bounds the memory used by the decoder (guarantee
+//! `malformed-input-rejected`).
 //!
 //! Trailing bytes are ignored, as in Apache Kafka: librdkafka appends three to a flexible Metadata
 //! request for all topics.

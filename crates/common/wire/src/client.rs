@@ -120,7 +120,7 @@ pub fn take_correlation_id(frame: &mut Bytes) -> Option<i32> {
 }
 
 /// Decodes a response frame whose correlation id has been removed. Element counts are checked
-/// before memory is allocated, and records are not copied.
+/// before memory is allocated (guarantee `malformed-input-rejected`), and records are not copied.
 ///
 /// # Errors
 /// Fails if the frame does not match the schema of `version`.

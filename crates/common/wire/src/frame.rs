@@ -1,6 +1,7 @@
 //! Splits a byte stream into Kafka frames: an `i32` length followed by that many bytes.
 //!
-//! The read buffer grows with the bytes received, never by the declared length alone.
+//! The read buffer grows with the bytes received, never by the declared length alone (guarantee
+//! `malformed-input-rejected`).
 
 use bytes::{Buf, BytesMut};
 

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //! * A length received from a peer never sizes an allocation before the data has arrived
-//!   . [`next_frame`] enforces this for frames and `bounds.rs` for arrays.
+//!   (guarantee `malformed-input-rejected`). [`next_frame`] enforces this for frames and
+//!   `bounds.rs` for arrays.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -8,7 +8,8 @@ use crate::{
     message::{DecodeError, decode},
 };
 
-/// Decodes a request body after checking its lengths and element counts.
+/// Decodes a request body after checking its lengths and element counts (guarantee
+/// `malformed-input-rejected`).
 ///
 /// # Errors
 /// The version is not supported, or the body is malformed or exceeds the limits for requests.
@@ -23,7 +24,8 @@ pub fn decoded_bytes_of_frame(frame: &[u8]) -> usize {
     frame.len().saturating_add(decoded)
 }
 
-/// Returns an upper bound on the memory that a decoded request uses in addition to `body`.
+/// Returns an upper bound on the memory that a decoded request uses in addition to `body`
+/// (guarantee `bounded-resources`).
 pub fn decoded_bytes_max(api: Api, version: i16, body: &[u8]) -> usize {
     api.request_layout(version).decoded_bytes_max(body)
 }

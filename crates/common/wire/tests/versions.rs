@@ -272,7 +272,8 @@ fn every_truncation_is_an_error() {
     }
 }
 
-/// a negative length or one that exceeds the message, at any position, fails the bounds check.
+/// `malformed-input-rejected`: a negative length or one that exceeds the message, at any position,
+/// fails the bounds check.
 #[test]
 fn invalid_lengths_never_reach_the_generated_decoder() {
     for case in cases() {
@@ -331,8 +332,8 @@ fn elements_and_tags_are_bounded_by_the_size_of_the_request() {
     assert!(!decodes(Api::Heartbeat, 4, tags.into()));
 }
 
-/// handlers copy the topic name per partition, so name length times partition count is
-/// limited.
+/// `bounded-resources`: handlers copy the topic name per partition, so name length times partition
+/// count is limited.
 #[test]
 fn topic_name_length_times_partition_count_is_limited() {
     let deletes = |name_bytes: usize, partitions: i32| {
@@ -357,7 +358,8 @@ fn topic_name_length_times_partition_count_is_limited() {
     assert!(!deletes(10_000, 200_000));
 }
 
-/// the group id is copied per committed offset, so id length times offset count is limited.
+/// `bounded-resources`: the group id is copied per committed offset, so id length times offset
+/// count is limited.
 #[test]
 fn group_id_length_times_offset_count_is_limited() {
     let commits = |group_bytes: usize, partitions: i32| {

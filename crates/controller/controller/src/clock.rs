@@ -1,4 +1,5 @@
-//! Collects the brokers' clocks on the active controller, for the cluster's clock (P-35).
+//! Collects the brokers' clocks on the active controller, for the cluster's clock (guarantee
+//! `no-early-expiry`).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

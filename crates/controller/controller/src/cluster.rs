@@ -1,7 +1,8 @@
 //! The applied cluster metadata, written by the raft state machine and read by the services.
 //!
 //! # Invariants
-//! * Only committed entries are applied, in order; `index` is the last of them (C-1).
+//! * Only committed entries are applied, in order; `index` is the last of them (guarantee
+//!   `durable-metadata`).
 //! * The lock is never held across an await or disk access.
 
 use std::{
@@ -45,7 +46,8 @@ pub(crate) struct Cluster {
     applied: RwLock<Applied>,
     index: watch::Sender<u64>,
     cluster_id: Arc<OnceLock<String>>,
-    /// Set from the metadata, or on an empty controller by the first raft message (C-16).
+    /// Set from the metadata, or on an empty controller by the first raft message (guarantee
+    /// `safe-quorum-recovery`).
     pub(crate) lineage: Arc<OnceLock<Bytes>>,
     pub(crate) level: Arc<OwnLevel>,
 }
@@ -170,7 +172,8 @@ impl Cluster {
         }
     }
 
-    /// Returns whether the applied metadata includes everything up to a broker's position (C-18).
+    /// Returns whether the applied metadata includes everything up to a broker's position
+    /// (guarantee `safe-quorum-recovery`).
     pub(crate) fn has_passed(&self, position: Position) -> bool {
         let applied = self.applied.read();
         applied

@@ -24,7 +24,7 @@ use ottla_types::BrokerId;
 use crate::call_stream::CallStream;
 use harness::{LIMIT, TestQuorum, create_topic, until};
 
-/// The bound on controller failover time on a loaded CI machine (F-3).
+/// The bound on controller failover time on a loaded CI machine (guarantee `fast-failover`).
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn three_voters_form_one_quorum_and_survive_the_loss_of_its_leader() {
     assert_eq!(
         distinct.len(),
         terms.len(),
-        "one active controller per term (C-1)"
+        "one active controller per term (guarantee durable-metadata)"
     );
 
     let lost = Instant::now();
@@ -150,7 +150,8 @@ async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
     net.stop_all().await;
 }
 
-/// The follower must catch up even if nothing is written after the purge (C-13).
+/// The follower must catch up even if nothing is written after the purge (guarantee
+/// `durable-metadata`).
 #[tokio::test]
 async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
     let mut net = TestQuorum::new(3);
@@ -242,7 +243,8 @@ async fn the_leader_reports_which_voters_reach_each_other() {
     net.stop_all().await;
 }
 
-/// A leader that loses its majority must stop being the active controller (P-17).
+/// A leader that loses its majority must stop being the active controller (guarantee
+/// `fast-failover`).
 #[tokio::test]
 async fn without_a_majority_nobody_is_active() {
     let mut net = TestQuorum::new(3);
@@ -305,7 +307,7 @@ async fn a_handover_does_not_wait_for_the_lease() {
     net.stop_all().await;
 }
 
-/// Pre-vote keeps an isolated voter from raising its term (P-19).
+/// Pre-vote keeps an isolated voter from raising its term (guarantee `epoch-fencing`).
 #[tokio::test]
 async fn a_voter_without_a_majority_does_not_raise_its_term() {
     let mut net = TestQuorum::new(3);

@@ -4,8 +4,9 @@
 //! openraft neither sends nor acknowledges heartbeats while it waits for a sync. The leader then
 //! pings the voters instead, which keeps both sides waiting for at most [`STALL_MAX`].
 //!
-//! The lease keeps a poorly connected controller from deposing a healthy leader (P-19). Safety
-//! never depends on it, because every decision is committed through raft (C-12).
+//! The lease keeps a poorly connected controller from deposing a healthy leader (guarantee
+//! `epoch-fencing`). Safety never depends on it, because every decision is committed through raft
+//! (guarantee `durable-metadata`).
 
 use std::time::Duration;
 

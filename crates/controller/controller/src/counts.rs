@@ -167,7 +167,7 @@ impl PartitionCounts {
     }
 
     /// Returns the number of elections of the longest log after all candidates may have lost data
-    /// (P-13, R-14).
+    /// (guarantees `acked-records-survive`, `leader-completeness`).
     pub(crate) fn possible_losses(&self) -> u64 {
         self.possible_losses
     }

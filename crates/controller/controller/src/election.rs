@@ -1,9 +1,10 @@
 //! The timers for raft elections and leader heartbeats.
 //!
-//! openraft implements pre-vote, the vote lease and leadership transfer (P-19), but its own timer
-//! waits a full election timeout after the lease. These timers start a pre-vote after a short
-//! random delay instead, and do not wait for the lease of a leader whose process is dead (F-3).
-//! They grow while the way to a majority is slow, and a handicapped voter stands later (ADR 58).
+//! openraft implements pre-vote, the vote lease and leadership transfer (guarantee
+//! `epoch-fencing`), but its own timer waits a full election timeout after the lease. These timers
+//! start a pre-vote after a short random delay instead, and do not wait for the lease of a leader
+//! whose process is dead (guarantee `fast-failover`). They grow while the way to a majority is
+//! slow, and a handicapped voter stands later (ADR 58).
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 

@@ -6,7 +6,7 @@
 //! * Only the lowest configured node id forms a quorum, and only after every configured voter has
 //!   reported an empty store.
 //! * One membership change runs at a time. A change interrupted by a crash is completed first
-//!   (C-14).
+//!   (guarantee `unique-node-identity`).
 
 mod levels;
 mod plan;

@@ -61,9 +61,11 @@ pub struct ControllerMetrics {
     /// `LastAppliedRecordLagMs`: how long the applied state has been behind the log.
     pub last_applied_lag_ms: u64,
     pub voters: usize,
-    /// This controller's store is an older copy and has not caught up yet (C-15).
+    /// This controller's store is an older copy and has not caught up yet (guarantee
+    /// `durable-metadata`).
     pub stale_store: bool,
-    /// Responses that showed a follower to have lost entries that it had acknowledged (C-15).
+    /// Responses that showed a follower to have lost entries that it had acknowledged (guarantee
+    /// `durable-metadata`).
     pub log_reversions: u64,
     /// The number of unfenced brokers (`ActiveBrokerCount`).
     pub active_brokers: usize,
@@ -84,8 +86,8 @@ pub struct ControllerMetrics {
     pub leader_elections: u64,
     /// The number of unclean leader elections, from outside the ISR and ELR.
     pub unclean_leader_elections: u64,
-    /// The number of elections of the longest log after all candidates may have lost data (P-13,
-    ///
+    /// The number of elections of the longest log after all candidates may have lost data
+    /// (guarantees `acked-records-survive`, `leader-completeness`).
     pub possible_loss_elections: u64,
     pub activations: u64,
     pub broker_fencings: u64,
@@ -146,7 +148,8 @@ impl ControllerHandle {
         self.quorum.has_caught_up() && (self.is_active() || self.contact.is_within(CONTACT_LIMIT))
     }
 
-    /// Returns why the quorum could not rely on this controller if another one stopped (P-36).
+    /// Returns why the quorum could not rely on this controller if another one stopped (guarantee
+    /// `safe-rolling-restart`).
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         let is_voter = self
             .quorum
@@ -168,7 +171,8 @@ impl ControllerHandle {
         }
     }
 
-    /// Returns whether RemoveRaftVoter has made this controller an observer (C-17).
+    /// Returns whether RemoveRaftVoter has made this controller an observer (guarantee
+    /// `durable-metadata`).
     fn is_removed(&self) -> bool {
         let me = self.quorum.me().node_id;
         self.with_image(|image| image.quorum.removed.contains(&me))
@@ -244,7 +248,7 @@ impl ControllerHandle {
     }
 
     /// Returns the applied index and a hash of the state. All nodes have the same hash at the same
-    /// index (C-2).
+    /// index (guarantee `consistent-metadata`).
     pub fn state_hash(&self) -> (u64, u64) {
         let (state, index) = self.cluster.state();
         (index, state.state_hash())

@@ -3,7 +3,7 @@
 //! # Invariants
 //! * The active controller is the raft leader, has not resigned, has recently been acknowledged by a
 //!   majority, and has applied all entries of earlier leaders. Its decisions still take effect only
-//!   when committed (C-12).
+//!   when committed (guarantee `durable-metadata`).
 //! * When a controller stops being active it closes all broker streams, so that brokers look for
 //!   the new one.
 

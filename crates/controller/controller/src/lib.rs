@@ -1,8 +1,9 @@
 //! The controller quorum, which replicates the cluster metadata and tracks broker liveness.
 //!
 //! # Invariants
-//! * A command is acknowledged only after a majority has it on disk (C-5, C-10).
-//! * There is one active controller per term (C-1), and it steps down without a majority.
+//! * A command is acknowledged only after a majority has it on disk (guarantee `durable-metadata`).
+//! * There is one active controller per term (guarantee `durable-metadata`), and it steps down
+//!   without a majority.
 //! * `broker` and `controller` communicate only through gRPC, even in one process.
 //!
 //! Start at [`Controller::start`]. Only `raft` uses openraft. `cluster` holds the applied state;

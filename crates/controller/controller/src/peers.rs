@@ -38,7 +38,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// With the interval, as long as the default broker session. A broken connection counts as evidence
-/// against the node's broker (C-9), so a short pause of its machine must not break it.
+/// against the node's broker (guarantee `fast-failover`), so a short pause of its machine must not
+/// break it.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(2_000);
 
 /// Returns the address with which a member joined the quorum.

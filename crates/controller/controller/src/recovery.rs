@@ -1,6 +1,6 @@
 //! `ottla quorum recover`: makes a stopped controller the only voter after the majority was lost.
 //!
-//! # Invariants (C-16)
+//! # Invariants (guarantee `safe-quorum-recovery`)
 //! * [`Survivor::inspect`] writes nothing, here or on another controller.
 //! * [`Survivor::recover`] first makes a durable copy of the store, and then changes the store in
 //!   one atomic write.

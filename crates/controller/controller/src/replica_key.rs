@@ -8,7 +8,7 @@ use uuid::Uuid;
 use ottla_types::BrokerId;
 
 /// A raft node id, like KRaft's replica key. It includes the directory id, so a node with a new
-/// disk cannot vote or acknowledge in place of its predecessor (C-14).
+/// disk cannot vote or acknowledge in place of its predecessor (guarantee `unique-node-identity`).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

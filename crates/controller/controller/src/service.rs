@@ -1,7 +1,7 @@
 //! The gRPC service that brokers call.
 //!
 //! An inactive controller responds with a hint to the active one. A request with the wrong cluster
-//! id is rejected first (S-10).
+//! id is rejected first (guarantee `unique-node-identity`).
 
 mod execute;
 mod session;

@@ -285,7 +285,8 @@ impl SessionHub {
 
     async fn propose(&self, due: Due) {
         // A quorum recovery keeps uncommitted entries. Without this check, stopping the survivor just
-        // after the others failed would remove the only replicas that are left from their ISRs (C-16).
+        // after the others failed would remove the only replicas that are left from their ISRs
+        // (guarantee `safe-quorum-recovery`).
         if due.action == Action::BeginShutdown && self.quorum.barrier().await.is_err() {
             self.with(|sessions| sessions.proposed(due, false, now()));
             return self.wake.notify_one();
@@ -313,7 +314,7 @@ impl SessionHub {
     }
 
     /// Schedules another election if a partition still needs a leader and a connected broker was
-    /// not among the `candidates` of the last one.
+    /// not among the `candidates` of the last one (guarantee `recovery-after-faults`).
     pub(crate) fn passed_over(&self, candidates: &BTreeSet<BrokerId>) {
         if self.cluster.read(|_, counts| counts.needing_leader() > 0) {
             self.with(|sessions| sessions.passed_over(candidates));
@@ -322,7 +323,7 @@ impl SessionHub {
     }
 
     /// Probes the addresses of unfenced brokers whose heartbeat stream broke or has not opened
-    /// since the controller failover (C-9).
+    /// since the controller failover (guarantee `fast-failover`).
     async fn probe(self: Arc<Self>, active: Arc<Active>) {
         loop {
             let targets = self
@@ -378,7 +379,8 @@ impl SessionHub {
     }
 
     /// Waits until the broker's session has ended or has had another heartbeat. A registration is
-    /// then never rejected because of a process that died before it was sent (C-8).
+    /// then never rejected because of a process that died before it was sent (guarantee
+    /// `unique-node-identity`).
     pub(crate) async fn confirm_liveness(&self, id: BrokerId) {
         let since = now();
         self.wait_while(|sessions| sessions.is_in_doubt(id, since, now()))

@@ -1,8 +1,8 @@
 //! The audit log of administrative changes, under the log target `audit`. Changes that may have
 //! taken effect also enter the history of events.
 //!
-//! Text from clients is logged as string fields, which are quoted and escaped. Names are
-//! truncated, but a change is described in full.
+//! Text from clients is logged as string fields, which are quoted and escaped (guarantee
+//! `malformed-input-rejected`). Names are truncated, but a change is described in full.
 
 use ottla_events::{Event, Kind, Severity, Subject};
 use ottla_gateway::RequestContext;

@@ -1,7 +1,7 @@
 //! The audit log of denied requests and declared identities, under the log target `audit`.
 //!
-//! Text from clients is logged as string fields, which are quoted and escaped. Names are
-//! truncated.
+//! Text from clients is logged as string fields, which are quoted and escaped (guarantee
+//! `malformed-input-rejected`). Names are truncated.
 
 use ottla_access::{Decision, Operation, Resource};
 use ottla_security::admit_audit_failure;

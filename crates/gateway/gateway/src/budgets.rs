@@ -1,4 +1,5 @@
-//! The gateway's shared resources, as listed in `docs/reference/limits.md`.
+//! The gateway's shared resources, as listed in `docs/reference/limits.md` (guarantee
+//! `tenant-fairness`).
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub(crate) struct Budgets {
     pub(crate) network_turns: Budget,
     /// Large requests that are decoded or answered on a blocking thread.
     pub(crate) large_requests: Budget,
-    /// Produce requests that are decompressed on a blocking thread.
+    /// Produce requests that are decompressed on a blocking thread (guarantee `bounded-resources`).
     pub(crate) decompressions: Budget,
     /// Produce requests whose records are validated against schemas on a blocking thread.
     pub(crate) schema_checks: Budget,
@@ -135,7 +136,7 @@ fn slots(resource: &'static str, share: usize) -> Budget {
 }
 
 /// Returns how many jobs of one kind a tenant may run on blocking threads: half the cores, but at
-/// most three, because a decompression may use 256 MiB.
+/// most three, because a decompression may use 256 MiB (guarantee `bounded-resources`).
 fn blocking_jobs_max() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 3)
@@ -148,7 +149,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn x20_controller_calls_beyond_the_share_time_out_and_delay_no_other_tenant() {
+    async fn controller_calls_beyond_the_share_time_out_and_delay_no_other_tenant() {
         let (budget, now) = (slots("slots", 1), Instant::now());
         let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
         let mut stuck = Box::pin(in_slot::<()>(&budget, &greedy, now, std::future::pending()));
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_tenant_gets_its_slots_and_leaves_one_for_another() {
+    fn a_tenant_gets_its_slots_and_leaves_one_for_another() {
         for share in 1..100 {
             let (budget, greedy) = (slots("slots", share), Tenant::named("greedy"));
             let held = Vec::from_iter(std::iter::from_fn(|| budget.try_acquire(&greedy, 1).ok()));

@@ -9,7 +9,8 @@
 //! * Responses are sent in request order.
 //! * Reading pauses while `requests_max` requests or `bytes_max` bytes are in flight, or
 //!   `unsent_bytes_max` response bytes are unsent.
-//! * An idle or stalled connection is closed after the timeouts in [`ConnectionSettings`].
+//! * An idle or stalled connection is closed after the timeouts in [`ConnectionSettings`]
+//!   (guarantee `bounded-resources`).
 
 mod frame_clock;
 mod memory;
@@ -110,7 +111,8 @@ struct InFlight<F> {
 /// The connection's progress in receiving its next request.
 enum Intake<F> {
     Reading,
-    /// Reading is paused until the request memory budget has capacity for the current frame.
+    /// Reading is paused until the request memory budget has capacity for the current frame
+    /// (guarantee `bounded-resources`).
     AwaitingMemory(Option<BytesMut>, Instant, PendingLease),
     /// A complete request is being admitted by the service.
     Admitting(usize, RequestTimer, BoxFuture<'static, Admitted<F>>),

@@ -58,8 +58,8 @@ impl Gateway {
     /// [`Gateway::stop`].
     ///
     /// The sockets start listening only once this broker is unfenced. Until then its metadata is
-    /// stale: it may lack ACLs and would make clients drop live brokers. Followers need not
-    /// connect earlier, because a fenced broker leads no partitions.
+    /// stale: it may lack ACLs (guarantee `access-control`) and would make clients drop live
+    /// brokers. Followers need not connect earlier, because a fenced broker leads no partitions.
     #[must_use]
     pub fn start(
         broker: BrokerHandle,

@@ -1,8 +1,9 @@
-//! Connection limits: total count, count per listener and per IP address, and creation rate.
+//! Connection limits: total count, count per listener and per IP address, and creation rate
+//! (guarantee `bounded-resources`).
 //!
 //! A tenant may use all connections that nobody else wants. At a limit, the tenant with the most
-//! gives one up. Unfinished logins are limited apart, so a stranger never displaces a client
-//! that has logged in.
+//! gives one up (guarantee `tenant-fairness`). Unfinished logins are limited apart, so a stranger
+//! never displaces a client that has logged in.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -388,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_tenants_end_up_with_equal_shares_of_a_broker_or_listener() {
+    fn tenants_end_up_with_equal_shares_of_a_broker_or_listener() {
         for (listener_max, limit) in [(usize::MAX, 18), (4, 4)] {
             let mut broker = Broker::new();
             broker.2.max_connections = listener_max;
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_unfinished_logins_displace_neither_clients_nor_other_addresses() {
+    fn unfinished_logins_displace_neither_clients_nor_other_addresses() {
         let (broker, alice) = (Broker::new(), Tenant::named("User:alice"));
         let log_in = |mut slot: ConnectionSlot| slot.log_in(&alice).then_some(slot);
         let clients = Vec::from_iter((0..30).filter_map(|_| log_in(broker.open("::1", true)?)));
@@ -418,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_burst_of_logins_evicts_only_those_that_are_overdue() {
+    fn a_burst_of_logins_evicts_only_those_that_are_overdue() {
         let broker = Broker::new();
         let first = broker.fill("10.0.0.1", true);
         assert_eq!((first.len(), alive(&first)), (6, 6));

@@ -1,8 +1,10 @@
 //! The SASL state of a client connection: login (KIP-43, KIP-152) and re-authentication (KIP-368).
 //!
 //! # Invariants
-//! * Without a valid session, only ApiVersions reaches a request handler.
-//! * Re-authentication changes neither the mechanism nor the principal.
+//! * Without a valid session, only ApiVersions reaches a request handler (guarantee
+//!   `access-control`).
+//! * Re-authentication changes neither the mechanism nor the principal (guarantee
+//!   `access-control`).
 //! * A connection gets one attempt: a failure is reported after a delay and closes it.
 
 use std::{

@@ -98,7 +98,8 @@ pub struct GatewaySnapshot {
     pub logins: LoginCounts,
     pub connections_opened: u64,
     pub connections_refused: u64,
-    /// Number of malformed or unsupported requests that closed their connection.
+    /// Number of malformed or unsupported requests that closed their connection (guarantee
+    /// `malformed-input-rejected`).
     pub requests_refused: u64,
     /// Connections closed for being idle or stalled.
     pub idle_closed: u64,

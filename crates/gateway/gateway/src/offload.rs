@@ -1,5 +1,5 @@
 //! Keeps TLS handshakes and requests with many elements off the network threads, where they would
-//! delay every tenant.
+//! delay every tenant (guarantee `tenant-fairness`).
 
 use std::{
     sync::Arc,
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x20_abandoned_work_is_dropped_off_the_network_thread() {
+    async fn abandoned_work_is_dropped_off_the_network_thread() {
         struct Witness(tokio::sync::mpsc::Sender<std::thread::ThreadId>);
         impl Drop for Witness {
             fn drop(&mut self) {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x20_offloaded_work_holds_no_network_thread_and_no_slot_while_it_waits() {
+    async fn offloaded_work_holds_no_network_thread_and_no_slot_while_it_waits() {
         let offload = offload();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let waiting = offload.run(Box::pin(async { receiver.await.unwrap() }));

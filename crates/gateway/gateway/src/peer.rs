@@ -16,7 +16,7 @@ pub struct Peer {
     pub address: IpAddr,
     /// The identity from the client certificate or the SASL login; otherwise anonymous.
     pub principal: Principal,
-    /// Who is charged for what the client makes this node hold.
+    /// Who is charged for what the client makes this node hold (guarantee `tenant-fairness`).
     pub tenant: Tenant,
     pub client: Arc<Client>,
     /// Whether this is a node's internal client, to which no ACLs or quotas apply.

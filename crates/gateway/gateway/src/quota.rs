@@ -1,5 +1,5 @@
 //! Enforces client quotas. A client over its quota gets its response immediately, with a throttle
-//! time, and its connection is not read for that long (KIP-219, X-15).
+//! time, and its connection is not read for that long (KIP-219, guarantee `tenant-fairness`).
 //!
 //! A request to which no quota applies has no [`Throttle`] and takes no lock.
 

@@ -1,4 +1,4 @@
-//! Ends the sessions of a SCRAM credential when it is deleted.
+//! Ends the sessions of a SCRAM credential when it is deleted (guarantee `access-control`).
 //!
 //! A changed password ends none, so that it can be rotated while clients run. A request reads only
 //! a flag, which stays set if the user is created again.

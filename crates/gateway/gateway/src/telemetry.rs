@@ -5,7 +5,8 @@
 //! # Invariants
 //! * All state of a client belongs to its connection and ends with it, as in Kafka. So no client can
 //!   read or change another's by naming its instance id.
-//! * Only subscribed metrics are kept, and their memory is charged to the client's tenant.
+//! * Only subscribed metrics are kept, and their memory is charged to the client's tenant
+//!   (guarantee `tenant-fairness`).
 
 mod clients;
 mod identity;

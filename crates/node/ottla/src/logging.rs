@@ -1,8 +1,8 @@
 //! Sets up logging to standard error, leaving standard output for command results.
 //!
 //! # Invariant
-//! Each event is one line of bounded length, whatever its fields contain. Newlines and
-//! terminal control characters are escaped.
+//! Each event is one line of bounded length, whatever its fields contain (guarantee
+//! `malformed-input-rejected`). Newlines and terminal control characters are escaped.
 
 mod queue;
 
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x11_an_event_is_one_line_of_bounded_length() {
+    fn an_event_is_one_line_of_bounded_length() {
         let plain = "INFO topic=\"\u{e9}\"\tpartition=1\n".as_bytes();
         assert_eq!(one_line(plain), plain);
         let evil = b"WARN name=x\n2026-01-01 ERROR\x1b[31m\r\0\n";

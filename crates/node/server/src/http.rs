@@ -173,7 +173,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn x7_idle_connections_do_not_block_a_health_check() {
+    async fn idle_connections_do_not_block_a_health_check() {
         let router = Router::new().fallback(async || "ok");
         assert_eq!(get(router, 3 * CONNECTIONS_MAX, "/").await.unwrap(), "ok");
     }

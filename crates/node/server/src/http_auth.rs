@@ -49,7 +49,8 @@ pub(crate) struct HttpAuth {
     hosts: KnownHosts,
     /// Why anonymous clients get only the public endpoints, if they could bypass Kafka's logins.
     anonymous_refusal: Option<Refusal>,
-    /// Allows one password hash at a time, so that a login flood uses at most one core.
+    /// Allows one password hash at a time, so that a login flood uses at most one core (guarantee
+    /// `bounded-resources`).
     hashing: Budget,
 }
 

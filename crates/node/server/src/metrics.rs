@@ -96,7 +96,7 @@ impl Collector for NodeMetrics {
             gauge "ottla_feature_level_supported_max" = i32::from(self.supported_level_max),
                 "Highest level of ottla.version that this node supports.";
             gauge "ottla_metadata_stale_seconds" = self.stale_for.unwrap_or_default().as_secs_f64(),
-                "Time since this node's metadata was last known to be current; 0 if it is (P-55).";
+                "Time since this node's metadata was last known to be current; 0 if it is (guarantee accurate-health).";
         }?;
         encode::gauge_family(
             encoder,

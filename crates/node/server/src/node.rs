@@ -443,8 +443,8 @@ impl Node {
         }
     }
 
-    /// Does what the broker's own rejection would have done: in a copy of a combined node,
-    /// the controller is rejected first.
+    /// Does what the broker's own rejection would have done (guarantee `unique-node-identity`): in
+    /// a copy of a combined node, the controller is rejected first.
     async fn mark_logs_as_copy(&self) {
         let epoch = self
             .broker

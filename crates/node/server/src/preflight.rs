@@ -1,4 +1,5 @@
-//! Validates a node's data directories before anything is written to them (S-21).
+//! Validates a node's data directories before anything is written to them (guarantee
+//! `no-unrequested-deletion`).
 //!
 //! Opening RocksDB rewrites its files, so the controller's store has its own `meta.properties`,
 //! which is read instead. The broker and controller repeat these checks once they hold the

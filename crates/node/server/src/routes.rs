@@ -26,7 +26,7 @@ pub(crate) trait NodeStatus: Send + Sync + 'static {
     /// Returns why the node cannot serve traffic, or `None` if it can.
     fn not_serving_reason(&self) -> Option<String>;
     /// Returns why the node does not serve, is impaired or has not caught up, or `None` if it is safe to
-    /// take the next node down (P-36).
+    /// take the next node down (guarantee `safe-rolling-restart`).
     fn not_ready_reason(&self) -> Option<String>;
 }
 

@@ -1,4 +1,5 @@
-//! Loads the TLS and SASL configuration of a node before any of its roles starts.
+//! Loads the TLS and SASL configuration of a node before any of its roles starts (guarantee
+//! `access-control`).
 
 use std::{collections::BTreeMap, sync::Arc};
 

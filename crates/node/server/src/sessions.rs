@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_sessions_expire_and_one_user_cannot_evict_another() {
+    fn sessions_expire_and_one_user_cannot_evict_another() {
         let (sessions, users) = (
             Sessions::new("sessions", Duration::from_secs(600)),
             ScramUsers::default(),

@@ -109,7 +109,8 @@ pub struct Kind {
     pub loss: Loss,
     /// Whether the controller must fence a broker that suffers this fault, alone, for long.
     pub expects_fencing: bool,
-    /// Whether the cluster must take writes while one node has this fault, alone (P-66).
+    /// Whether the cluster must take writes while one node has this fault, alone (guarantee
+    /// `majority-stays-writable`).
     pub expects_writes: bool,
     /// The default of `by`, if the kind has that option.
     pub latency: Option<Duration>,

@@ -122,7 +122,7 @@ pub struct Injected {
     pub progress: Option<Progress>,
 }
 
-/// How the run's own writes fared while a fault lasted (P-66).
+/// How the run's own writes fared while a fault lasted (guarantee `majority-stays-writable`).
 #[derive(Clone, Debug, Serialize)]
 pub struct Progress {
     pub longest_wait_ms: u64,
@@ -318,7 +318,7 @@ impl Injected {
     pub(crate) fn stall(&self) -> Option<String> {
         let progress = (self.progress.as_ref()).filter(|found| !found.stalled.is_empty())?;
         Some(format!(
-            "{} took no write for {}, although only one node had a fault (P-66): {}",
+            "{} took no write for {}, although only one node had a fault (guarantee majority-stays-writable): {}",
             progress.stalled.join(", "),
             seconds(progress.longest_wait_ms),
             self.description

@@ -50,27 +50,30 @@ pub(crate) fn risk(round: &Round, facts: &Facts) -> Option<String> {
     let hits_several =
         round.faults.len() > 1 || round.faults.iter().any(|fault| fault.target == Target::All);
     if has(Loss::Disk) && hits_several {
-        return Some("a wipe is safe only while all other nodes are healthy (P-14)".to_owned());
+        return Some(
+            "a wipe is safe only while all other nodes are healthy (guarantee leader-completeness)"
+                .to_owned(),
+        );
     }
     if has(Loss::Disk) && round.faults.iter().any(|fault| !fault.after.is_zero()) {
-        let reason = "a wipe must follow its health check at once: use `wait`, not `after` (P-14)";
+        let reason = "a wipe must follow its health check at once: use `wait`, not `after` (guarantee leader-completeness)";
         return Some(reason.to_owned());
     }
     if has(Loss::Disk) && facts.voters < 3 {
         return Some(format!(
-            "the quorum has {} of the 3 voters that it needs to survive a lost disk (P-30)",
+            "the quorum has {} of the 3 voters that it needs to survive a lost disk (guarantee unique-node-identity)",
             facts.voters
         ));
     }
     facts.topics.iter().find_map(|topic| {
         let loses_tail = has(Loss::Unsynced) && !topic.is_synced;
         let reason = if has(Loss::Disk) && topic.replicas < 2 {
-            "has replication factor 1, so a wipe may delete its only copy (P-14)"
+            "has replication factor 1, so a wipe may delete its only copy (guarantee leader-completeness)"
         } else if loses_tail && (hits_several || topic.replicas < 2) {
             "acknowledges records before fsync (flush.messages), so this power loss may lose \
-             them (P-13)"
+             them (guarantee acked-records-survive)"
         } else if hits_several && topic.allows_unclean_election {
-            "allows unclean elections, so several failures at once may lose records (P-15)"
+            "allows unclean elections, so several failures at once may lose records (guarantee leader-completeness)"
         } else {
             return None;
         };
@@ -83,11 +86,11 @@ mod tests {
     use super::*;
     use crate::{fault::KINDS, scenario};
 
-    /// Returns the id of the promise that the round exceeds, or "" if it is safe.
+    /// Returns the name of the guarantee that the round exceeds, or "" if it is safe.
     fn exceeded(line: &str, facts: &Facts) -> String {
         let (_, round) = scenario::parse(line, KINDS).unwrap().remove(0);
         let risk = risk(&round, facts).unwrap_or_default();
-        let id = risk.rsplit('(').next().unwrap();
+        let id = risk.rsplit("(guarantee ").next().unwrap();
         id.trim_end_matches(')').to_owned()
     }
 
@@ -102,18 +105,34 @@ mod tests {
             ("wipe leader for 1s", none, ""),
             ("power all for 1s", none, ""),
             ("kill 1 for 9s and kill 2 for 9s", none, ""),
-            ("wipe all for 1s", none, "P-14"),
-            ("wipe 1 for 1s and wipe 2 for 1s", none, "P-14"),
-            ("isolate 1 for 9s and wipe 2 for 1s", none, "P-14"),
-            ("wipe 1 for 1s after 10m", none, "P-14"),
-            ("wipe 1 for 1s", single, "P-14"),
+            ("wipe all for 1s", none, "leader-completeness"),
+            (
+                "wipe 1 for 1s and wipe 2 for 1s",
+                none,
+                "leader-completeness",
+            ),
+            (
+                "isolate 1 for 9s and wipe 2 for 1s",
+                none,
+                "leader-completeness",
+            ),
+            ("wipe 1 for 1s after 10m", none, "leader-completeness"),
+            ("wipe 1 for 1s", single, "leader-completeness"),
             ("power 1 for 1s", single, ""),
             ("power 1 for 1s", page, ""),
             ("kill all for 1s", page, ""),
-            ("power all for 1s", page, "P-13"),
-            ("isolate 1 for 9s and power 2 for 1s", page, "P-13"),
+            ("power all for 1s", page, "acked-records-survive"),
+            (
+                "isolate 1 for 9s and power 2 for 1s",
+                page,
+                "acked-records-survive",
+            ),
             ("kill 1 for 1s", unclean, ""),
-            ("isolate 1 for 9s and kill 2 for 1s", unclean, "P-15"),
+            (
+                "isolate 1 for 9s and kill 2 for 1s",
+                unclean,
+                "leader-completeness",
+            ),
         ] {
             let (key, value) = setting.split_once('=').unwrap();
             let facts = Facts::of_new_cluster(&[(key.to_owned(), value.to_owned())]);
@@ -125,9 +144,9 @@ mod tests {
     fn a_single_copy_is_never_destroyed() {
         let mut facts = Facts::of_new_cluster(&[]);
         facts.voters = 1;
-        assert_eq!(exceeded("wipe 1 for 1s", &facts), "P-30");
+        assert_eq!(exceeded("wipe 1 for 1s", &facts), "unique-node-identity");
         facts.topics[0].replicas = 1;
         facts.topics[0].is_synced = false;
-        assert_eq!(exceeded("power 1 for 1s", &facts), "P-13");
+        assert_eq!(exceeded("power 1 for 1s", &facts), "acked-records-survive");
     }
 }

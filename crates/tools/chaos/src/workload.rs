@@ -37,7 +37,7 @@ use crate::{
 const PARTITIONS: u32 = 3;
 /// The longest run at full speed, which writes about 200,000 records.
 const FULL_SPEED_MAX: Duration = Duration::from_secs(15 * 60);
-/// The time that clients get to catch up on a healthy cluster (F-6).
+/// The time that clients get to catch up on a healthy cluster (guarantee `recovery-after-faults`).
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// Overrides for nodes that serve only this workload, so that a short run compacts and rebalances.
 pub(crate) const OVERRIDES: [(&str, &str); 2] = [
@@ -79,7 +79,8 @@ impl Names {
             let topic = topic.replication_factor(replicas);
             topic.config("cleanup.policy", "delete")
         };
-        // Tombstones expire during a run, but outlast the final read (K-28).
+        // Tombstones expire during a run, but outlast the final read (rule
+        // `deleted-key-came-back`).
         let keyed = topic(&self.keyed)
             .config("cleanup.policy", "compact")
             .config("max.compaction.lag.ms", "2000")
@@ -201,7 +202,7 @@ impl Workload {
         match drained {
             Ok(result) => result?,
             Err(_) => outcome.timeouts.push(format!(
-                "{} s after the cluster had recovered, {step} (F-6)",
+                "{} s after the cluster had recovered, {step} (guarantee recovery-after-faults)",
                 CATCH_UP_LIMIT.as_secs()
             )),
         }

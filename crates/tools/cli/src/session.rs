@@ -28,7 +28,8 @@ impl Session {
         Session::with_format(&common.connection, common.output).await
     }
 
-    /// Connects, and warns if the broker knows its metadata to be stale (P-55).
+    /// Connects, and warns if the broker knows its metadata to be stale (guarantee
+    /// `accurate-health`).
     pub(crate) async fn with_format(connection: &Connection, format: Format) -> Outcome<Session> {
         let mut session = Session::unconnected(connection, format)?;
         session.connect().await?;

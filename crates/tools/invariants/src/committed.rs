@@ -18,7 +18,7 @@ struct Ledger {
 
 impl Ledger {
     /// Checks that the leader's last committed batch matches the batch already committed at that
-    /// offset. By log matching, this covers all earlier batches (R-2).
+    /// offset. By log matching, this covers all earlier batches (guarantee `log-matching`).
     fn check_last(&self, leader: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
         let upper = leader.high_watermark.min(self.end);
         let below = leader.batches.partition_point(|batch| batch.next <= upper);
@@ -30,7 +30,7 @@ impl Ledger {
             let (broker, partition) = (leader.broker, leader.partition);
             let message =
                 format!("broker {broker} {partition} commits {last:?}, expected {expected:?}");
-            violations.push(Violation::new("R-10", message));
+            violations.push(Violation::new("epoch-fencing", message));
         }
     }
 }
@@ -44,7 +44,8 @@ pub struct Committed {
 
 impl Committed {
     /// Records the batches below a leader's high watermark. A conflict between two leaders means
-    /// that one lacked a committed record (R-5) or committed after losing leadership (R-10).
+    /// that one lacked a committed record (guarantee `leader-completeness`) or committed after
+    /// losing leadership (guarantee `epoch-fencing`).
     pub fn observe(&mut self, leader: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
         let ledger = self.ledgers.entry(leader.partition).or_default();
         ledger.start = ledger.start.max(leader.log_start);
@@ -61,7 +62,7 @@ impl Committed {
                 let (broker, partition) = (leader.broker, leader.partition);
                 let end = ledger.end;
                 violations.push(Violation::new(
-                    "R-10",
+                    "epoch-fencing",
                     format!(
                         "broker {broker} {partition} commits {batch:?} over what was committed \
                          up to {end}"
@@ -73,8 +74,9 @@ impl Committed {
         }
     }
 
-    /// Checks that an ISR member (R-4) or leader (R-5) has all committed batches. Offsets below
-    /// `floor` were checked earlier and are skipped.
+    /// Checks that an ISR member (guarantee `isr-completeness`) or leader (guarantee
+    /// `leader-completeness`) has all committed batches. Offsets below `floor` were checked earlier
+    /// and are skipped.
     pub fn check_holds(
         &self,
         id: &'static str,
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn r10_conflicting_commit_by_a_deposed_leader_is_detected() {
+    fn conflicting_commit_by_a_deposed_leader_is_detected() {
         let expected = [batch(0, 1), batch(1, 2), batch(2, 2)];
         let own = [batch(0, 1), batch(1, 1), batch(2, 1)];
         let check = |deposed: &ReplicaFacts<'_>| {
@@ -186,12 +188,12 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert!(check(&leader(1, &own)).is_empty(), "common prefix");
-        assert_eq!(check(&leader(2, &own)), ["R-10"]);
-        assert_eq!(check(&leader(3, &own)), ["R-10"]);
+        assert_eq!(check(&leader(2, &own)), ["epoch-fencing"]);
+        assert_eq!(check(&leader(3, &own)), ["epoch-fencing"]);
     }
 
     #[test]
-    fn r4_a_member_without_a_committed_batch_is_found() {
+    fn a_member_without_a_committed_batch_is_found() {
         let expected = [batch(0, 1), batch(1, 2)];
         let (mut committed, mut violations) = (Committed::default(), Vec::new());
         committed.observe(&leader(2, &expected), &mut violations);
@@ -199,11 +201,16 @@ mod tests {
             leads: false,
             ..leader(0, batches)
         };
-        committed.check_holds("R-4", &member(&expected), 0, &mut violations);
+        committed.check_holds("isr-completeness", &member(&expected), 0, &mut violations);
         assert!(violations.is_empty());
-        committed.check_holds("R-4", &member(&expected[..1]), 0, &mut violations);
         committed.check_holds(
-            "R-4",
+            "isr-completeness",
+            &member(&expected[..1]),
+            0,
+            &mut violations,
+        );
+        committed.check_holds(
+            "isr-completeness",
             &member(&[batch(0, 1), batch(1, 1)]),
             0,
             &mut violations,

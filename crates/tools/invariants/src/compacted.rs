@@ -12,7 +12,7 @@ use ottla_records::{BatchError, batches, decode_records, end_transaction};
 
 use crate::{BatchFacts, ReplicaFacts, Violation};
 
-/// Maximum decompressed batch size that a broker accepts.
+/// Maximum decompressed batch size that a broker accepts (guarantee `bounded-resources`).
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// A record in a log. The hashes are comparable within one process.
@@ -89,8 +89,9 @@ impl CommittedRecords {
     }
 }
 
-/// Like [`crate::check_batches`], for a compacted log: offsets (S-1) and leader epochs never
-/// decrease, and a producer's sequence gap is no larger than the offset gap.
+/// Like [`crate::check_batches`], for a compacted log: offsets (guarantee `crash-recovery`) and
+/// leader epochs (guarantee `log-matching`) never decrease, and a producer's sequence gap is no
+/// larger than the offset gap (guarantee `idempotent-writes`).
 pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let mut report =
         |id, message| violations.push(Violation::new(id, format!("{}: {message}", replica.at())));
@@ -101,10 +102,10 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<
     for batch in replica.batches {
         if let Some(previous) = previous.replace(batch) {
             if batch.base < previous.next {
-                return report("S-1", format!("{batch:?} overlaps {previous:?}"));
+                return report("crash-recovery", format!("{batch:?} overlaps {previous:?}"));
             }
             if batch.leader_epoch < previous.leader_epoch {
-                report("R-9", format!("{batch:?} follows {previous:?}"));
+                report("log-matching", format!("{batch:?} follows {previous:?}"));
             }
             missing += batch.base - previous.next;
         }
@@ -117,13 +118,17 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<
                 producers.insert(producer, (sequence + batch.count(), missing))
             && (sequence - next) & 0x7fff_ffff > missing - missing_before
         {
-            report("R-16", format!("{batch:?}, sequence {next} was next"));
+            report(
+                "idempotent-writes",
+                format!("{batch:?}, sequence {next} was next"),
+            );
         }
     }
 }
 
 /// Compares two compacted replicas from offset `floor` up to the lower last stable offset: batch
-/// headers, records (L-1), and the latest record of each key (L-2, L-3).
+/// headers (guarantee `log-matching`), records (guarantee `compaction-keeps-latest`), and the
+/// latest record of each key (guarantees `compaction-keeps-latest`, `deleted-keys-stay-deleted`).
 ///
 /// Pass each replica with its [`CommittedRecords`] from `floor` to its log end offset.
 pub fn check_compacted_pair(
@@ -149,14 +154,14 @@ pub fn check_compacted_pair(
             .get(at)
             .filter(|y| y.base < x.next && !y.has_header_of(x))
         {
-            return report("R-2", x, y);
+            return report("log-matching", x, y);
         }
     }
     for x in ours.iter().filter(|x| common.contains(&x.offset)) {
         if let Ok(at) = theirs.binary_search_by_key(&x.offset, |y| y.offset)
             && theirs[at] != *x
         {
-            return report("L-1", x, &theirs[at]);
+            return report("compaction-keeps-latest", x, &theirs[at]);
         }
     }
     let mut latest: BTreeMap<u64, [Option<&RecordFacts>; 2]> = BTreeMap::new();
@@ -174,9 +179,11 @@ pub fn check_compacted_pair(
         let newest = x.into_iter().chain(y).max_by_key(|record| record.offset);
         match newest.filter(|newest| newest.offset < common.end) {
             // Once the tombstone is gone, a resurrected value cannot be told apart from a lost one.
-            Some(newest) if !newest.is_tombstone => return report("L-2", &x, &y),
+            Some(newest) if !newest.is_tombstone => {
+                return report("compaction-keeps-latest", &x, &y);
+            }
             Some(_) if x.into_iter().chain(y).any(|record| !record.is_tombstone) => {
-                return report("L-3", &x, &y);
+                return report("deleted-keys-stay-deleted", &x, &y);
             }
             Some(_) | None => {}
         }
@@ -257,14 +264,14 @@ mod tests {
         };
         assert_eq!(check(batch(6, 2, 2)), None);
         assert_eq!(check(batch(6, 3, 6)), None);
-        assert_eq!(check(batch(6, 2, 7)), Some("R-16"));
-        assert_eq!(check(batch(6, 2, 0)), Some("R-16"));
-        assert_eq!(check(batch(6, 1, 2)), Some("R-9"));
-        assert_eq!(check(batch(1, 2, 2)), Some("S-1"));
+        assert_eq!(check(batch(6, 2, 7)), Some("idempotent-writes"));
+        assert_eq!(check(batch(6, 2, 0)), Some("idempotent-writes"));
+        assert_eq!(check(batch(6, 1, 2)), Some("log-matching"));
+        assert_eq!(check(batch(1, 2, 2)), Some("crash-recovery"));
     }
 
     #[test]
-    fn r2_compacted_batch_keeps_its_header() {
+    fn compacted_batch_keeps_its_header() {
         let ours = [batch(0, 1, 0), batch(2, 1, 2)];
         let check = |theirs| {
             first_id(|violations| {
@@ -276,8 +283,8 @@ mod tests {
             })
         };
         assert_eq!(check(BatchFacts { crc: 8, ..ours[1] }), None);
-        assert_eq!(check(batch(2, 2, 2)), Some("R-2"));
-        assert_eq!(check(batch(3, 1, 2)), Some("R-2"));
+        assert_eq!(check(batch(2, 2, 2)), Some("log-matching"));
+        assert_eq!(check(batch(3, 1, 2)), Some("log-matching"));
     }
 
     #[test]
@@ -300,10 +307,22 @@ mod tests {
             (&[value(1), value(4)], &[value(4)], None),
             (&[value(1), tombstone(4)], &[], None),
             (&[value(1)], &[value(10)], None),
-            (&[value(1), value(4)], &[changed, value(4)], Some("L-1")),
-            (&[value(1), value(4)], &[value(1)], Some("L-2")),
-            (&[value(1)], &[], Some("L-2")),
-            (&[value(1)], &[tombstone(4)], Some("L-3")),
+            (
+                &[value(1), value(4)],
+                &[changed, value(4)],
+                Some("compaction-keeps-latest"),
+            ),
+            (
+                &[value(1), value(4)],
+                &[value(1)],
+                Some("compaction-keeps-latest"),
+            ),
+            (&[value(1)], &[], Some("compaction-keeps-latest")),
+            (
+                &[value(1)],
+                &[tombstone(4)],
+                Some("deleted-keys-stay-deleted"),
+            ),
         ];
         let log = replica(&[]);
         for (one, other, expected) in cases {

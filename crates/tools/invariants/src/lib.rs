@@ -4,12 +4,15 @@
 //! id of one. The simulator checks them after every event, and `ottla cluster debug-check` checks a
 //! live cluster.
 //!
-//! * [`check_replica`]: a single replica (R-9, R-16, R-17, S-1).
-//! * [`check_pair`]: two replicas of one partition.
-//! * [`check_compacted_batches`], [`check_compacted_pair`]: the same for compacted logs (L-1 to
-//!   L-3).
-//! * [`Committed`]: the leader and the ISR hold all committed batches.
-//! * [`Watch`]: legal state transitions of a replica.
+//! * [`check_replica`]: a single replica (guarantees `log-matching`, `idempotent-writes`,
+//!   `monotonic-offsets`, `crash-recovery`).
+//! * [`check_pair`]: two replicas of one partition (guarantee `log-matching`).
+//! * [`check_compacted_batches`], [`check_compacted_pair`]: the same for compacted logs (guarantees
+//!   `compaction-keeps-latest`, `deleted-keys-stay-deleted`).
+//! * [`Committed`]: the leader and the ISR hold all committed batches (guarantees
+//!   `isr-completeness`, `leader-completeness`).
+//! * [`Watch`]: legal state transitions of a replica (guarantees `epoch-fencing`,
+//!   `monotonic-offsets`, `safe-truncation`).
 //!
 //! This crate does no I/O and reads no clock.
 

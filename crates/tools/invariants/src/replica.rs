@@ -37,15 +37,16 @@ pub fn check_replica(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>
     check_batches(replica, violations);
 }
 
-/// Checks a replica's batches for contiguous offsets, leader epochs and producer sequences (S-1,
-///
+/// Checks a replica's batches for contiguous offsets, leader epochs and producer sequences
+/// (guarantees `crash-recovery`, `log-matching`, `idempotent-writes`).
 pub fn check_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     check_contiguous(replica, violations);
     check_epochs(replica, violations);
     check_sequences(replica, violations);
 }
 
-/// Checks that log start, last stable offset, high watermark and log end are in order.
+/// Checks that log start, last stable offset, high watermark and log end are in order (guarantee
+/// `monotonic-offsets`).
 pub fn check_marks(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let marks = [
         replica.log_start,
@@ -56,7 +57,7 @@ pub fn check_marks(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) 
     if !marks.is_sorted() || replica.flushed > replica.log_end {
         let (at, flushed) = (replica.at(), replica.flushed);
         violations.push(Violation::new(
-            "R-17",
+            "monotonic-offsets",
             format!("{at}: marks {marks:?}, flushed {flushed}"),
         ));
     }
@@ -68,7 +69,7 @@ fn check_contiguous(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>)
         if next.is_some_and(|next| next != batch.base) || batch.next <= batch.base {
             let at = replica.at();
             violations.push(Violation::new(
-                "S-1",
+                "crash-recovery",
                 format!("{at}: a hole before {batch:?}, expected {next:?}"),
             ));
         }
@@ -80,7 +81,7 @@ fn check_contiguous(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>)
         let at = replica.at();
         let (start, end) = (replica.log_start, replica.log_end);
         violations.push(Violation::new(
-            "S-1",
+            "crash-recovery",
             format!("{at}: reports {start}..{end}, batches are {first}..{last}"),
         ));
     }
@@ -122,7 +123,7 @@ fn check_epochs(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     if !(rises && rising && same && starts) || trailing > 1 {
         let at = replica.at();
         violations.push(Violation::new(
-            "R-9",
+            "log-matching",
             format!("{at}: epochs {listed:?}, the batches show {scanned:?}"),
         ));
     }
@@ -137,7 +138,7 @@ fn check_sequences(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) 
         if next.get(&key).is_some_and(|next| *next != sequence) {
             let (at, expected) = (replica.at(), next[&key]);
             violations.push(Violation::new(
-                "R-16",
+                "idempotent-writes",
                 format!("{at}: {batch:?}, sequence {expected} was next"),
             ));
         }
@@ -145,9 +146,9 @@ fn check_sequences(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) 
     }
 }
 
-/// Checks log matching: if two replicas have a batch with the same base offset and leader
-/// epoch, they must agree on it and on all earlier batches. Offsets below `floor` were checked
-/// earlier and are skipped.
+/// Checks log matching (guarantee `log-matching`): if two replicas have a batch with the same base
+/// offset and leader epoch, they must agree on it and on all earlier batches. Offsets below `floor`
+/// were checked earlier and are skipped.
 pub fn check_pair(
     one: &ReplicaFacts<'_>,
     other: &ReplicaFacts<'_>,
@@ -195,7 +196,7 @@ fn report(
 ) {
     let (a, b) = (one.at(), other.broker);
     violations.push(Violation::new(
-        "R-2",
+        "log-matching",
         format!("{a} has {x:?} where broker {b} has {y:?}"),
     ));
 }
@@ -253,13 +254,16 @@ mod tests {
         let batches = [batch(0, 2, 1), batch(2, 3, 1), batch(3, 5, 3)];
         let epochs = [(1, 0), (3, 3), (4, 5)];
         assert!(checked(&replica(&epochs, &batches)).is_empty());
-        assert_eq!(checked(&replica(&[(1, 0)], &batches)), ["R-9"]);
-        assert_eq!(checked(&replica(&[(1, 0), (3, 2)], &batches)), ["R-9"]);
+        assert_eq!(checked(&replica(&[(1, 0)], &batches)), ["log-matching"]);
+        assert_eq!(
+            checked(&replica(&[(1, 0), (3, 2)], &batches)),
+            ["log-matching"]
+        );
         let mut marks = replica(&epochs, &batches);
         marks.high_watermark = 6;
-        assert_eq!(checked(&marks), ["R-17"]);
+        assert_eq!(checked(&marks), ["monotonic-offsets"]);
         let hole = [batch(0, 2, 1), batch(3, 5, 1)];
-        assert_eq!(checked(&replica(&[(1, 0)], &hole)), ["S-1"]);
+        assert_eq!(checked(&replica(&[(1, 0)], &hole)), ["crash-recovery"]);
         let with_sequence = |base, sequence| BatchFacts {
             producer_id: 9,
             sequence,
@@ -270,11 +274,14 @@ mod tests {
             with_sequence(1, 1),
             with_sequence(2, 1),
         ];
-        assert_eq!(checked(&replica(&[(1, 0)], &repeated)), ["R-16"]);
+        assert_eq!(
+            checked(&replica(&[(1, 0)], &repeated)),
+            ["idempotent-writes"]
+        );
     }
 
     #[test]
-    fn r2_matching_batches_imply_matching_prefixes() {
+    fn matching_batches_imply_matching_prefixes() {
         let check = |one: &[BatchFacts], other: &[BatchFacts]| {
             let mut violations = Vec::new();
             check_pair(&replica(&[], one), &replica(&[], other), 0, &mut violations);
@@ -286,7 +293,10 @@ mod tests {
         assert!(check(&left, &[batch(0, 2, 1), batch(2, 4, 2)]).is_empty());
         let mut other = left;
         other[1].crc = 8;
-        assert_eq!(check(&left, &other), ["R-2"]);
-        assert_eq!(check(&left, &[batch(0, 3, 2), batch(3, 5, 3)]), ["R-2"]);
+        assert_eq!(check(&left, &other), ["log-matching"]);
+        assert_eq!(
+            check(&left, &[batch(0, 3, 2), batch(3, 5, 3)]),
+            ["log-matching"]
+        );
     }
 }

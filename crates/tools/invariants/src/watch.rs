@@ -41,7 +41,7 @@ impl Watch {
             *known = known.or(leader);
         } else if *known != leader {
             violations.push(Violation::new(
-                "R-1",
+                "epoch-fencing",
                 format!("{partition} epoch {epoch} is led by {known:?} and by {leader:?}"),
             ));
         }
@@ -83,13 +83,23 @@ impl Watch {
         // An empty follower adopts the leader's log start offset, even a lower one.
         let may_reset = before.log_start == before.log_end && !now.leads;
         if !may_reset {
-            check_monotonic("R-17", "log start", before.log_start, now.log_start);
+            check_monotonic(
+                "monotonic-offsets",
+                "log start",
+                before.log_start,
+                now.log_start,
+            );
         }
         let epochs = (before.leader_epoch, now.leader_epoch);
-        check_monotonic("R-1", "leader epoch", epochs.0.into(), epochs.1.into());
+        check_monotonic(
+            "epoch-fencing",
+            "leader epoch",
+            epochs.0.into(),
+            epochs.1.into(),
+        );
         if before.leads && now.leads && epochs.0 == epochs.1 {
             let (from, to) = (before.high_watermark, now.high_watermark);
-            check_monotonic("R-6", "high watermark", from, to);
+            check_monotonic("monotonic-offsets", "high watermark", from, to);
         }
     }
 
@@ -103,7 +113,7 @@ impl Watch {
         let named = self.named.get(&(partition, epoch)).copied().flatten();
         if named != Some(broker) {
             violations.push(Violation::new(
-                "R-1",
+                "epoch-fencing",
                 format!("broker {broker} leads {partition} in epoch {epoch}, not {named:?}"),
             ));
         }
@@ -113,7 +123,7 @@ impl Watch {
             .or_insert((broker, incarnation));
         if led != (broker, incarnation) {
             violations.push(Violation::new(
-                "R-1",
+                "epoch-fencing",
                 format!(
                     "{partition} epoch {epoch} is led by broker {broker} (incarnation {incarnation}) \
                      and by broker {} (incarnation {})",

@@ -8,66 +8,61 @@ use serde::Serialize;
 const KEPT: usize = 4;
 
 macro_rules! rules {
-    ($($id:ident = $number:literal, $title:literal;)+) => {
+    ($($id:ident = $name:literal;)+) => {
         /// A rule of `docs/internals/verifier.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum RuleId { $($id,)+ }
 
         impl RuleId {
-            /// All verifier rules, ordered by number.
+            /// All verifier rules, in the order in which findings are printed.
             pub const ALL: &[Self] = &[$(Self::$id,)+];
 
-            /// Returns a short description of the anomaly that the rule detects.
-            pub const fn title(self) -> &'static str {
-                match self { $(Self::$id => $title,)+ }
-            }
-
-            /// Returns the rule's id as used in the documentation, such as `K-1`.
+            /// Returns the rule's name as used in the documentation, such as `inconsistent-offset`.
             pub const fn name(self) -> &'static str {
-                match self { $(Self::$id => concat!("K-", $number),)+ }
+                match self { $(Self::$id => $name,)+ }
             }
         }
     };
 }
 
 rules! {
-    K1 = 1, "inconsistent offset";
-    K2 = 2, "duplicate";
-    K3 = 3, "lost write";
-    K4 = 4, "unseen";
-    K5 = 5, "aborted or phantom read";
-    K6 = 6, "transaction read its own write";
-    K7 = 7, "skip within a poll";
-    K8 = 8, "step back within a poll";
-    K9 = 9, "skip between polls";
-    K10 = 10, "step back between polls";
-    K11 = 11, "transaction interleaved";
-    K12 = 12, "records of one send out of order";
-    K13 = 13, "sends out of order";
-    K14 = 14, "write cycle (G0)";
-    K15 = 15, "read cycle (G1c)";
-    K16 = 16, "read before commit";
-    K17 = 17, "torn transaction";
-    K18 = 18, "gap";
-    K19 = 19, "log end went back";
-    K20 = 20, "committed offset went back";
-    K21 = 21, "two owners";
-    K22 = 22, "acknowledged elsewhere";
-    K23 = 23, "leader epochs out of order";
-    K24 = 24, "not exactly once";
-    K25 = 25, "admin operations not linearizable";
-    K26 = 26, "lag remains";
-    K27 = 27, "latest value lost";
-    K28 = 28, "deleted key came back";
-    K29 = 29, "two locks";
-    K30 = 30, "finished record redelivered";
-    K31 = 31, "record never finished";
+    InconsistentOffset = "inconsistent-offset";
+    DuplicateRecord = "duplicate-record";
+    LostWrite = "lost-write";
+    MissingFromFinalRead = "missing-from-final-read";
+    AbortedOrPhantomRead = "aborted-or-phantom-read";
+    ReadOwnWrite = "read-own-write";
+    SkipWithinPoll = "skip-within-poll";
+    RewindWithinPoll = "rewind-within-poll";
+    SkipBetweenPolls = "skip-between-polls";
+    RewindBetweenPolls = "rewind-between-polls";
+    InterleavedTransaction = "interleaved-transaction";
+    ReorderedWithinSend = "reordered-within-send";
+    ReorderedSends = "reordered-sends";
+    WriteCycle = "write-cycle";
+    ReadCycle = "read-cycle";
+    ReadBeforeCommit = "read-before-commit";
+    TornTransaction = "torn-transaction";
+    OffsetGap = "offset-gap";
+    LogEndWentBack = "log-end-went-back";
+    CommittedOffsetWentBack = "committed-offset-went-back";
+    TwoOwners = "two-owners";
+    AckedAtOtherOffset = "acked-at-other-offset";
+    LeaderEpochsOutOfOrder = "leader-epochs-out-of-order";
+    NotExactlyOnce = "not-exactly-once";
+    AdminNotLinearizable = "admin-not-linearizable";
+    LagRemains = "lag-remains";
+    LatestValueLost = "latest-value-lost";
+    DeletedKeyCameBack = "deleted-key-came-back";
+    TwoLocks = "two-locks";
+    FinishedRecordRedelivered = "finished-record-redelivered";
+    RecordNeverFinished = "record-never-finished";
 }
 
 impl RuleId {
     /// Returns whether the rule describes allowed behaviour, and so never finds an anomaly.
     pub const fn is_informational(self) -> bool {
-        matches!(self, Self::K11 | Self::K14)
+        matches!(self, Self::InterleavedTransaction | Self::WriteCycle)
     }
 }
 

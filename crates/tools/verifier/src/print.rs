@@ -49,11 +49,8 @@ fn write_group(out: &mut String, group: &Group) {
     put(
         out,
         format_args!(
-            "{severity} {} {}: {}, {} found",
-            group.rule,
-            group.rule.title(),
-            group.subject,
-            group.count
+            "{severity} {}: {}, {} found",
+            group.rule, group.subject, group.count
         ),
     );
     for finding in &group.findings {

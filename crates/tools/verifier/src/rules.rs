@@ -28,25 +28,25 @@ type LogRule = fn(&Log<'_>, &mut Findings);
 type HistoryRule = fn(&History, &ObservedOffsets, &mut Findings);
 
 const LOG_RULES: &[LogRule] = &[
-    offsets::check,    // K-1, K-2, K-22
-    lost::check,       // K-3
-    final_read::check, // K-4, K-18 at the ends of a final read
-    aborted::check,    // K-5
-    send_order::check, // K-12, K-13
-    epochs::check,     // K-23
-    keys::check,       // K-27, K-28
+    offsets::check, // `inconsistent-offset`, `duplicate-record`, `acked-at-other-offset`
+    lost::check,    // `lost-write`
+    final_read::check, // `missing-from-final-read`, `offset-gap` at the ends of a final read
+    aborted::check, // `aborted-or-phantom-read`
+    send_order::check, // `reordered-within-send`, `reordered-sends`
+    epochs::check,  // `leader-epochs-out-of-order`
+    keys::check,    // `latest-value-lost`, `deleted-key-came-back`
 ];
 
 const HISTORY_RULES: &[HistoryRule] = &[
-    polls::check,        // K-7 to K-10, K-18
-    log_end::check,      // K-19
-    commits::check,      // K-20
-    owners::check,       // K-21
-    admin::check,        // K-25
-    lag::check,          // K-26
-    transactions::check, // K-6, K-11, K-14 to K-17
-    copies::check,       // K-24
-    shares::check,       // K-29 to K-31
+    polls::check, // `skip-within-poll`, `rewind-within-poll`, `skip-between-polls`, `rewind-between-polls`, `offset-gap`
+    log_end::check, // `log-end-went-back`
+    commits::check, // `committed-offset-went-back`
+    owners::check, // `two-owners`
+    admin::check, // `admin-not-linearizable`
+    lag::check,   // `lag-remains`
+    transactions::check, // `read-own-write`, `interleaved-transaction`, `write-cycle`, `read-cycle`, `read-before-commit`, `torn-transaction`
+    copies::check,       // `not-exactly-once`
+    shares::check,       // `two-locks`, `finished-record-redelivered`, `record-never-finished`
 ];
 
 /// The sorted observed offsets of every partition. For a compacted partition, only those that

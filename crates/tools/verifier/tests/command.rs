@@ -31,10 +31,10 @@ fn golden(name: &str) -> String {
 #[test]
 fn the_exit_code_is_the_verdict() {
     for (name, code) in [
-        ("k20-near.jsonl", 0),
-        ("k20-fires.jsonl", 1),
+        ("committed-offset-went-back-near.jsonl", 0),
+        ("committed-offset-went-back-fires.jsonl", 1),
         ("missing.jsonl", 2),
-        ("k20-fires.expected", 2),
+        ("committed-offset-went-back-fires.expected", 2),
         ("evidence-few-ok.jsonl", 3),
     ] {
         let output = run(&[&golden(name)], "");
@@ -46,11 +46,12 @@ fn the_exit_code_is_the_verdict() {
 
 #[test]
 fn standard_input_and_json_output_give_the_same_verdict() {
-    let history = std::fs::read_to_string(golden("k20-fires.jsonl")).expect("the golden is there");
+    let history = std::fs::read_to_string(golden("committed-offset-went-back-fires.jsonl"))
+        .expect("the golden is there");
     let output = run(&["--output", "json", "-"], &history);
     assert_eq!(output.status.code(), Some(1));
     let verdict: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(verdict["decision"], "anomalies");
-    assert_eq!(verdict["groups"][0]["rule"], "K-20");
+    assert_eq!(verdict["groups"][0]["rule"], "committed-offset-went-back");
     assert_eq!(verdict["groups"][0]["findings"][0]["witness"][0]["line"], 3);
 }

@@ -1,6 +1,6 @@
 //! Compares the verifier's output for hand-written histories with golden files.
 //!
-//! `kNN-fires*` must trigger rule K-NN. `kNN-near*` (near misses) and `kNN-info*` (unknown
+//! `RULE-fires*` must trigger that rule. `RULE-near*` (near misses) and `RULE-info*` (unknown
 //! outcomes) must be valid. Set `UPDATE_GOLDEN=1` to regenerate the expected files, then review the
 //! diff.
 
@@ -54,12 +54,10 @@ fn anomalies(verdict: &Verdict) -> BTreeSet<RuleId> {
 
 /// Returns the rule that a golden history tests, based on its file name.
 fn rule_of(name: &str) -> Option<RuleId> {
-    let number = name.strip_prefix('k')?.get(..2)?.trim_start_matches('0');
-    let id = format!("K-{number}");
     RuleId::ALL
         .iter()
         .copied()
-        .find(|rule| rule.to_string() == id)
+        .find(|rule| name.starts_with(rule.name()))
 }
 
 #[test]

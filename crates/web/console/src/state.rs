@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn x20_a_user_with_many_addresses_replaces_only_its_own_clients() {
+    async fn a_user_with_many_addresses_replaces_only_its_own_clients() {
         let mut admins = Admins::default();
         for (name, host) in [("alice", 0)]
             .into_iter()

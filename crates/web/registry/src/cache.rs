@@ -1,4 +1,5 @@
-//! The cache of parsed schemas. Each is charged to the owner of its version.
+//! The cache of parsed schemas. Each is charged to the owner of its version (guarantee
+//! `tenant-fairness`).
 
 use std::{
     collections::BTreeMap,

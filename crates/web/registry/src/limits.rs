@@ -1,4 +1,4 @@
-//! What requests hold of a node, charged to their tenants.
+//! What requests hold of a node, charged to their tenants (guarantee `tenant-fairness`).
 
 use std::time::Duration;
 

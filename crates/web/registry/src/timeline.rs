@@ -1,4 +1,5 @@
-//! Notices that the registry's topic has gone back in time, so that no id gets a second meaning (P-64).
+//! Notices that the registry's topic has gone back in time, so that no id gets a second meaning
+//! (guarantee `consistent-restore`).
 //!
 //! Clients keep the ids of the schemas that were lost. So the first new id of each context in a new
 //! timeline is far beyond the highest known one, and a record notes that this was done.

@@ -11,7 +11,7 @@ use crate::{
 
 impl World {
     /// Records each leader's committed prefix and checks that it agrees with all earlier commits
-    /// (P-2).
+    /// (guarantee `acked-records-survive`).
     pub(crate) fn record_committed(&mut self, state: &mut State) -> Result<(), Violation> {
         for number in state.nodes {
             let Some(leading) = &self.nodes.facts(number).leads else {
@@ -25,7 +25,7 @@ impl World {
                     (node.id, format_log(&node.log[..end]), format_log(committed));
                 let message =
                     format!("leader {id} commits {calls}, but {was} was committed earlier");
-                return Err(Violation::new("P-2", message));
+                return Err(Violation::new("acked-records-survive", message));
             }
             if end > known {
                 let committed = node.log[..end].to_vec();
@@ -46,23 +46,32 @@ impl World {
         for (at, node) in nodes.into_iter().enumerate() {
             let in_sync = record.isr.contains(at);
             if in_sync || record.elr.contains(at) {
-                self.check_member(node, committed, if in_sync { "R-4" } else { "R-5" })?;
+                self.check_member(
+                    node,
+                    committed,
+                    if in_sync {
+                        "isr-completeness"
+                    } else {
+                        "leader-completeness"
+                    },
+                )?;
             }
-            // the leader's maximal ISR must include the controller's ISR.
+            // `isr-completeness`: the leader's maximal ISR must include the controller's ISR.
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
             if let Some(leading) = leads.filter(|leading| leading.epoch == record.leader_epoch)
                 && !leading.maximal_isr.contains_all(record.isr)
             {
                 let id = node.id;
                 let message = format!("leader {id} does not wait for every member of the isr");
-                return Err(Violation::new("R-12", message));
+                return Err(Violation::new("isr-completeness", message));
             }
         }
         Ok(())
     }
 
-    /// Checks that an electable replica stores all committed records. Skips a crashed
-    /// replica that lost data, because it leaves the ISR when it registers again.
+    /// Checks that an electable replica stores all committed records (guarantees
+    /// `isr-completeness`, `leader-completeness`). Skips a crashed replica that lost data, because
+    /// it leaves the ISR when it registers again (guarantee `leader-completeness`).
     fn check_member(
         &self,
         node: &Node,
@@ -85,8 +94,8 @@ impl World {
         Err(Violation::new(id, message))
     }
 
-    /// Checks that two brokers never lead in the same epoch, and that their logs match up to
-    /// any offset with the same leader epoch.
+    /// Checks that two brokers never lead in the same epoch (guarantee `epoch-fencing`), and that
+    /// their logs match up to any offset with the same leader epoch (guarantee `log-matching`).
     fn check_pair(&self, state: &State, one: usize, other: usize) -> Result<(), Violation> {
         let epoch_of = |at: usize| {
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
@@ -95,7 +104,7 @@ impl World {
         let (a, b) = (self.node(state, one), self.node(state, other));
         if epoch_of(one).is_some() && epoch_of(one) == epoch_of(other) {
             let message = format!("brokers {} and {} lead in one epoch", a.id, b.id);
-            return Err(Violation::new("R-1", message));
+            return Err(Violation::new("epoch-fencing", message));
         }
         let last = a.log.iter().zip(&b.log).rposition(|(a, b)| a.0 == b.0);
         if last.is_none_or(|last| a.log[..=last] == b.log[..=last]) {
@@ -103,7 +112,7 @@ impl World {
         }
         let (x, y) = (format_log(&a.log), format_log(&b.log));
         let message = format!("broker {} has {x}, broker {} has {y}", a.id, b.id);
-        Err(Violation::new("R-2", message))
+        Err(Violation::new("log-matching", message))
     }
 }
 

@@ -1,4 +1,6 @@
-//! A bounded model checker for the replication of one partition.
+//! A bounded model checker for the replication of one partition (guarantees `epoch-fencing`,
+//! `log-matching`, `acked-means-replicated`, `isr-completeness`, `leader-completeness`,
+//! `monotonic-offsets`, `safe-truncation`).
 //!
 //! Three brokers and a controller run the production state machines (`ottla_replication::Replica`,
 //! `ottla_metadata::ClusterState`), so the model cannot drift from the code. `node.rs` is a minimal

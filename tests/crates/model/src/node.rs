@@ -25,7 +25,8 @@ mod sends;
 const NOW: MonotonicMs = MonotonicMs(0);
 const FAR_AHEAD: MonotonicMs = MonotonicMs(1_000_000);
 
-/// A record, represented by its writer's leader epoch and broker epoch. Unique per offset.
+/// A record, represented by its writer's leader epoch and broker epoch. Unique per offset
+/// (guarantee `epoch-fencing`).
 pub(crate) type Entry = (LeaderEpoch, BrokerEpoch);
 
 /// An input to a model broker.
@@ -297,7 +298,7 @@ impl Node {
                 if to < known {
                     let message =
                         format!("broker {id} truncates to {to}, below high watermark {known}");
-                    return Err(Violation::new("R-7", message));
+                    return Err(Violation::new("safe-truncation", message));
                 }
                 self.truncate(index(to));
                 replica.on_truncated(self.marks(), effects);
@@ -422,18 +423,19 @@ fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
     replica.on_isr_response(NOW, proposal, &answer, &mut Vec::new());
 }
 
-/// Checks that a leader's high watermark never decreases within an epoch, and that no high
-/// watermark exceeds the log end.
+/// Checks that a leader's high watermark never decreases within an epoch (guarantee
+/// `monotonic-offsets`), and that no high watermark exceeds the log end (guarantee
+/// `monotonic-offsets`).
 fn check_marks(id: BrokerId, before: &Replica, after: &Replica) -> Result<(), Violation> {
     let (from, to) = (before.high_watermark(), after.high_watermark());
     let same_leader = after.leader().is_some() && before.leader().is_some();
     if same_leader && before.leader_epoch() == after.leader_epoch() && to < from {
         let message = format!("the high watermark of leader {id} falls from {from} to {to}");
-        return Err(Violation::new("R-6", message));
+        return Err(Violation::new("monotonic-offsets", message));
     }
     if to > after.marks().log_end_offset {
         let message = format!("broker {id} has its high watermark {to} beyond its log");
-        return Err(Violation::new("R-17", message));
+        return Err(Violation::new("monotonic-offsets", message));
     }
     Ok(())
 }

@@ -65,19 +65,24 @@ impl fmt::Display for Bounds {
 /// effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// An ISR shrink takes effect only after the controller commits it.
+    /// An ISR shrink takes effect only after the controller commits it (guarantee
+    /// `isr-completeness`).
     IsrShrinkAwaitsCommit,
-    /// A follower truncates by leader epoch history, not to its own high watermark.
+    /// A follower truncates by leader epoch history, not to its own high watermark (guarantee
+    /// `safe-truncation`).
     TruncateByLeaderEpoch,
-    /// Leaders are elected only from the ISR and ELR.
+    /// Leaders are elected only from the ISR and ELR (guarantee `leader-completeness`).
     ElectFromIsrOrElr,
-    /// A follower acknowledgement is valid only in its own leader epoch.
+    /// A follower acknowledgement is valid only in its own leader epoch (guarantee
+    /// `epoch-fencing`).
     CheckReportEpoch,
-    /// A replica joins the ISR only with the broker epoch in which it caught up.
+    /// A replica joins the ISR only with the broker epoch in which it caught up (guarantee
+    /// `isr-completeness`).
     CheckBrokerEpochOnJoin,
-    /// A flush that started before a truncation is ignored.
+    /// A flush that started before a truncation is ignored (guarantee `acked-means-replicated`).
     CheckFlushGeneration,
-    /// A broker that lost data is removed from the ISR and ELR when it registers.
+    /// A broker that lost data is removed from the ISR and ELR when it registers (guarantee
+    /// `leader-completeness`).
     RemoveAfterUncleanRestart,
 }
 

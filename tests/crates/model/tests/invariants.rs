@@ -16,26 +16,26 @@ fn assert_invariants(bounds: Bounds) {
 }
 
 #[test]
-fn r1_to_r13_hold_over_two_leader_changes() {
+fn to_r13_hold_over_two_leader_changes() {
     assert_invariants(Bounds::new(FlushMode::Ack, [1, 2, 3, 0, 0]));
     assert_invariants(Bounds::new(FlushMode::Page, [2, 2, 3, 0, 0]));
 }
 
 #[test]
-fn r1_to_r14_hold_when_a_broker_loses_data() {
+fn to_r14_hold_when_a_broker_loses_data() {
     assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 1, 0]));
     assert_invariants(Bounds::new(FlushMode::Page, [1, 1, 2, 1, 0]));
 }
 
 #[test]
-fn r3_r11_r12_hold_with_a_delayed_message() {
+fn hold_with_a_delayed_message() {
     assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 0, 1]));
     assert_invariants(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
 }
 
 /// Two ISR changes leave the leader alone with an ELR member, which then replaces it.
 #[test]
-fn p24_a_stuck_leader_is_replaced_safely_while_it_still_runs() {
+fn a_stuck_leader_is_replaced_safely_while_it_still_runs() {
     assert_invariants(Bounds {
         demotions: 1,
         ..Bounds::new(FlushMode::Ack, [1, 1, 3, 0, 0])
@@ -53,42 +53,63 @@ fn violated_without(guard: Guard) -> &'static str {
 }
 
 #[test]
-fn r12_an_isr_shrink_must_wait_for_its_commit() {
-    assert_eq!(violated_without(Guard::IsrShrinkAwaitsCommit), "R-12");
+fn an_isr_shrink_must_wait_for_its_commit() {
+    assert_eq!(
+        violated_without(Guard::IsrShrinkAwaitsCommit),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r8_a_follower_must_not_truncate_to_its_high_watermark() {
-    assert_eq!(violated_without(Guard::TruncateByLeaderEpoch), "R-4");
+fn a_follower_must_not_truncate_to_its_high_watermark() {
+    assert_eq!(
+        violated_without(Guard::TruncateByLeaderEpoch),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r14_leaders_must_come_from_the_isr_or_elr() {
-    assert_eq!(violated_without(Guard::ElectFromIsrOrElr), "R-4");
+fn leaders_must_come_from_the_isr_or_elr() {
+    assert_eq!(
+        violated_without(Guard::ElectFromIsrOrElr),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r11_a_report_must_count_in_its_own_epoch_only() {
-    assert_eq!(violated_without(Guard::CheckReportEpoch), "R-4");
+fn a_report_must_count_in_its_own_epoch_only() {
+    assert_eq!(
+        violated_without(Guard::CheckReportEpoch),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r13_an_isr_expansion_must_check_the_broker_epoch() {
-    assert_eq!(violated_without(Guard::CheckBrokerEpochOnJoin), "R-4");
+fn an_isr_expansion_must_check_the_broker_epoch() {
+    assert_eq!(
+        violated_without(Guard::CheckBrokerEpochOnJoin),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r3_a_flush_from_before_a_truncation_must_not_count() {
-    assert_eq!(violated_without(Guard::CheckFlushGeneration), "R-4");
+fn a_flush_from_before_a_truncation_must_not_count() {
+    assert_eq!(
+        violated_without(Guard::CheckFlushGeneration),
+        "isr-completeness"
+    );
 }
 
 #[test]
-fn r14_an_unclean_restart_must_leave_the_isr_and_elr() {
-    assert_eq!(violated_without(Guard::RemoveAfterUncleanRestart), "R-5");
+fn an_unclean_restart_must_leave_the_isr_and_elr() {
+    assert_eq!(
+        violated_without(Guard::RemoveAfterUncleanRestart),
+        "leader-completeness"
+    );
 }
 
 #[test]
-fn s20_r18_p39_hold_in_every_life_of_a_directory() {
+fn hold_in_every_life_of_a_directory() {
     let states =
         ottla_model::search_directories().unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");
@@ -96,7 +117,7 @@ fn s20_r18_p39_hold_in_every_life_of_a_directory() {
 }
 
 #[test]
-fn p62_p65_a_replica_takes_a_role_only_with_a_log_that_fits() {
+fn a_replica_takes_a_role_only_with_a_log_that_fits() {
     let states =
         ottla_model::search_preparations().unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");

@@ -1,4 +1,5 @@
-//! Checks that admin clients get truthful responses across controller failovers (C-10).
+//! Checks that admin clients get truthful responses across controller failovers (guarantee
+//! `durable-metadata`).
 //!
 //! This small simulation runs after each main run, with the same seed. Several clients change the
 //! same few topics concurrently, and any command or response may be lost. The metadata state
@@ -206,7 +207,7 @@ impl Admins<'_> {
             None => Some(format!("no response to {command:?}")),
         };
         self.found
-            .extend(message.map(|message| Violation::new("C-10", message)));
+            .extend(message.map(|message| Violation::new("durable-metadata", message)));
     }
 }
 
@@ -267,7 +268,7 @@ mod tests {
 
     /// Without the main simulation, the admin check is fast enough for thousands of seeds.
     #[test]
-    fn c10_admin_responses_match_the_metadata() {
+    fn admin_responses_match_the_metadata() {
         for seed in 0..3_000 {
             let found = play(seed, &mut Trace::new(false));
             assert!(found.is_empty(), "seed {seed}: {found:?}");

@@ -1,4 +1,5 @@
-//! The final phase of a run: faults stop and the cluster must converge.
+//! The final phase of a run: faults stop and the cluster must converge (guarantee
+//! `recovery-after-faults`).
 
 use ottla_storage::testing::Faults;
 use ottla_types::PartitionId;
@@ -11,10 +12,11 @@ use crate::{
     world::World,
 };
 
-/// Time allowed for the cluster to converge after the last fault (F-6).
+/// Time allowed for the cluster to converge after the last fault (guarantee
+/// `recovery-after-faults`).
 const HEAL_LIMIT: Micros = 60 * SECOND;
-/// Time allowed for compaction to finish (L-6). A throttled cleaner whose map holds seven keys
-/// needs hundreds of passes.
+/// Time allowed for compaction to finish (guarantee `compaction-keeps-latest`). A throttled cleaner
+/// whose map holds seven keys needs hundreds of passes.
 const CLEAN_LIMIT: Micros = 600 * SECOND;
 
 impl World {
@@ -53,7 +55,8 @@ impl World {
             .put(self.now + 2 * SECOND, Event::CheckConvergence);
     }
 
-    /// Ends the run if the cluster has converged, or reports R-19 once the time limit has passed.
+    /// Ends the run if the cluster has converged, or reports `recovery-after-faults` once the time
+    /// limit has passed.
     pub(crate) fn check_convergence(&mut self) {
         // Another period of faults has begun.
         if !self.faults.ended {
@@ -88,7 +91,7 @@ impl World {
             HEAL_LIMIT
         };
         if self.now > self.faults.ended_at + limit {
-            self.violated("R-19", missing.unwrap_or_default());
+            self.violated("recovery-after-faults", missing.unwrap_or_default());
             return;
         }
         self.queue.put(self.now + 200 * MS, Event::CheckConvergence);

@@ -50,7 +50,7 @@ impl World {
             self.steps += 1;
             self.dispatch(event);
             if self.steps > STEPS_MAX {
-                self.violated("R-19", "event limit exceeded".to_owned());
+                self.violated("recovery-after-faults", "event limit exceeded".to_owned());
             }
         }
     }

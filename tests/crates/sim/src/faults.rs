@@ -198,7 +198,10 @@ impl World {
             validate_only: false,
         });
         if self.controllers.image().level() != level {
-            self.violated("S-27", "the upgrade was refused".to_owned());
+            self.violated(
+                "rollback-until-finalized",
+                "the upgrade was refused".to_owned(),
+            );
         }
     }
 
@@ -236,7 +239,7 @@ impl World {
                 self.disk_of(fault, node)
                     .change_faults(|faults| faults.fail_syncs = false);
                 // After a failed fsync the data may never reach the disk, even if a later fsync
-                // succeeds (S-6).
+                // succeeds (guarantee `disk-failure-isolation`).
                 let how = if fault.choice % 2 == 0 {
                     End::PowerCut
                 } else {

@@ -1,4 +1,4 @@
-//! Replays messages from a broken replica stream on its replacement.
+//! Replays messages from a broken replica stream on its replacement (guarantee `epoch-fencing`).
 //!
 //! Messages are replayed only between the same two broker incarnations, because the stream
 //! handshake rules out any other case.

@@ -114,7 +114,8 @@ impl Mix {
             .filter(|feature| self.has(*feature))
     }
 
-    /// Returns whether a replica can lose records that it has acknowledged but not flushed (P-13).
+    /// Returns whether a replica can lose records that it has acknowledged but not flushed
+    /// (guarantee `acked-records-survive`).
     pub(crate) fn loses_unflushed(&self) -> bool {
         let cuts_power = self.has(Feature::SwapCrashes) || self.faults().any(FaultKind::cuts_power);
         self.has(Feature::PageMode) && cuts_power
@@ -178,7 +179,8 @@ impl Mix {
             self.has(FaultKind::Unmount) && self.loses_records(),
             // An imported stray lacks the records that were only in the bucket.
             self.has(FaultKind::ImportStrays) && self.has(Feature::Bucket),
-            // Progress is promised only while the other nodes are healthy (P-66).
+            // Progress is promised only while the other nodes are healthy (guarantee
+            // `majority-stays-writable`).
             self.has(Feature::LoneFault) && has_other_faults,
             // The history names a record by its producer id and sequence.
             self.has(Feature::NoIdempotence) && self.has(Feature::History),

@@ -63,97 +63,238 @@ impl Expected {
 }
 
 const EXPECTED: &[Expected] = &[
-    caught(Mutant::AckBeforeReplication, &["P-1", "P-2", "P-3"]),
-    caught(Mutant::PendingRemovalCounts, &["R-3", "R-4", "R-5"]),
-    caught(Mutant::ReportBeforeFlush, &["R-3", "R-4", "R-5"]),
-    caught(Mutant::TruncateToOwnHighWatermark, &["R-4", "R-5", "R-7"]),
-    caught(Mutant::UnknownEpochMatches, &["R-2", "R-4", "R-9"]),
+    caught(
+        Mutant::AckBeforeReplication,
+        &["acked-means-replicated", "acked-records-survive"],
+    ),
+    caught(
+        Mutant::PendingRemovalCounts,
+        &[
+            "acked-means-replicated",
+            "isr-completeness",
+            "leader-completeness",
+        ],
+    ),
+    caught(
+        Mutant::ReportBeforeFlush,
+        &[
+            "acked-means-replicated",
+            "isr-completeness",
+            "leader-completeness",
+        ],
+    ),
+    caught(
+        Mutant::TruncateToOwnHighWatermark,
+        &["isr-completeness", "leader-completeness", "safe-truncation"],
+    ),
+    caught(
+        Mutant::UnknownEpochMatches,
+        &["log-matching", "isr-completeness"],
+    ),
     caught(
         Mutant::EpochNotChecked,
-        &["R-2", "R-4", "R-5", "R-9", "R-10"],
+        &[
+            "log-matching",
+            "isr-completeness",
+            "leader-completeness",
+            "epoch-fencing",
+        ],
     ),
-    caught(Mutant::AnyReplicaElected, &["R-4", "R-5"]),
-    caught(Mutant::IncarnationNotChecked, &["R-3", "R-4", "R-5"]).with(&["wipe", "slow-commands"]),
-    caught(Mutant::UncleanStaysEligible, &["R-4", "R-5"]).with(&["page-mode", "power-cut-all"]),
-    caught(Mutant::FetchBeyondHighWatermark, &["P-40", "P-41"]),
-    caught(Mutant::ProducersForgotten, &["R-16", "P-3", "P-8"]),
-    caught(Mutant::AnswerBeforeLoaded, &["G-4", "G-6", "P-44"]).with(&["groups"]),
-    caught(Mutant::EndTxnEpochNotChecked, &["P-51", "P-52", "T-5"]).with(&["transactions"]),
-    caught(Mutant::AbortedIndexNotRebuilt, &["T-7"]).with(&["transactions"]),
-    caught(Mutant::HashOrder, &["C-2"]),
-    caught(Mutant::TornBatchKept, &["S-1"]),
-    caught(Mutant::CommitBeforeReplication, &["G-1", "G-4", "P-44"]).with(&["groups"]),
-    caught(Mutant::FailedSyncBelieved, &["S-6", "S-1"]).with(&["sync-error"]),
-    caught(Mutant::RevokedKept, &["G-2", "G-3"]).with(&["groups"]),
-    caught(Mutant::TombstoneRemovedEarly, &["L-3", "L-4"]).with(&["compaction"]),
-    caught(Mutant::SwapNotAtomic, &["S-1", "L-2", "L-3"]).with(&["swap-crashes"]),
-    caught(Mutant::StaleDirectoryStaysEligible, &["R-4", "R-5"]).with(&["restore-backup"]),
-    caught(Mutant::CommittedRecordsTruncated, &["R-7"]).with(&["restore-snapshot"]),
-    caught(Mutant::MarkerBeforeDecision, &["T-1", "T-2"]).with(&["transactions"]),
-    caught(Mutant::JournalNotSynced, &["S-1", "S-2"]),
-    caught(Mutant::JournalReusedEarly, &["S-1", "S-2"]),
-    caught(Mutant::CommitsCountOutOfOrder, &["S-1", "S-2"]).with(&["power-cut"]),
-    caught(Mutant::RolledSegmentNotReplayed, &["S-1", "S-2"]).with(&["power-cut-after-roll"]),
-    caught(Mutant::DirectoryChangesAssumedInOrder, &["S-1", "S-2"]).with(&["power-cut-after-roll"]),
-    caught(Mutant::AbsentLeaderKeepsIsr, &["P-66"]).with(&["crashes-only", "min-isr-one"]),
-    caught(Mutant::TruncatedBatchesReplayed, &["S-1", "S-2", "S-22"])
+    caught(
+        Mutant::AnyReplicaElected,
+        &["isr-completeness", "leader-completeness"],
+    ),
+    caught(
+        Mutant::IncarnationNotChecked,
+        &[
+            "acked-means-replicated",
+            "isr-completeness",
+            "leader-completeness",
+        ],
+    )
+    .with(&["wipe", "slow-commands"]),
+    caught(
+        Mutant::UncleanStaysEligible,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["page-mode", "power-cut-all"]),
+    caught(
+        Mutant::FetchBeyondHighWatermark,
+        &["ordered-reads", "only-committed-reads"],
+    ),
+    caught(
+        Mutant::ProducersForgotten,
+        &["idempotent-writes", "acked-records-survive"],
+    ),
+    caught(
+        Mutant::AnswerBeforeLoaded,
+        &["one-owner-per-partition", "committed-offsets-survive"],
+    )
+    .with(&["groups"]),
+    caught(
+        Mutant::EndTxnEpochNotChecked,
+        &["atomic-transactions", "transaction-fencing"],
+    )
+    .with(&["transactions"]),
+    caught(
+        Mutant::AbortedIndexNotRebuilt,
+        &["read-committed-isolation"],
+    )
+    .with(&["transactions"]),
+    caught(Mutant::HashOrder, &["consistent-metadata"]),
+    caught(Mutant::TornBatchKept, &["crash-recovery"]),
+    caught(
+        Mutant::CommitBeforeReplication,
+        &["committed-offsets-survive", "one-owner-per-partition"],
+    )
+    .with(&["groups"]),
+    caught(
+        Mutant::FailedSyncBelieved,
+        &["disk-failure-isolation", "crash-recovery"],
+    )
+    .with(&["sync-error"]),
+    caught(Mutant::RevokedKept, &["one-owner-per-partition"]).with(&["groups"]),
+    caught(
+        Mutant::TombstoneRemovedEarly,
+        &["deleted-keys-stay-deleted", "no-early-expiry"],
+    )
+    .with(&["compaction"]),
+    caught(
+        Mutant::SwapNotAtomic,
+        &[
+            "crash-recovery",
+            "compaction-keeps-latest",
+            "deleted-keys-stay-deleted",
+        ],
+    )
+    .with(&["swap-crashes"]),
+    caught(
+        Mutant::StaleDirectoryStaysEligible,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["restore-backup"]),
+    caught(Mutant::CommittedRecordsTruncated, &["safe-truncation"]).with(&["restore-snapshot"]),
+    caught(Mutant::MarkerBeforeDecision, &["atomic-transactions"]).with(&["transactions"]),
+    caught(Mutant::JournalNotSynced, &["crash-recovery"]),
+    caught(Mutant::JournalReusedEarly, &["crash-recovery"]),
+    caught(Mutant::CommitsCountOutOfOrder, &["crash-recovery"]).with(&["power-cut"]),
+    caught(Mutant::RolledSegmentNotReplayed, &["crash-recovery"]).with(&["power-cut-after-roll"]),
+    caught(Mutant::DirectoryChangesAssumedInOrder, &["crash-recovery"])
+        .with(&["power-cut-after-roll"]),
+    caught(Mutant::AbsentLeaderKeepsIsr, &["majority-stays-writable"])
+        .with(&["crashes-only", "min-isr-one"]),
+    caught(Mutant::TruncatedBatchesReplayed, &["crash-recovery"])
         .with(&["power-cut-after-truncation"]),
-    caught(Mutant::TailNotCompared, &["P-33"]).with(&["lose-log"]),
-    caught(Mutant::EvictedProducerAccepted, &["P-3", "P-8", "R-16"]).with(&["producer-limit"]),
-    caught(Mutant::UnsavedProducersNotRecorded, &["P-3", "P-8", "R-16"]).with(&[
-        "disk-full",
-        "late-retries",
-        "size-retention",
-    ]),
-    caught(Mutant::MissingProducersSnapshotted, &["P-3", "P-8", "R-16"]).with(&[
-        "stop-after-reset",
-        "late-retries",
-        "size-retention",
-    ]),
-    caught(Mutant::FileMinIsrIgnored, &["R-3"]).with(&["min-isr-in-file"]),
+    caught(Mutant::TailNotCompared, &["stale-disks-detected"]).with(&["lose-log"]),
+    caught(
+        Mutant::EvictedProducerAccepted,
+        &["acked-records-survive", "idempotent-writes"],
+    )
+    .with(&["producer-limit"]),
+    caught(
+        Mutant::UnsavedProducersNotRecorded,
+        &["acked-records-survive", "idempotent-writes"],
+    )
+    .with(&["disk-full", "late-retries", "size-retention"]),
+    caught(
+        Mutant::MissingProducersSnapshotted,
+        &["acked-records-survive", "idempotent-writes"],
+    )
+    .with(&["stop-after-reset", "late-retries", "size-retention"]),
+    caught(Mutant::FileMinIsrIgnored, &["acked-means-replicated"]).with(&["min-isr-in-file"]),
     caught(
         Mutant::DeletedBatchesCountAsImported,
-        &["P-3", "P-8", "R-16"],
+        &["acked-records-survive", "idempotent-writes"],
     )
     .with(&["import-strays", "late-retries", "size-retention"]),
-    caught(Mutant::RecoveryTrustsIsr, &["R-3", "R-4", "R-5"]).with(&["recover-quorum"]),
-    caught(Mutant::UndeleteTrustsAnyLog, &["R-4", "R-5"]).with(&["undelete"]),
-    caught(Mutant::ImportKeepsFullIsr, &["R-4", "R-5"]).with(&["import-strays"]),
-    caught(Mutant::OutdatedDiskTrusted, &["R-4", "R-5"]).with(&["restore-backup", "several-disks"]),
-    caught(Mutant::ReplacedBatchAcknowledged, &["P-2"]).with(&["no-idempotence", "isolate"]),
-    caught(Mutant::DemotionIgnoresMinIsr, &["P-24"]).with(&["lone-fault", "stall-two"]),
-    caught(Mutant::SlowWithoutComparison, &["P-24"]).with(&["lone-fault", "all-slow"]),
-    caught(Mutant::ControllerNeverResigns, &["P-66"]).with(&[
+    caught(
+        Mutant::RecoveryTrustsIsr,
+        &[
+            "acked-means-replicated",
+            "isr-completeness",
+            "leader-completeness",
+        ],
+    )
+    .with(&["recover-quorum"]),
+    caught(
+        Mutant::UndeleteTrustsAnyLog,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["undelete"]),
+    caught(
+        Mutant::ImportKeepsFullIsr,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["import-strays"]),
+    caught(
+        Mutant::OutdatedDiskTrusted,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["restore-backup", "several-disks"]),
+    caught(
+        Mutant::ReplacedBatchAcknowledged,
+        &["acked-records-survive"],
+    )
+    .with(&["no-idempotence", "isolate"]),
+    caught(Mutant::DemotionIgnoresMinIsr, &["slow-nodes-demoted"])
+        .with(&["lone-fault", "stall-two"]),
+    caught(Mutant::SlowWithoutComparison, &["slow-nodes-demoted"])
+        .with(&["lone-fault", "all-slow"]),
+    caught(Mutant::ControllerNeverResigns, &["majority-stays-writable"]).with(&[
         "lone-fault",
         "combined",
         "block-calls",
     ]),
-    caught(Mutant::StuckLeaderYieldsToAny, &["R-4", "R-5"]).with(&["stall-two", "kill"]),
-    caught(Mutant::EpochsOnlyLocal, &["R-9"]).with(&["restore-cluster"]),
-    caught(Mutant::NewerManifestIgnored, &["P-62", "P-2", "R-5"])
-        .with(&["bucket", "recover-quorum"]),
-    caught(Mutant::LastBatchNotCompared, &["P-65"])
+    caught(
+        Mutant::StuckLeaderYieldsToAny,
+        &["isr-completeness", "leader-completeness"],
+    )
+    .with(&["stall-two", "kill"]),
+    caught(Mutant::EpochsOnlyLocal, &["log-matching"]).with(&["restore-cluster"]),
+    caught(
+        Mutant::NewerManifestIgnored,
+        &[
+            "upload-before-delete",
+            "acked-records-survive",
+            "leader-completeness",
+        ],
+    )
+    .with(&["bucket", "recover-quorum"]),
+    caught(Mutant::LastBatchNotCompared, &["consistent-mirror"])
         .with(&["planned-promotion", "unclean-election"]),
-    caught(Mutant::CompactedCopyTrusted, &["P-65"]).with(&[
+    caught(Mutant::CompactedCopyTrusted, &["consistent-mirror"]).with(&[
         "planned-promotion",
         "compaction",
         "backlog",
     ]),
-    caught(Mutant::ObjectsNotAudited, &["P-63"]).with(&["restore-cluster", "damaged-object"]),
-    caught(Mutant::HeldOffsetsForgotten, &["P-65"]).with(&["planned-promotion", "select-topic"]),
-    caught(Mutant::OnePartitionHoldsAll, &["P-63", "P-65"])
-        .with(&["forced-promotion", "stuck-topic"]),
-    caught(Mutant::TransactionsTieNothing, &["P-63", "P-65"])
-        .with(&["forced-promotion", "stuck-topic"]),
-    caught(Mutant::ShareGroupNotMovedBack, &["P-65"]).with(&["forced-promotion"]),
-    caught(Mutant::RetentionNotHeld, &["P-63", "P-2"]).with(&["restore-cluster"]),
-    caught(Mutant::RestoreDropsCut, &["P-65"]).with(&["forced-promotion", "restore-standby"]),
+    caught(Mutant::ObjectsNotAudited, &["consistent-restore"])
+        .with(&["restore-cluster", "damaged-object"]),
+    caught(Mutant::HeldOffsetsForgotten, &["consistent-mirror"])
+        .with(&["planned-promotion", "select-topic"]),
+    caught(
+        Mutant::OnePartitionHoldsAll,
+        &["consistent-restore", "consistent-mirror"],
+    )
+    .with(&["forced-promotion", "stuck-topic"]),
+    caught(
+        Mutant::TransactionsTieNothing,
+        &["consistent-restore", "consistent-mirror"],
+    )
+    .with(&["forced-promotion", "stuck-topic"]),
+    caught(Mutant::ShareGroupNotMovedBack, &["consistent-mirror"]).with(&["forced-promotion"]),
+    caught(
+        Mutant::RetentionNotHeld,
+        &["consistent-restore", "acked-records-survive"],
+    )
+    .with(&["restore-cluster"]),
+    caught(Mutant::RestoreDropsCut, &["consistent-mirror"])
+        .with(&["forced-promotion", "restore-standby"]),
 ];
 
 #[derive(Parser)]
 #[command(about = "Check that the simulator detects each injected bug")]
 struct Arguments {
-    /// Mutants to run, such as MU-4 (default: all)
+    /// Mutants to run, such as `TruncateToOwnHighWatermark` (default: all)
     mutants: Vec<String>,
     /// First seed
     #[arg(long, default_value_t = 1)]
@@ -181,7 +322,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut passed, mut catching) = (true, BTreeSet::new());
     for expected in EXPECTED {
-        let name = format!("MU-{}", expected.mutant.number());
+        let name = format!("{:?}", expected.mutant);
         if !arguments.mutants.is_empty() && !arguments.mutants.contains(&name) {
             continue;
         }

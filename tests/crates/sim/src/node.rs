@@ -190,7 +190,8 @@ impl Node {
         self.started = now;
         self.powered_off = false;
         if params.expiring && !self.keeps_wrong_clock {
-            // Only a minority of the nodes may start with a wrong clock (P-35).
+            // Only a minority of the nodes may start with a wrong clock (guarantee
+            // `no-early-expiry`).
             self.wall_offset_ms = 0;
         }
         self.set_clock(now);

@@ -89,7 +89,7 @@ pub struct Params {
     /// Interval between scrubs, in which a broker verifies the checksums of all its logs.
     pub scrub_every: Micros,
     /// Whether retention is one hour. No run lasts that long, so no record may expire even if
-    /// clocks jump (P-22).
+    /// clocks jump (guarantee `no-early-expiry`).
     pub expiring: bool,
     /// Time at which fault injection ends.
     pub faults_until: Micros,

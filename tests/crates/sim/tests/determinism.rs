@@ -24,7 +24,7 @@ fn the_faults_of_an_outcome_repeat_its_run() {
 }
 
 #[test]
-fn d6_a_seed_twice_in_one_process_leaves_the_same_trace() {
+fn a_seed_twice_in_one_process_leaves_the_same_trace() {
     for seed in SEEDS {
         let (one, two) = (run(seed, true), run(seed, true));
         let apart = one.lines.iter().zip(&two.lines).find(|(a, b)| a != b);
@@ -35,7 +35,7 @@ fn d6_a_seed_twice_in_one_process_leaves_the_same_trace() {
 }
 
 #[test]
-fn d6_a_seed_in_two_processes_leaves_the_same_trace() {
+fn a_seed_in_two_processes_leaves_the_same_trace() {
     let traced = |seed: u64| {
         let output = Command::new(env!("CARGO_BIN_EXE_ottla-sim"))
             .args(["replay", "--no-shrink", &seed.to_string()])

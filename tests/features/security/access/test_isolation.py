@@ -1,4 +1,4 @@
-"""What one principal or stranger holds of a node does not stop another principal (X-20)."""
+"""What one principal or stranger holds of a node does not stop another principal (guarantee `tenant-fairness`)."""
 
 import time
 from collections.abc import Callable, Iterator

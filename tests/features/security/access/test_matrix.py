@@ -1,4 +1,4 @@
-"""Sends every version of every served API with and without each permission that it needs (X-10)."""
+"""Sends every version of every served API with and without each permission that it needs (guarantee `access-control`)."""
 
 
 import pytest

@@ -1,4 +1,4 @@
-"""Tests client quotas: administration, throttle times, muting and the resulting rates (X-15)."""
+"""Tests client quotas: administration, throttle times, muting and the resulting rates (guarantee `tenant-fairness`)."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""Tests the replication throttles that `kafka-reassign-partitions.sh --throttle` sets (X-15)."""
+"""Tests the replication throttles that `kafka-reassign-partitions.sh --throttle` sets (guarantee `tenant-fairness`)."""
 
 import time
 

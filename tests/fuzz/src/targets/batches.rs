@@ -1,4 +1,5 @@
-//! Fuzzes record batch parsing, validation and decompression.
+//! Fuzzes record batch parsing, validation and decompression (guarantees
+//! `malformed-input-rejected`, `bounded-resources`).
 
 use bytes::BytesMut;
 

@@ -1,5 +1,6 @@
-//! Fuzzes framing and request headers. The frames must not depend on how the input is
-//! split into reads, and a length prefix alone must not cause a large allocation.
+//! Fuzzes framing and request headers (guarantee `malformed-input-rejected`). The frames must not
+//! depend on how the input is split into reads, and a length prefix alone must not cause a large
+//! allocation.
 
 use bytes::BytesMut;
 

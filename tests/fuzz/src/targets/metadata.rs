@@ -1,7 +1,7 @@
 //! Fuzzes decoding and applying metadata commands, records and images.
 //!
 //! Any sequence of commands must preserve the metadata invariants, and replaying the resulting
-//! records must reproduce the controller's image (C-2).
+//! records must reproduce the controller's image (guarantee `consistent-metadata`).
 
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -1,4 +1,5 @@
-//! Fuzzes the bounds check, decoding and re-encoding of every request version.
+//! Fuzzes the bounds check, decoding and re-encoding of every request version (guarantee
+//! `malformed-input-rejected`).
 
 use bytes::{Bytes, BytesMut};
 use ottla_wire::{Api, ApiVisitor, Request, decode_request, decoded_bytes_max, take_header};

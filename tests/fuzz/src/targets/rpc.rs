@@ -1,4 +1,5 @@
-//! Fuzzes protobuf decoding of inter-node messages and their conversion to domain types.
+//! Fuzzes protobuf decoding of inter-node messages and their conversion to domain types (guarantee
+//! `access-control`).
 
 use futures::FutureExt as _;
 use prost::Message;

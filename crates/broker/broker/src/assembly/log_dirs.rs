@@ -1,8 +1,10 @@
 //! Opens the log directories, and decides which copy counts if several hold one partition (ADR 47).
 //!
 //! # Invariants
-//! * A copy in a directory that the metadata rules out never wins over one that it names (P-61).
-//! * Only the source of an interrupted move is deleted. Any other losing copy becomes a stray (S-20).
+//! * A copy in a directory that the metadata rules out never wins over one that it names (guarantee
+//!   `stale-disks-detected`).
+//! * Only the source of an interrupted move is deleted. Any other losing copy becomes a stray
+//!   (guarantee `no-unrequested-deletion`).
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 

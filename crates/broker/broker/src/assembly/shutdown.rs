@@ -121,7 +121,7 @@ impl Parts {
     }
 
     /// Writes the final checkpoints and, if the broker is registered and its disk is healthy, the
-    /// clean-shutdown marker (S-5). All other disk work must have stopped.
+    /// clean-shutdown marker (guarantee `crash-recovery`). All other disk work must have stopped.
     pub(crate) fn close_log_dirs(&self, marks: &[ClosedMarks]) -> Result<(), LogDirError> {
         let closed = self
             .disks

@@ -23,7 +23,8 @@ use crate::{
 };
 
 impl Parts {
-    /// Requests a registration that reports whether the previous shutdown may have lost data.
+    /// Requests a registration that reports whether the previous shutdown may have lost data
+    /// (guarantee `leader-completeness`).
     pub(crate) fn register(&self, incarnation: Uuid) {
         let config = &self.shared.config;
         let opened = || self.disks.iter().map(|disk| &disk.opened);
@@ -201,8 +202,9 @@ impl Parts {
         link.metadata().load_full()
     }
 
-    /// Reports each replica that is in the ISR or ELR but has no directory (P-34). This
-    /// must precede the first image, for which the shards would create an empty log in its place.
+    /// Reports each replica that is in the ISR or ELR but has no directory (guarantee
+    /// `stale-disks-detected`). This must precede the first image, for which the shards would
+    /// create an empty log in its place.
     async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
         let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
         let image = self.current_image().await;
@@ -280,7 +282,8 @@ impl Parts {
                 .all(|disk| disk.log_dir.was_never_written(id))
     }
 
-    /// Alerts the operator if the controller found the log directory to be an older copy.
+    /// Alerts the operator if the controller found the log directory to be an older copy (guarantee
+    /// `stale-disks-detected`).
     fn report_stale_directory(&self) {
         let image = self.shared.link.metadata().load();
         let broker = image.broker(self.shared.config.broker_id);
@@ -295,7 +298,8 @@ impl Parts {
         }
     }
 
-    /// Persists the cluster id (S-10) and the machine's boot id in the log directories.
+    /// Persists the cluster id (guarantee `unique-node-identity`) and the machine's boot id in the
+    /// log directories.
     async fn persist_cluster_id(&self) {
         let image = self.shared.link.metadata().load_full();
         let Some(cluster_id) = image.cluster_id.clone() else {
@@ -305,7 +309,7 @@ impl Parts {
         let write = move |log_dir: &LogDir| {
             log_dir.set_cluster(&cluster_id, image.formation_id)?;
             // The old boot id is the evidence of a power failure. Replace it only now that the
-            // controller has accepted the registration.
+            // controller has accepted the registration (guarantee `leader-completeness`).
             log_dir.confirm_boot()
         };
         let write_all = move || {

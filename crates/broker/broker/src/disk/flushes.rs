@@ -1,4 +1,5 @@
-//! Lock-free tracking of flushes in flight, used to detect a stalled disk (P-24).
+//! Lock-free tracking of flushes in flight, used to detect a stalled disk (guarantee
+//! `slow-nodes-demoted`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,5 +1,6 @@
 //! Admits a disk's large flushes to its flush pool, so that a small sync finds only a short queue at
-//! the device, and tells waiting in that queue from a hang (P-24).
+//! the device (guarantee `tenant-fairness`), and tells waiting in that queue from a hang (guarantee
+//! `slow-nodes-demoted`).
 
 use std::sync::Arc;
 
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_small_flushes_and_other_tenants_pass_a_backlog() {
+    fn small_flushes_and_other_tenants_pass_a_backlog() {
         let flushes = flushes();
         let (ran, order) = std::sync::mpsc::channel();
         let sizes = [("greedy", 800); 3]
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_the_topics_of_one_creator_take_turns() {
+    fn the_topics_of_one_creator_take_turns() {
         let flushes = flushes();
         let (ran, order) = std::sync::mpsc::channel();
         for number in [1, 1, 1, 1, 1, 2, 2, 3] {
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn p24_each_sync_of_a_large_flush_is_progress() {
+    fn each_sync_of_a_large_flush_is_progress() {
         for (bytes, expected) in [(10, 3_000), (500, 200)] {
             let flushes = flushes();
             let running = Arc::clone(&flushes);
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn p24_only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
+    fn only_large_flushes_excuse_a_wait_and_only_for_ten_seconds() {
         let flushes = flushes();
         for (bytes, expected) in [(10, [0, 3_000, 13_000]), (500, [0, 200, 3_000])] {
             flushes.submit(&clock(), None, topic(1), bytes, |_| {});

@@ -7,7 +7,8 @@ const VOLUME_DIVISOR: u64 = 16;
 /// A controller on the same volume needs about this much to flush and compact its store.
 const PRODUCE_BYTES_MIN: u64 = 12 << 20;
 
-/// The free bytes below which one disk stops producers, and then followers (P-23).
+/// The free bytes below which one disk stops producers, and then followers (guarantee
+/// `full-disk-tolerance`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reserves {
     pub(crate) produce_bytes: u64,

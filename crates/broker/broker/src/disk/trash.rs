@@ -12,7 +12,7 @@ use ottla_types::MonotonicMs;
 const OVERDUE_MS: u64 = 10_000;
 
 /// Beyond this many segments, the oldest are freed before they are due. The limit on segments does
-/// not count deleted ones, and a tenant chooses its own delay.
+/// not count deleted ones, and a tenant chooses its own delay (guarantee `tenant-fairness`).
 const SEGMENTS_MAX: usize = 100_000;
 
 #[derive(Default)]
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_a_full_trash_frees_its_oldest_segments_early() {
+    fn a_full_trash_frees_its_oldest_segments_early() {
         let (files, root, now) = (MemFiles::new(), Path::new("/data"), WallClockMs(0));
         let (log_dir, _) = LogDir::open(root, BrokerId(1), Arc::new(files.clone())).unwrap();
         let id = PartitionId {

@@ -2,7 +2,8 @@
 //!
 //! # Invariant
 //! A rebuild begins only if it fits beside all copies in progress, so that it does not cost the
-//! disk's other replicas their space (P-60). The rest stay offline, for the balancer to repair.
+//! disk's other replicas their space (guarantee `disk-failure-isolation`). The rest stay offline,
+//! for the balancer to repair.
 
 use std::collections::BTreeMap;
 

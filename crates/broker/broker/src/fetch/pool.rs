@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * A fetch whose records are all cached never enters the queue of a disk.
-//! * Any other gets one slice at one disk, and stops waiting if that disk hangs (P-60, P-66).
+//! * Any other gets one slice at one disk, and stops waiting if that disk hangs (guarantees
+//!   `disk-failure-isolation`, `majority-stays-writable`).
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},

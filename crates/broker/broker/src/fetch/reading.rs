@@ -264,7 +264,8 @@ impl Reading<'_> {
         disk: Option<&mut DiskAccess>,
     ) -> Result<(FetchedRecords, Offset), ReadError> {
         let at_least_one = self.served == 0;
-        // A log with known corruption serves only CRC-checked batches (P-28).
+        // A log with known corruption serves only CRC-checked batches (guarantee
+        // `corruption-detected`).
         if self.limits.delivery == Delivery::Copied || reader.damage().is_some() {
             let (bytes, next_offset) =
                 reader.read(offsets.start, offsets.end, limit, at_least_one)?;

@@ -4,7 +4,8 @@
 //! with NOT_LEADER_OR_FOLLOWER, on which the Java client and librdkafka both return immediately.
 //!
 //! # Invariant
-//! Only the leader tells a consumer that its position is out of range or has diverged (P-58).
+//! Only the leader tells a consumer that its position is out of range or has diverged (guarantee
+//! `only-committed-reads`).
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -74,7 +75,7 @@ impl BrokerHandle {
     }
 
     /// Sends an idle consumer away from a leader that may have been replaced unawares: it has lost the
-    /// controller, and its followers no longer confirm it (P-66).
+    /// controller, and its followers no longer confirm it (guarantee `majority-stays-writable`).
     pub(super) async fn release_if_deposed(
         &self,
         request: &FetchRequest,
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn p58_a_failed_replica_names_the_leader_unless_it_is_the_leader() {
+    fn a_failed_replica_names_the_leader_unless_it_is_the_leader() {
         let view = View {
             role: ReplicaRole::Offline,
             leader: Some((BrokerId(1), LeaderEpoch::ZERO)),

@@ -1,8 +1,9 @@
 //! The shards that share one set of partitions, and which of them owns each.
 //!
 //! With a single disk, a group is one shard. With several, it has one more for each disk, so that a
-//! call that hangs blocks only the replicas of its disk (P-60). The home shard then has no files: it
-//! owns the partitions without a directory, and chooses their disks.
+//! call that hangs blocks only the replicas of its disk (guarantee `disk-failure-isolation`). The
+//! home shard then has no files: it owns the partitions without a directory, and chooses their
+//! disks.
 //!
 //! # Invariants
 //! * A partition's messages reach its owners in the order in which they were posted.
@@ -179,7 +180,8 @@ impl ShardGroup {
         (self.mailbox(owners.of(id))).post_rejected(BatchTarget::Id(id), batch, is_known);
     }
 
-    /// Tells the shards of all disks about a rejected batch, because any may get its partition (P-9).
+    /// Tells the shards of all disks about a rejected batch, because any may get its partition
+    /// (guarantee `idempotent-writes`).
     pub(crate) fn share_rejected(&self, id: PartitionId, batch: BatchSequence) {
         for mailbox in &self.by_disk {
             mailbox.post_rejected(BatchTarget::Id(id), batch, false);

@@ -33,7 +33,8 @@ pub(crate) struct ProduceInput {
 }
 
 impl ProduceInput {
-    /// Returns the entry to track if this batch is rejected, or `None` if it is not idempotent (P-9).
+    /// Returns the entry to track if this batch is rejected, or `None` if it is not idempotent
+    /// (guarantee `idempotent-writes`).
     pub(crate) fn rejection(&self) -> Option<(BatchTarget, BatchSequence)> {
         Some((BatchTarget::Id(self.id), BatchSequence::new(&self.header)?))
     }

@@ -21,7 +21,8 @@ enum Key {
 
 /// Merges and removes inputs. Returns those removed, which must not be dropped under a lock.
 pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
-    // Every retry is rejected again, and must not crowd out the rejections of other batches (P-9).
+    // Every retry is rejected again, and must not crowd out the rejections of other batches
+    // (guarantee `idempotent-writes`).
     let mut known = BTreeSet::new();
     (batch.rejected).retain(|rejection| known.insert(rejection.clone()));
     let inputs = &mut batch.inputs;

@@ -2,7 +2,8 @@
 //!
 //! # Invariant
 //! A copy is removed only while the replica is healthy here, or once the metadata shows that it was
-//! deleted or reassigned (S-20). Until then, the copy may hold the only readable records.
+//! deleted or reassigned (guarantee `no-unrequested-deletion`). Until then, the copy may hold the
+//! only readable records.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -12,7 +12,7 @@ use crate::{
     view::View,
 };
 
-/// The decompression limit per batch, as in a local search.
+/// The decompression limit per batch, as in a local search (guarantee `bounded-resources`).
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 impl BrokerHandle {

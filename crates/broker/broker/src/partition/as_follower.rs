@@ -59,7 +59,8 @@ impl Partition {
         if self.log.get().and_then(Log::unfinished_restart).is_some()
             || self.damage.is_truncation_due()
         {
-            // The leader would count the removed or corrupt records as replicated.
+            // The leader would count the removed or corrupt records as replicated (guarantee
+            // `acked-means-replicated`).
             return self.finish_truncation(env, now);
         }
         // A leader in flush mode `page` counts the log end offset of the subscription.
@@ -225,7 +226,8 @@ impl Partition {
         }
     }
 
-    /// Takes the leader's producer state, if it has sent any, and subscribes again (P-8).
+    /// Takes the leader's producer state, if it has sent any, and subscribes again (guarantee
+    /// `idempotent-writes`).
     fn adopt_producers(&mut self, env: &Env, now: Now, encoded: &[u8]) {
         let outcome = match self.log.get_mut() {
             Some(log) if !encoded.is_empty() => log.adopt_producers(encoded),
@@ -256,7 +258,8 @@ impl Partition {
     }
 
     /// Call this before a sync on the shard's thread. On a stalled disk it returns `true` and
-    /// subscribes again later, because the sync would hold up the other disks' replicas (P-60).
+    /// subscribes again later, because the sync would hold up the other disks' replicas (guarantee
+    /// `disk-failure-isolation`).
     fn waits_for_disk(&mut self, now: Now) -> bool {
         let is_stalled = self.disk().space.stalled();
         if is_stalled {
@@ -268,7 +271,7 @@ impl Partition {
     pub(super) fn truncate(&mut self, env: &Env, now: Now, to: Offset) {
         let Some(log) = self.log.get() else { return };
         // A restart drops the producers below the log start. An electable replica keeps them, because a
-        // leader with a lower log start does not hand them over (P-8).
+        // leader with a lower log start does not hand them over (guarantee `idempotent-writes`).
         let keeps_producers = self.metadata.is_electable && to < log.log_end_offset();
         if to < log.log_start_offset() || (to == log.log_start_offset() && !keeps_producers) {
             self.restart_at(env, now, to);

@@ -38,7 +38,8 @@ impl Partition {
         self.checks.rejected().record(now.at, batch);
     }
 
-    /// Takes over the rejections that the shard recorded before it could identify this partition (P-9).
+    /// Takes over the rejections that the shard recorded before it could identify this partition
+    /// (guarantee `idempotent-writes`).
     pub(crate) fn claim_rejected(&mut self, now: Now, unclaimed: &mut UnclaimedBatches) {
         unclaimed.claim(
             now.at,
@@ -172,8 +173,9 @@ impl Partition {
     }
 
     /// As leader, ends the transactions that are still open because their marker came while the topic
-    /// was deleted (P-39), or after the cut of its mirror (P-65). Returns false if that failed: no
-    /// producer may append until it succeeds.
+    /// was deleted (guarantee `complete-undelete`), or after the cut of its mirror (guarantee
+    /// `consistent-mirror`). Returns false if that failed: no producer may append until it
+    /// succeeds.
     pub(super) fn append_missed_markers(&mut self, env: &Env, now: Now) -> bool {
         if !self.metadata.inheritance.may_lack_markers() || self.replica.leader().is_none() {
             return true;

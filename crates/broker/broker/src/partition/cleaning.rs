@@ -81,7 +81,8 @@ impl Cleaning {
         let clean = log.cleaner_marks().clean;
         let keep_tombstones = copied_from.is_some_and(|offset| offset < clean);
         let time = env.link.time().bounds;
-        // Coordinators write into the disk's reserve, and only compaction gives it back (G-11).
+        // Coordinators write into the disk's reserve, and only compaction gives it back (guarantee
+        // `full-disk-tolerance`).
         if metadata.is_internal && disk.space.is_blocked(Writer::Producer) {
             log.roll_for_cleaning(FULL_DISK_SEGMENT_BYTES, now.wall)?;
         }
@@ -111,7 +112,7 @@ impl Cleaning {
             key_map_bytes: settings.dedupe_buffer_bytes / settings.threads.max(1),
             io_buffer_bytes: settings.io_buffer_bytes / settings.threads.max(1),
             // Compaction frees space, so it may use less free space than replication requires
-            // (P-23).
+            // (guarantee `full-disk-tolerance`).
             free_bytes_min: log.disk().reserves.replication_bytes / 2,
         };
         Some(log.get()?.begin_cleaning(plan, limits))

@@ -1,4 +1,5 @@
-//! Confirms through the ISR that this replica is still the leader (P-18, P-29, C-12).
+//! Confirms through the ISR that this replica is still the leader (guarantees `epoch-fencing`,
+//! `durable-metadata`).
 //!
 //! A paused or partitioned leader may not know that its epoch has ended. It sends a round number to
 //! the other members of the maximal ISR, which echo it only while they follow in this epoch. Any

@@ -1,11 +1,12 @@
-//! Repairs a replica whose log is found corrupt at run time (P-28).
+//! Repairs a replica whose log is found corrupt at run time (guarantee `corruption-detected`).
 //!
 //! The replica serves only CRC-checked reads until the controller has moved leadership away and
 //! removed it from the ISR and ELR. That starts a new leader epoch, which voids its earlier
 //! acknowledgements. It then truncates the corrupt segments and catches up as a normal follower.
 //!
 //! # Invariants
-//! * The log is truncated only in an epoch in which it has reported no progress.
+//! * The log is truncated only in an epoch in which it has reported no progress (guarantees
+//!   `acked-means-replicated`, `isr-completeness`).
 //! * The last copy of committed records is never truncated. Valid batches stay readable, and reads
 //!   of corrupt ones fail.
 
@@ -35,7 +36,8 @@ enum Repair {
     NotNeeded,
     /// The corrupt segments could not be truncated yet. The follower does so before it subscribes.
     TruncationDue,
-    /// The corrupt segments were removed, and the replica has not rejoined the ISR yet.
+    /// The corrupt segments were removed, and the replica has not rejoined the ISR yet (guarantee
+    /// `leader-completeness`).
     Refilling,
 }
 
@@ -141,8 +143,9 @@ impl DamageState {
     }
 
     /// Clears the corruption marker once `record` shows the replica back in the ISR. The quarantined
-    /// files are deleted only if it has just joined as a follower, with no outage in between.
-    /// Otherwise their records may be nowhere else, and become a stray.
+    /// files are deleted only if it has just joined as a follower, with no outage in between
+    /// (guarantee `safe-truncation`). Otherwise their records may be nowhere else, and become a
+    /// stray.
     ///
     /// `metadata` must be the one from before `record`.
     pub(super) fn forget(

@@ -2,7 +2,8 @@
 //! restored from a volume snapshot. [`ottla_replication::tail`] decides; this module acts.
 //!
 //! # Invariant
-//! Until it may truncate, the follower keeps its log and acknowledges nothing.
+//! Until it may truncate, the follower keeps its log and acknowledges nothing (guarantee
+//! `safe-truncation`).
 
 use std::{
     ops::Range,
@@ -35,9 +36,10 @@ const COPY_RETRY_MS: u64 = 5_000;
 /// A follower's steps towards a truncation that it may not make yet.
 #[derive(Default)]
 pub(super) struct Divergence {
-    /// The leader epoch in which a truncation was last rejected, so that retries are not logged.
+    /// The leader epoch in which a truncation was last rejected, so that retries are not logged
+    /// (guarantee `safe-truncation`).
     stale_leader_epoch: Option<LeaderEpoch>,
-    /// The copy that a truncation waits for.
+    /// The copy that a truncation waits for (guarantee `safe-truncation`).
     tail_copy: Option<Arc<TailCopy>>,
     /// The cut whose records were reported as removed without a copy, so that retries are not reported.
     uncopied_cut: Option<Offset>,
@@ -234,7 +236,8 @@ impl Divergence {
     ) {
         let (leader_epoch, log_start_offset) =
             (frame.header.leader_epoch, frame.header.log_start_offset);
-        // As the leader, this replica must not bring deleted records back.
+        // As the leader, this replica must not bring deleted records back (guarantee
+        // `monotonic-offsets`).
         if persisted_start < log_start_offset {
             return;
         }
@@ -298,7 +301,8 @@ impl Divergence {
                 });
                 self.tail_copy = Some(Arc::clone(&copy));
                 let log_dir = Arc::clone(&cx.log.disk().log_dir);
-                // An internal topic must be able to follow on a nearly full disk (G-11).
+                // An internal topic must be able to follow on a nearly full disk (guarantee
+                // `full-disk-tolerance`).
                 let reserve = cx.log.disk().reserves.replication_bytes;
                 let free_bytes_min = if cx.metadata.is_internal {
                     reserve / 4 * 3

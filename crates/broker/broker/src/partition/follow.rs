@@ -223,7 +223,7 @@ impl FollowerState {
     }
 
     /// Returns whether the log start offset in an ignored frame applies, because replication is paused.
-    /// Deleting records may be the only way to free space (P-23).
+    /// Deleting records may be the only way to free space (guarantee `full-disk-tolerance`).
     pub(super) fn deletes_while_paused(&self, replica: &Replica, frame: &FrameHeader) -> bool {
         let is_current = replica.follower().is_some_and(|follower| {
             frame.leader_epoch == follower.leader_epoch()

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //! * A mirrored log has only the source's leader epochs, so all replicas hold prefixes of one log.
-//! * No producer appends before the missed markers are in the log (P-39, P-65).
+//! * No producer appends before the missed markers are in the log (guarantees `complete-undelete`,
+//!   `consistent-mirror`).
 
 use std::collections::BTreeMap;
 

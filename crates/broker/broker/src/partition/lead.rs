@@ -330,13 +330,14 @@ fn follower_position(cx: Context<'_>, leader: &Leader, input: &SubscribeInput) -
     let (follower, follower_end) = (input.report.broker_id, input.report.log_end_offset);
     // An empty follower log has no epoch to compare. An electable follower must keep its position.
     // Any other restarts at the leader's log start offset, even if that is lower than its own:
-    // the leader has applied every acknowledged DeleteRecords.
+    // the leader has applied every acknowledged DeleteRecords (guarantee `monotonic-offsets`).
     let is_electable =
         leader.maximal_isr().contains(&follower) || cx.metadata.elr.contains(&follower);
     if input.last_epoch.is_none() && follower_end > start && !is_electable {
         return Position::OutOfRange;
     }
-    // At the same offset, the follower only adopts the producer state (P-8).
+    // At the same offset, the follower only adopts the producer state (guarantee
+    // `idempotent-writes`).
     if input.needs_producers && follower_end == start {
         return Position::OutOfRange;
     }

@@ -262,7 +262,8 @@ impl Partition {
     }
 
     /// Changes the log as the state machine demands. On a stalled disk the replica goes on waiting
-    /// without a role, because the syncs would hold up the other disks' replicas (P-60).
+    /// without a role, because the syncs would hold up the other disks' replicas (guarantee
+    /// `disk-failure-isolation`).
     fn fit_log(&mut self, env: &Env, now: Now, fit: Fit) {
         self.changes.view = true;
         if self.disk().space.stalled() {
@@ -365,8 +366,8 @@ impl Partition {
         }
     }
 
-    /// Takes the replica offline after its log or the whole log directory failed (S-6), and reports
-    /// the failure.
+    /// Takes the replica offline after its log or the whole log directory failed (guarantee
+    /// `disk-failure-isolation`), and reports the failure.
     pub(crate) fn fail(&mut self, env: &Env, error: &dyn std::error::Error) {
         if self.log.is_offline() {
             return;

@@ -147,7 +147,8 @@ impl LocalLog {
         (self.get()).map_or(self.is_unwritten(), |log| log.would_roll(header, now.wall))
     }
 
-    /// Returns whether the log ends at `offset` and lacks the producer state below it (P-8).
+    /// Returns whether the log ends at `offset` and lacks the producer state below it (guarantee
+    /// `idempotent-writes`).
     pub(super) fn needs_producers_at(&self, offset: Offset) -> bool {
         let log = self.get();
         log.is_some_and(|log| log.needs_producers() && log.log_end_offset() == offset)
@@ -243,7 +244,8 @@ impl LocalLog {
         };
         let source = &*self.disk.log_dir;
         let switch = || (target.log_dir).take_over(source, log, copy, high_watermark, now.wall);
-        // Either disk can block the shard here, which must count as a stall (P-24).
+        // Either disk can block the shard here, which must count as a stall (guarantee
+        // `slow-nodes-demoted`).
         let moved = (self.disk.flushes).during(now.at, || target.flushes.during(now.at, switch));
         for disk in [&self.disk, &target]
             .into_iter()

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * DeleteRecords succeeds only after every live replica has persisted the new offset and no
-//!   replica outside the ISR is electable.
+//!   replica outside the ISR is electable (guarantee `monotonic-offsets`).
 //! * The checkpoint never exceeds the log start offset. If a new leader forces the offset down, the
 //!   checkpoint is rewritten before the next append.
 

@@ -89,7 +89,8 @@ impl Partition {
     }
 
     /// Returns whether retention and compaction may change the log. The topic's settings are unknown
-    /// before the first metadata (P-22), and a log that does not fit yet has records that must not count.
+    /// before the first metadata (guarantee `no-early-expiry`), and a log that does not fit yet has
+    /// records that must not count.
     fn may_apply_policies(&self) -> bool {
         self.has_metadata() && !self.is_preparing()
     }

@@ -27,7 +27,8 @@ pub(super) struct Metadata {
     pub(super) may_serve: bool,
     /// Whether this broker is demoted.
     pub(super) is_demoted: bool,
-    /// Whether the topic is internal, and so replicates on a nearly full disk (G-11).
+    /// Whether the topic is internal, and so replicates on a nearly full disk (guarantee
+    /// `full-disk-tolerance`).
     pub(super) is_internal: bool,
     pub(super) inheritance: Inheritance,
     pub(super) remote: Remote,

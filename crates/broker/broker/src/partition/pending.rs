@@ -148,7 +148,8 @@ impl PendingProduces {
         }
     }
 
-    /// Acknowledges every batch that the high watermark has passed (P-1).
+    /// Acknowledges every batch that the high watermark has passed (guarantee
+    /// `acked-means-replicated`).
     pub(super) fn complete_committed(&mut self, replica: &Replica) {
         if !self.ready.is_empty() {
             self.complete_ready();
@@ -192,7 +193,8 @@ impl PendingProduces {
     }
 
     /// Like [`PendingProduces::abort`], but keeps the appended batches that a retry would store twice.
-    /// The queued ones stay too, because their rejection must be recorded (P-9).
+    /// The queued ones stay too, because their rejection must be recorded (guarantee
+    /// `idempotent-writes`).
     pub(super) fn on_leadership_ended(&mut self, now: MonotonicMs, is_demoted: bool) {
         for batch in std::mem::take(&mut self.waiting) {
             match batch.ticket.resend {

@@ -36,7 +36,8 @@ pub(super) struct BatchChecks {
 pub(super) enum BatchVerdict {
     /// The batch must be appended. A marker from a coordinator has an id.
     New(Option<MarkerId>),
-    /// The log has the batch already (P-8). This is the result and the end of that append.
+    /// The log has the batch already (guarantee `idempotent-writes`). This is the result and the
+    /// end of that append.
     Duplicate {
         original: Produced,
         end_offset: Offset,
@@ -106,7 +107,8 @@ impl BatchChecks {
         &mut self.rejected
     }
 
-    /// Notes that a batch was rejected and may come again, so that later ones cannot pass it (P-9).
+    /// Notes that a batch was rejected and may come again, so that later ones cannot pass it
+    /// (guarantee `idempotent-writes`).
     pub(super) fn on_rejected(&mut self, now: MonotonicMs, header: &BatchHeader) {
         if let Some(batch) = BatchSequence::new(header) {
             self.rejected.record(now, batch);
@@ -181,7 +183,8 @@ impl BatchChecks {
             (SequenceVerdict::New, None) => Ok(BatchVerdict::New(None)),
             (SequenceVerdict::New, Some(batch)) => {
                 // The log accepts any first sequence from an unknown producer, so it cannot detect
-                // that an earlier batch was rejected (P-9). Version 2 transactions start at 0.
+                // that an earlier batch was rejected (guarantee `idempotent-writes`). Version 2
+                // transactions start at 0.
                 let has_gap = rejected.blocks(now, batch)
                     || (condition == AppendCondition::Added && header.base_sequence != 0);
                 if has_gap && !log.knows_producer(header.producer_id) {
@@ -236,7 +239,7 @@ impl BatchChecks {
     }
 
     /// Reports a producer's first batch that may be a retry. To refuse it would close the partition
-    /// to every new producer (S-3).
+    /// to every new producer (guarantee `crash-recovery`).
     fn report_unverified(&mut self, cx: Context<'_>, header: &BatchHeader) {
         cx.env.metrics.unverified_batches.inc();
         self.unverified += 1;

@@ -105,7 +105,8 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
     let (start, log_end_offset) = (marks.log_start_offset, marks.log_end_offset);
     let last_epoch = lineage::last_record_epoch(cx.log.epochs(), start, log_end_offset);
     let own_end = (last_epoch, log_end_offset);
-    // After a stale leader, the report is repeated as the other replicas report theirs.
+    // After a stale leader, the report is repeated as the other replicas report theirs (guarantee
+    // `leader-completeness`).
     let ends = record.reported_logs().iter().map(ReportedLog::end);
     let contains = ends
         .filter(|end| record.leader_was_stale() && *end != own_end)

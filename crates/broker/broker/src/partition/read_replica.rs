@@ -4,7 +4,8 @@
 //! leader redirects consumers only to followers that have made one.
 //!
 //! # Invariant
-//! A follower serves consumers only while its leader has confirmed that their logs match (P-58).
+//! A follower serves consumers only while its leader has confirmed that their logs match (guarantee
+//! `only-committed-reads`).
 
 use std::sync::Arc;
 

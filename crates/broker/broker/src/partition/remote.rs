@@ -1,6 +1,6 @@
 //! A replica's part in keeping records in the bucket (ADR 48).
 //!
-//! # Invariant (P-62)
+//! # Invariant (guarantee `upload-before-delete`)
 //! The log of an uploaded partition loses only records that the metadata shows to be in the bucket,
 //! or below the log start offset. The leader decides that, and followers follow its local start.
 

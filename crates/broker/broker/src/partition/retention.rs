@@ -36,7 +36,8 @@ impl Retention {
 
     /// While the cluster does not confirm this node's time, returns the offset below which this
     /// process has held the records for `retention.ms` by the monotonic clock. A wrong clock then
-    /// delays retention by at most two periods instead of filling the disk (P-35).
+    /// delays retention by at most two periods instead of filling the disk (guarantee
+    /// `no-early-expiry`).
     pub(super) fn expired_by_uptime(
         &mut self,
         now: MonotonicMs,

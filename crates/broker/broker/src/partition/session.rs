@@ -163,7 +163,7 @@ impl Session {
     }
 
     /// Releases the sent frames that `ack` covers. Returns false if it belongs to another subscription:
-    /// the follower may have truncated its log since.
+    /// the follower may have truncated its log since (guarantee `epoch-fencing`).
     pub(super) fn on_ack(&mut self, now: MonotonicMs, ack: &AckInput) -> bool {
         if self.subscription != ack.subscription || self.incarnation != ack.report.incarnation {
             return false;

@@ -2,7 +2,8 @@
 //! replica publishes (KIP-98, KIP-890).
 //!
 //! # Invariant
-//! * A marker with an older producer epoch or coordinator epoch is rejected (T-3).
+//! * A marker with an older producer epoch or coordinator epoch is rejected (guarantee
+//!   `transaction-fencing`).
 
 use std::collections::BTreeMap;
 
@@ -51,7 +52,8 @@ pub(super) enum MarkerVerdict {
 /// The transaction state of a replica that is not stored in its log.
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// By producer id. They keep a late copy of a marker from ending the next transaction (P-52).
+    /// By producer id. They keep a late copy of a marker from ending the next transaction
+    /// (guarantee `transaction-fencing`).
     markers: BTreeMap<i64, LastMarker>,
     view: TransactionView,
 }

@@ -4,7 +4,8 @@
 //! twice. This replica learns their outcome as a follower instead (ADR 54).
 //!
 //! # Invariants
-//! * A batch succeeds only if the high watermark passes it before any truncation has reached it (P-1).
+//! * A batch succeeds only if the high watermark passes it before any truncation has reached it
+//!   (guarantee `acked-means-replicated`).
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{LeaderEpoch, MonotonicMs, Offset};
@@ -16,7 +17,8 @@ use crate::{
 
 /// The longest wait for an outcome. The producer's later requests wait behind this one.
 const WAIT_MS: u64 = 5_000;
-/// The same on a demoted replica, which may never hear from the new leader (P-66).
+/// The same on a demoted replica, which may never hear from the new leader (guarantee
+/// `majority-stays-writable`).
 const DEMOTED_WAIT_MS: u64 = 800;
 
 /// An appended acks=all batch that waits for the high watermark.
@@ -86,7 +88,7 @@ mod tests {
     };
 
     #[test]
-    fn p66_only_a_demoted_leader_gives_up_within_a_second() {
+    fn only_a_demoted_leader_gives_up_within_a_second() {
         let result_after_a_second = |is_demoted| {
             let completion = Completion::new([PendingBatch::any()].into_iter());
             let batch = WaitingProduce {

@@ -1,5 +1,5 @@
-//! Validates a follower's handshake: its cluster id, the leader id and its current broker
-//! epoch.
+//! Validates a follower's handshake (guarantee `access-control`): its cluster id, the leader id and
+//! its current broker epoch (guarantees `epoch-fencing`, `isr-completeness`).
 
 use std::time::Duration;
 
@@ -110,7 +110,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn x18_only_registered_followers_of_this_cluster_are_accepted() {
+    fn only_registered_followers_of_this_cluster_are_accepted() {
         let image = image();
         assert!(check(&hello(), BrokerId(1), &image).is_ok());
         let wrong: [fn(&mut Hello); 8] = [
@@ -133,7 +133,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn x18_the_wait_for_a_registration_is_bounded() {
+    async fn the_wait_for_a_registration_is_bounded() {
         let shared = MetadataCache::default();
         let began = Instant::now();
         await_registration(&hello(), &shared).await;

@@ -49,7 +49,7 @@ impl Shard {
         ids.sort();
         ids.dedup();
         // Process deleted partitions first, because a re-created topic reuses their directory names
-        //
+        // (guarantee `epoch-fencing`).
         let (existing, deleted): (Vec<_>, Vec<_>) = ids
             .into_iter()
             .partition(|id| image.partition(*id).is_some());

@@ -18,7 +18,8 @@ use crate::{
 /// What a replica leaves for the removal of its directory.
 #[derive(Default)]
 pub(super) struct Closed {
-    /// Its log, until a job releases it. That can wait for a sync, which the shard must not (P-60).
+    /// Its log, until a job releases it. That can wait for a sync, which the shard must not
+    /// (guarantee `disk-failure-isolation`).
     log: Option<Box<Log>>,
     /// Set if the topic may be undeleted.
     final_state: Option<FinalState>,
@@ -76,8 +77,8 @@ impl Removal {
 }
 
 impl Shard {
-    /// Ends a replica whose topic was deleted or that was reassigned. `was_assigned` is for a
-    /// log that was opened too late to get metadata.
+    /// Ends a replica whose topic was deleted or that was reassigned (guarantee `epoch-fencing`).
+    /// `was_assigned` is for a log that was opened too late to get metadata.
     pub(super) fn delete(&mut self, now: Now, id: PartitionId, was_assigned: bool) {
         self.env.replica_errors.clear(id);
         if let Some(partition) = self.slots.on_unassigned(id)
@@ -190,7 +191,7 @@ mod tests {
     };
 
     #[test]
-    fn p60_the_shard_does_not_wait_for_a_removal_on_a_stalled_disk() {
+    fn the_shard_does_not_wait_for_a_removal_on_a_stalled_disk() {
         let mut rig = Rig::new(|_| {});
         rig.apply(&topic(1, "t", 1, &on(1)));
         rig.parts.disks[0].space.set_stalled(true);
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_a_segment_is_deleted_as_soon_as_its_producers_are_in_a_snapshot() {
+    fn a_segment_is_deleted_as_soon_as_its_producers_are_in_a_snapshot() {
         let mut rig = Rig::new(|config| {
             config.tune_log = Some(Arc::new(|_, _, log| log.segment_bytes = 100));
         });
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_purges_take_one_thread_of_the_io_pool() {
+    fn purges_take_one_thread_of_the_io_pool() {
         let mut rig = Rig::new(|_| {});
         let disk = Arc::clone(&rig.parts.disks[0]);
         let mut purge = maintenance::purge(Arc::clone(&disk)).boxed();

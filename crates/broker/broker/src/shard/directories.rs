@@ -1,12 +1,13 @@
 //! Decides when the directories of partitions are created, restored and removed. Jobs do that on the
-//! directory pool, so that no other partition of the shard waits for it.
+//! directory pool, so that no other partition of the shard waits for it (guarantee
+//! `tenant-fairness`).
 //!
 //! # Invariants
 //! * A partition that is queued or in a job is not hosted, and only that job touches its directory.
 //! * A job is planned from the metadata at its start, and its partitions are compared with the
 //!   metadata again at its end.
 //! * One job at a time has a topic name, and its removals come first, because a re-created topic
-//!   reuses their names.
+//!   reuses their names (guarantee `epoch-fencing`).
 //! * A topic waits only for the jobs of its own tenant, and a small topic for no large one.
 
 mod job;
@@ -213,8 +214,9 @@ impl Shard {
             names.insert(name);
         }
         let disk = Arc::clone(&self.disks[queue.disk]);
-        // A topic can be undeleted only if all its partitions have logs, also the empty ones (P-39).
-        // These come first, because a new topic may have the same name.
+        // A topic can be undeleted only if all its partitions have logs, also the empty ones
+        // (guarantee `complete-undelete`). These come first, because a new topic may have the same
+        // name.
         openings.retain(|opening| {
             self.image
                 .retained_topics
@@ -286,7 +288,8 @@ impl Shard {
     }
 
     /// Completes all jobs before a clean shutdown. The next start would take a log that was closed
-    /// for its removal as flushed, and a directory that was never created as lost (P-34).
+    /// for its removal as flushed, and a directory that was never created as lost (guarantee
+    /// `stale-disks-detected`).
     pub(super) fn settle_directories(&mut self) {
         while let Some(running) = self.directories.running.values().next() {
             self.on_directories_changed(self.now(), running.ids[0]);

@@ -2,7 +2,8 @@
 //!
 //! # Invariant
 //! A replica on a failed disk stays hosted until the metadata marks it as offline, and no log is
-//! created for a marked replica. So an empty log never takes the place of one that counts (P-60).
+//! created for a marked replica. So an empty log never takes the place of one that counts
+//! (guarantee `disk-failure-isolation`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Passes partitions between the shards of a group, so that each replica runs on the shard of its
-//! disk (P-60). A broker with a single disk does none of this.
+//! disk (guarantee `disk-failure-isolation`). A broker with a single disk does none of this.
 //!
 //! A new partition goes from the home shard to a disk's, a moved one to its new disk's, and one whose
 //! directory is gone returns home.

@@ -89,7 +89,7 @@ impl Fetch {
 }
 
 #[test]
-fn x20_a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
+fn a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
     let rig = with_backlog("/data/old-0");
     let tenants = ["greedy", "greedy", "modest"];
     let mut cold = tenants.map(|tenant| Fetch::new(&rig, tenant, &[id(2, 0)], 0));
@@ -107,7 +107,7 @@ fn x20_a_cached_read_waits_for_no_disk_and_cold_ones_take_turns() {
 }
 
 #[test]
-fn x20_a_cancelled_fetch_frees_its_state_before_its_turn_at_the_disk() {
+fn a_cancelled_fetch_frees_its_state_before_its_turn_at_the_disk() {
     let rig = with_backlog("/data/old-0");
     let view = rig.parts.shared.registry.get(id(2, 0)).unwrap().view.load();
     let holders = Arc::strong_count(&view);
@@ -148,7 +148,7 @@ fn with_full_window() -> Rig {
 }
 
 #[test]
-fn x20_a_producer_that_outruns_the_disk_waits_alone_and_in_order() {
+fn a_producer_that_outruns_the_disk_waits_alone_and_in_order() {
     let mut rig = with_full_window();
     let mut held = rig.produce((2..6).map(|sequence| batch(id(1, 0), (7, sequence))));
     let other = rig.produce([batch(id(1, 1), (7, 0))]);
@@ -161,7 +161,7 @@ fn x20_a_producer_that_outruns_the_disk_waits_alone_and_in_order() {
 }
 
 #[test]
-fn x20_a_log_takes_no_appends_while_its_flush_queues_for_the_disk() {
+fn a_log_takes_no_appends_while_its_flush_queues_for_the_disk() {
     let mut rig = Rig::new(|config| config.flush_window_bytes_min = 10);
     rig.apply(&topic(1, "t", 3, &on(1)));
     // The first flush runs, and the third finds the second one waiting.
@@ -178,7 +178,7 @@ fn x20_a_log_takes_no_appends_while_its_flush_queues_for_the_disk() {
 }
 
 #[test]
-fn x20_abandoned_requests_hold_no_more_than_the_budget() {
+fn abandoned_requests_hold_no_more_than_the_budget() {
     let mut rig = with_full_window();
     for sequence in 2..50 {
         drop(rig.produce([batch(id(1, 0), (7, sequence))]));
@@ -188,7 +188,7 @@ fn x20_abandoned_requests_hold_no_more_than_the_budget() {
 }
 
 #[test]
-fn x20_a_held_batch_does_not_keep_the_rest_of_its_request_in_memory() {
+fn a_held_batch_does_not_keep_the_rest_of_its_request_in_memory() {
     let mut rig = with_full_window();
     for sequence in 2..4 {
         let mut entry = batch(id(1, 0), (7, sequence));
@@ -203,7 +203,7 @@ fn x20_a_held_batch_does_not_keep_the_rest_of_its_request_in_memory() {
 }
 
 #[test]
-fn p9_a_held_batch_that_an_election_rejects_is_not_overtaken() {
+fn a_held_batch_that_an_election_rejects_is_not_overtaken() {
     let led_by = |leader, epoch| {
         PartitionRecord::try_from(StoredPartition {
             replicas: vec![BrokerId(1), BrokerId(2)],

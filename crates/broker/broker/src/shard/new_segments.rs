@@ -1,5 +1,5 @@
 //! Limits the segments that one round creates, so that a request for thousands of unwritten logs
-//! does not stall the other partitions of the shard.
+//! does not stall the other partitions of the shard (guarantee `tenant-fairness`).
 //!
 //! # Invariant
 //! Once an append is left for the next round, so is everything behind it for the same partition.
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_frames_beyond_the_limit_wait_with_those_behind_them() {
+    fn frames_beyond_the_limit_wait_with_those_behind_them() {
         let mut rig = Rig::new(|_| {});
         rig.apply(&topic(1, "t", 34, &on(1)));
         let mailbox = std::sync::Arc::clone(&rig.shard.env.mailbox);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_the_limit_counts_the_partitions_of_each_tenant() {
+    fn the_limit_counts_the_partitions_of_each_tenant() {
         let mut rig = Rig::new(|_| {});
         rig.apply(&topic(1, "large", 40, &on(1)));
         rig.apply(&topic(2, "small", 1, &on(1)));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_round_creates_few_segments_and_keeps_the_order_of_batches() {
+    fn a_round_creates_few_segments_and_keeps_the_order_of_batches() {
         let mut rig = Rig::new(|config| {
             // Every batch of the large topic needs a segment.
             config.tune_log = Some(std::sync::Arc::new(|topic, _, log| {

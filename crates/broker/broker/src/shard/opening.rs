@@ -234,8 +234,9 @@ fn open(
     attempt()
 }
 
-/// Returns whether an undeleted partition counts on this replica's old log (P-39). After an unclean
-/// election, the operator has accepted whatever the leader has.
+/// Returns whether an undeleted partition counts on this replica's old log (guarantee
+/// `complete-undelete`). After an unclean election, the operator has accepted whatever the leader
+/// has.
 pub(super) fn must_be_complete(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     let record = image.partition(id);
     record.is_some_and(|record| {
@@ -243,7 +244,8 @@ pub(super) fn must_be_complete(image: &Image, id: PartitionId, broker_id: Broker
     })
 }
 
-/// Returns whether the cluster may rely on this replica to hold committed records.
+/// Returns whether the cluster may rely on this replica to hold committed records (guarantee
+/// `leader-completeness`).
 fn is_relied_on(image: &Image, id: PartitionId, broker_id: BrokerId) -> bool {
     image
         .partition(id)

@@ -80,7 +80,7 @@ fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start:
 }
 
 #[test]
-fn p8_an_electable_follower_that_truncates_to_its_log_start_keeps_its_producers() {
+fn an_electable_follower_that_truncates_to_its_log_start_keeps_its_producers() {
     let (mut rig, end) = (with_isr(2, vec![BrokerId(1), PEER]), Offset::saturating(1));
     assert_eq!([0, 1].map(|at| replicate(&mut rig, at, false)), [1, 2]);
     send_frame(&mut rig, FrameKind::Marks, Vec::new(), end);
@@ -110,7 +110,7 @@ fn a_follower_resumes_after_running_out_of_descriptors() {
 }
 
 #[test]
-fn p28_a_follower_rejects_a_corrupt_batch_and_subscribes_again() {
+fn a_follower_rejects_a_corrupt_batch_and_subscribes_again() {
     let mut rig = led_by(2);
     assert_eq!(replicate(&mut rig, 0, true), 0);
     assert_eq!(rig.shard.env.metrics.corrupt_batches.get(), 1);
@@ -208,7 +208,7 @@ fn leader_with_three_records() -> (Rig, StoredPartition) {
 }
 
 #[test]
-fn p62_a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
+fn a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
     let (mut rig, later) = leader_with_three_records();
     let log = ottla_metadata::RemoteLog {
         start: Offset::saturating(1),
@@ -221,7 +221,7 @@ fn p62_a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
 }
 
 #[test]
-fn p65_a_promoted_leader_cuts_its_log_before_it_serves() {
+fn a_promoted_leader_cuts_its_log_before_it_serves() {
     let (mut rig, mut later) = leader_with_three_records();
     let (start, end) = (Offset::ZERO, Offset::saturating(1));
     later.promotion = Some(Box::new(ottla_metadata::Promotion {
@@ -239,7 +239,7 @@ fn p65_a_promoted_leader_cuts_its_log_before_it_serves() {
 }
 
 #[test]
-fn p66_the_mailbox_of_a_blocked_shard_does_not_grow() {
+fn the_mailbox_of_a_blocked_shard_does_not_grow() {
     let mut rig = Rig::new(|_| {});
     let mailbox = std::sync::Arc::clone(&rig.shard.env.mailbox);
     rig.apply(&topic(1, "old", 1, &on(1)));

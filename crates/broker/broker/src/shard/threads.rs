@@ -2,8 +2,8 @@
 //!
 //! A thread that ends a round with a journal sync due gives up its turn and runs the sync itself,
 //! while the other thread handles new input. A lone request thus needs no handover to a flush thread
-//! and back, and a stalled disk still cannot block the shard (P-24). Only one thread
-//! does so at a time: meanwhile, further syncs run on the journal pool of their disk.
+//! and back, and a stalled disk still cannot block the shard (guarantee `slow-nodes-demoted`). Only
+//! one thread does so at a time: meanwhile, further syncs run on the journal pool of their disk.
 //!
 //! A network thread takes the turns in which only acknowledgements wait (ADR 69).
 

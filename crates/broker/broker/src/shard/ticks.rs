@@ -108,7 +108,7 @@ mod tests {
     use crate::shard::testing::{Rig, batch, id, on, topic};
 
     #[test]
-    fn x20_an_exceeded_limit_wakes_only_the_logs_that_must_evict() {
+    fn an_exceeded_limit_wakes_only_the_logs_that_must_evict() {
         let mut rig =
             Rig::new(|config| config.server.storage.state_bytes_max = 10 * PRODUCER_BYTES);
         rig.apply(&topic(1, "large", 20, &on(1)));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn p52_a_late_marker_does_not_end_the_next_transaction_of_an_evicted_producer() {
+    fn a_late_marker_does_not_end_the_next_transaction_of_an_evicted_producer() {
         use ottla_records::{BatchBuilder, BatchHeader, EndTransaction};
         use ottla_types::{LeaderEpoch, ProducerEpoch, ProducerId, WallClockMs};
 

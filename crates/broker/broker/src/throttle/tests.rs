@@ -118,7 +118,7 @@ fn only_the_new_replica_of_a_writable_partition_is_throttled() {
 }
 
 #[test]
-fn x20_the_configs_of_a_topic_neither_speed_up_nor_slow_down_its_move() {
+fn the_configs_of_a_topic_neither_speed_up_nor_slow_down_its_move() {
     let topic = |key, value| config(ConfigResource::Topic("t".to_owned()), key, value);
     let usual = sent(4, &[1, 2], true, 0);
     let strict = [broker(2), topic("min.insync.replicas", "3")];

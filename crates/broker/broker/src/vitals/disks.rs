@@ -1,4 +1,5 @@
-//! Probes one disk, notices when it hangs, and applies the controller's verdict on it (P-24, P-60).
+//! Probes one disk, notices when it hangs, and applies the controller's verdict on it (guarantees
+//! `slow-nodes-demoted`, `disk-failure-isolation`).
 //!
 //! # Invariants
 //! * Nothing here waits for the disk.

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p24_the_baseline_is_the_rate_from_before_the_probes_became_slow() {
+    fn the_baseline_is_the_rate_from_before_the_probes_became_slow() {
         let mut baseline = Baseline::default();
         // The probes need a few samples to show that the rate of 90 is too much.
         for per_s in [50; 7].into_iter().chain([10; 7]).chain([90; 4]) {

@@ -1,4 +1,5 @@
-//! Probes one shard, and stands in for it while it is blocked (P-66).
+//! Probes one shard, and stands in for it while it is blocked (guarantee
+//! `majority-stays-writable`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,7 +61,7 @@ impl Wait {
 }
 
 /// Measures how long a shard takes to handle a message. The wait for a disk's shard counts against
-/// that disk alone (P-60).
+/// that disk alone (guarantee `disk-failure-isolation`).
 pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Member) {
     let clock = &shared.clock;
     loop {
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p66_a_busy_shard_counts_as_blocked_only_after_ten_seconds() {
+    fn a_busy_shard_counts_as_blocked_only_after_ten_seconds() {
         let blocked_at = |visits_per_check: u64| {
             let mut wait = Wait::new(0);
             (1..1_000).find(|check| wait.check(check * visits_per_check) == Verdict::Blocked)

@@ -1,4 +1,5 @@
-//! Tests of brokers whose writes hang, as on a frozen file system (P-60, P-66).
+//! Tests of brokers whose writes hang, as on a frozen file system (guarantees
+//! `disk-failure-isolation`, `majority-stays-writable`).
 
 use std::time::Duration;
 
@@ -66,7 +67,7 @@ async fn fetch_error(broker: &BrokerHandle, id: PartitionId) -> FetchError {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p66_a_blocked_leader_sends_its_clients_to_the_new_one() {
+async fn a_blocked_leader_sends_its_clients_to_the_new_one() {
     let cluster = Cluster::start_in_memory(3).await;
     let id = partition(cluster.create_topic("t", 1, 3, &[]).await, 0);
     cluster.produce_all(id, "first").await;
@@ -94,7 +95,7 @@ async fn p66_a_blocked_leader_sends_its_clients_to_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p66_a_blocked_follower_sends_its_consumers_back_and_catches_up_later() {
+async fn a_blocked_follower_sends_its_consumers_back_and_catches_up_later() {
     let cluster = Cluster::start_in_memory(3).await;
     let id = partition(cluster.create_topic("t", 1, 3, &[]).await, 0);
     cluster.produce_all(id, "first").await;
@@ -120,7 +121,7 @@ async fn p66_a_blocked_follower_sends_its_consumers_back_and_catches_up_later() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
+async fn a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
     let rig = Rig::start().await;
     let only = rig.create("only", &[1], "/a").await;
     let followed = rig.create("followed", &[2, 1], "/a").await;
@@ -156,7 +157,7 @@ async fn p60_a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_log_whose_creation_hangs_gives_up_its_leadership() {
+async fn a_log_whose_creation_hangs_gives_up_its_leadership() {
     let rig = Rig::start().await;
     rig.cluster
         .handle(1)
@@ -178,7 +179,7 @@ async fn p60_a_log_whose_creation_hangs_gives_up_its_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_frozen_disk_does_not_stop_the_rebuild_of_a_failed_one() {
+async fn a_frozen_disk_does_not_stop_the_rebuild_of_a_failed_one() {
     let mut rig = Rig::start().await;
     let (a, b, c) = (rig.a.clone(), rig.b.clone(), MemFiles::with_seed(4));
     rig.restart(&[("/a", &a), ("/b", &b), ("/c", &c)]).await;

@@ -1,6 +1,6 @@
 //! Idempotent producers retry while brokers are killed and restarted. Every replica must hold each
-//! acknowledged record exactly once, in order and at the acknowledged offset (P-1 to P-3, P-8,
-//! P-10, R-2, R-16).
+//! acknowledged record exactly once, in order and at the acknowledged offset (guarantees
+//! `acked-means-replicated`, `acked-records-survive`, `idempotent-writes`, `log-matching`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ async fn produce(live: Live, id: PartitionId, producer: i64, until: Instant) -> 
                 match leader.produce(entries, Acks::All, deadline).await.remove(0) {
                     Ok(produced) => break produced,
                     Err(ottla_broker::ProduceError::OutOfOrderSequence) => {
-                        panic!("P-8: {value} is out of order")
+                        panic!("idempotent-writes: {value} is out of order")
                     }
                     Err(_) => {}
                 }
@@ -114,7 +114,7 @@ async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
                 assert_eq!(
                     values.get(at),
                     Some(value),
-                    "P-3: broker {broker}, offset {at}"
+                    "acked-records-survive: broker {broker}, offset {at}"
                 );
             }
             let mut unique = values.clone();
@@ -123,7 +123,7 @@ async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
             assert_eq!(
                 unique.len(),
                 values.len(),
-                "P-8: a duplicate on broker {broker}"
+                "idempotent-writes: a duplicate on broker {broker}"
             );
             assert_eq!(
                 values.len(),
@@ -141,5 +141,5 @@ async fn acknowledged_records_are_never_lost_duplicated_or_reordered() {
                 .get()
         })
         .sum();
-    assert_eq!(lost, 0, "R-7");
+    assert_eq!(lost, 0, "safe-truncation");
 }

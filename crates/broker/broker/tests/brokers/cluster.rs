@@ -32,7 +32,7 @@ async fn a_killed_leader_is_replaced_and_rejoins() {
         cluster.produce_all(id, &value).await;
         expected.push(value);
         let stall = killed_at.elapsed();
-        assert!(stall < Duration::from_secs(5), "F-1: {stall:?}");
+        assert!(stall < Duration::from_secs(5), "fast-failover: {stall:?}");
         println!("failover took {stall:?}");
         cluster.start_broker(leader).await;
         cluster.wait_running(leader).await;
@@ -43,7 +43,7 @@ async fn a_killed_leader_is_replaced_and_rejoins() {
         // This producer is not idempotent, so a retry after the leader died may be a duplicate.
         let mut once = values.clone();
         once.dedup();
-        assert_eq!(once, expected, "P-2, P-10");
+        assert_eq!(once, expected, "acked-records-survive");
     }
 }
 
@@ -122,7 +122,7 @@ async fn a_full_restart_loses_nothing_and_a_single_broker_serves_alone() {
         handle.local_partitions().is_empty()
     })
     .await;
-    // A topic recreated with the same name starts empty.
+    // A topic recreated with the same name starts empty (guarantee `epoch-fencing`).
     let again = cluster.create_topic("alone", 2, 1, &[]).await;
     cluster.produce_all(partition(again, 1), "new").await;
     assert_eq!(

@@ -23,7 +23,7 @@ async fn controlled_shutdown_waits_for_a_controller_failover() {
     let successor = controller.image().partition(id).unwrap().leader();
     assert!(
         successor.is_some_and(|successor| successor != leader),
-        "P-31: {successor:?}"
+        "safe-rolling-restart: {successor:?}"
     );
 }
 

@@ -1,4 +1,5 @@
-//! Tests of a broker that loses one of its two disks (P-60, P-61).
+//! Tests of a broker that loses one of its two disks (guarantees `disk-failure-isolation`,
+//! `stale-disks-detected`).
 
 use std::collections::BTreeMap;
 
@@ -115,7 +116,7 @@ pub(crate) fn has_path(disk: &MemFiles, part: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_only_the_replicas_that_fit_are_rebuilt() {
+async fn only_the_replicas_that_fit_are_rebuilt() {
     let mut rig = Rig::start().await;
     let mut ids = Vec::new();
     for name in ["one", "two", "three"] {
@@ -139,7 +140,7 @@ async fn p60_only_the_replicas_that_fit_are_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_disk_is_reported_while_a_shard_is_blocked() {
+async fn a_disk_is_reported_while_a_shard_is_blocked() {
     let rig = Rig::start().await;
     let id = rig.create("led", &[1, 2], "/a").await;
     // The switch of a move syncs its source on the shard.
@@ -155,7 +156,7 @@ async fn p60_a_disk_is_reported_while_a_shard_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p60_a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
+async fn a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
     let rig = Rig::start().await;
     let shared = rig.create("shared", &[2, 1], "/b").await;
     let only = rig.create("only", &[1], "/b").await;

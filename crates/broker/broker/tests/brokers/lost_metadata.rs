@@ -1,4 +1,5 @@
-//! Tests that brokers keep their logs when the controllers have lost all metadata (S-10).
+//! Tests that brokers keep their logs when the controllers have lost all metadata (guarantee
+//! `unique-node-identity`).
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s10_a_broker_keeps_its_logs_when_the_controllers_lose_their_disks() {
+async fn a_broker_keeps_its_logs_when_the_controllers_lose_their_disks() {
     let mut cluster = Cluster::start(1).await;
     let topic = cluster.create_topic("kept", 1, 1, &[]).await;
     cluster.produce_all(partition(topic, 0), "precious").await;

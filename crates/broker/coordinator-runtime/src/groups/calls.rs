@@ -155,7 +155,8 @@ impl Call<Coordinator> for MirroredCommit {
     }
 }
 
-/// Commits offsets in a transaction. They stay pending until the transaction's marker (G-7).
+/// Commits offsets in a transaction. They stay pending until the transaction's marker (guarantee
+/// `atomic-transactions`).
 pub struct TxnCommit {
     pub request: CommitRequest,
     /// The transaction, which must include the group's offsets partition.

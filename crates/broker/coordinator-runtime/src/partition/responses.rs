@@ -2,9 +2,10 @@
 //!
 //! A paused or partitioned leader may have been replaced without knowing it. A response that grants
 //! something without a write therefore waits for a leadership confirmation that started after the
-//! request arrived (P-29, P-44, C-12). One confirmation is in flight at a time, and the requests
-//! that arrive meanwhile share the next one. A response that grants nothing new may also rely on a
-//! confirmation that started shortly before (ADR 5).
+//! request arrived (guarantees `epoch-fencing`, `committed-offsets-survive`, `durable-metadata`).
+//! One confirmation is in flight at a time, and the requests that arrive meanwhile share the next
+//! one. A response that grants nothing new may also rely on a confirmation that started shortly
+//! before (ADR 5).
 
 use std::collections::BTreeMap;
 
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn p29_a_recent_confirmation_covers_only_responses_that_report_no_change() {
+    fn a_recent_confirmation_covers_only_responses_that_report_no_change() {
         let partition = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(0),

@@ -97,7 +97,7 @@ impl<S: StateMachine> ReplayedState<S> {
     }
 
     /// Returns whether all records of earlier leader epochs are committed, and all committed
-    /// records are applied (G-6).
+    /// records are applied (guarantee `committed-offsets-survive`).
     pub(crate) fn is_loaded(&self, status: &ReplicaStatus) -> bool {
         let committed = status.high_watermark;
         self.matches_log

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * A record is copied only after its failure is stored, so no consumer accepts it afterwards.
-//! * A record is archived only after its copy is committed. A failover can repeat the copy.
+//! * A record is archived only after its copy is committed. A failover can repeat the copy
+//!   (guarantee `share-group-delivery`).
 
 use std::{borrow::Cow, error::Error, ops::Range, time::Duration};
 

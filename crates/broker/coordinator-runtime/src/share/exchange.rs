@@ -300,7 +300,8 @@ impl Exchange<'_> {
         Ok(true)
     }
 
-    /// Keeps the deliveries for which the coordinator confirms this broker's ownership.
+    /// Keeps the deliveries for which the coordinator confirms this broker's ownership (guarantee
+    /// `share-group-delivery`).
     async fn confirm_deliveries(&mut self, deadline: Instant) {
         for (id, ticket, delivery) in std::mem::take(&mut self.deliveries) {
             if self.group.wait(ticket, deadline).await.is_err() {

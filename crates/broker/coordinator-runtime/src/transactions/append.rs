@@ -33,7 +33,8 @@ pub fn marker_entry(marker: &Marker, now: WallClockMs) -> ProduceEntry {
     )
 }
 
-/// Builds the command that stores the markers of deleted partitions (P-39).
+/// Builds the command that stores the markers of deleted partitions (guarantee
+/// `complete-undelete`).
 pub fn missed_markers_command(markers: &[Marker]) -> Command {
     let missed = |marker: &Marker| MissedMarker {
         producer_id: marker.producer.id,

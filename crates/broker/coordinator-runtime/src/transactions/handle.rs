@@ -37,8 +37,8 @@ impl TransactionsHandle {
     }
 
     /// Ensures that the coordinator will send markers to local partitions before a transaction
-    /// first writes to them (KIP-890, T-6). With `add` (transaction version 2) the coordinator adds
-    /// the partitions; otherwise the client must have added them.
+    /// first writes to them (KIP-890, guarantee `atomic-transactions`). With `add` (transaction
+    /// version 2) the coordinator adds the partitions; otherwise the client must have added them.
     ///
     /// Returns, for each partition, the check to pass to the broker with the batch. The coordinator
     /// is not called for partitions on which the transaction is already open.

@@ -5,8 +5,8 @@ use crate::{CommitKind, CommitRequest, GroupError};
 use super::{ClassicGroup, ClassicState, Now};
 
 impl ClassicGroup {
-    /// Checks that the sender may commit offsets now (G-2). A valid plain commit also extends the
-    /// member's session.
+    /// Checks that the sender may commit offsets now (guarantee `one-owner-per-partition`). A valid
+    /// plain commit also extends the member's session.
     pub(crate) fn check_commit(
         &mut self,
         now: Now,

@@ -1,4 +1,5 @@
-//! The memory that a group's members take, and what a request would add to it.
+//! The memory that a group's members take, and what a request would add to it (guarantee
+//! `tenant-fairness`).
 
 use crate::{
     JoinRequest, Protocol, SyncRequest,

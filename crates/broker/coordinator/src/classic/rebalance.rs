@@ -123,7 +123,7 @@ impl ClassicGroup {
     }
 
     /// Ends the join phase and forms the next generation, which is committed before any member
-    /// receives it (G-4).
+    /// receives it (guarantee `one-owner-per-partition`).
     fn complete_join(&mut self, step: &mut Step<'_>) {
         self.join_timer = None;
         let late: Vec<String> = self

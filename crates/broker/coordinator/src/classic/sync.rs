@@ -59,7 +59,7 @@ impl ClassicGroup {
             member.park_sync(token, step.out);
         }
         // Accept only the leader's first assignment in a generation; a retry waits for that one
-        // (G-3).
+        // (guarantee `one-owner-per-partition`).
         if !self.is_leader(&request.member_id) || self.assigning.is_some() {
             return;
         }

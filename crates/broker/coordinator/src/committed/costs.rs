@@ -1,4 +1,4 @@
-//! The memory of committed records.
+//! The memory of committed records (guarantee `tenant-fairness`).
 //!
 //! An entry also pays for its record's key, which checkpoints and tombstones repeat.
 

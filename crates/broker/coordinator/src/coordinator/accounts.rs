@@ -1,4 +1,5 @@
-//! Charges each group to its owner, and admits the requests that make a group larger.
+//! Charges each group to its owner, and admits the requests that make a group larger (guarantee
+//! `tenant-fairness`).
 //!
 //! A group belongs to the tenant that created it. While it has no members, a tenant that joins it
 //! or adds offsets takes it over if its share allows that. The owner's record follows the group's

@@ -1,9 +1,9 @@
-//! Expiry of committed offsets and empty groups (G-8).
+//! Expiry of committed offsets and empty groups (guarantee `no-early-expiry`).
 //!
 //! Age is measured on the monotonic clock, from when this process applied the record, so a
 //! wall-clock jump deletes nothing. State from before this leadership may be older than that. It also
-//! expires by its timestamp and the cluster's clock (P-35), but only after a grace period, in which
-//! consumers can return from an outage.
+//! expires by its timestamp and the cluster's clock (guarantee `no-early-expiry`), but only after a
+//! grace period, in which consumers can return from an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -217,7 +217,8 @@ fn offsets_of(
     })
 }
 
-/// Returns whether the offset's topic was deleted, even if a new topic has the same name.
+/// Returns whether the offset's topic was deleted, even if a new topic has the same name (guarantee
+/// `epoch-fencing`).
 fn is_orphan(topic: &str, topic_id: Option<TopicId>, topics: &dyn Topics) -> bool {
     match topic_id {
         Some(stored) => topics.is_deleted(topic, stored),

@@ -23,7 +23,8 @@ impl Coordinator {
 
     /// Tells an offset reset from the commit of a consumer that assigns its own partitions, which is
     /// the same request. A reset rewinds, or is an isolated commit to a group that has had members.
-    /// A member rewinds by a seek, or by a commit that arrives late (P-44).
+    /// A member rewinds by a seek, or by a commit that arrives late (guarantee
+    /// `committed-offsets-survive`).
     pub(super) fn reset_notice(
         &mut self,
         now: Now,

@@ -2,7 +2,7 @@
 //!
 //! # Invariant
 //! * A partition that a request repeats is stored and returned only once, so a small request cannot
-//!   cause a large allocation.
+//!   cause a large allocation (guarantee `bounded-resources`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,9 @@ use crate::{
 use super::{Coordinator, GROUP_ID_BYTES_MAX, Topics};
 
 impl Coordinator {
-    /// Handles an offset commit. The reply is emitted once the records are replicated (G-1). For a
-    /// transactional commit, the caller must append the records in the producer's transaction.
+    /// Handles an offset commit. The reply is emitted once the records are replicated (guarantee
+    /// `committed-offsets-survive`). For a transactional commit, the caller must append the records
+    /// in the producer's transaction.
     pub fn commit_offsets(
         &mut self,
         now: Now,
@@ -211,7 +212,8 @@ impl Coordinator {
         }
     }
 
-    /// Handles an OffsetFetch request, using only committed state (G-1, P-44).
+    /// Handles an OffsetFetch request, using only committed state (guarantee
+    /// `committed-offsets-survive`).
     #[must_use]
     pub fn fetch_offsets(
         &self,
@@ -223,7 +225,8 @@ impl Coordinator {
             partition,
             committed: stored
                 .and_then(|group| group.offset(topic, partition))
-                // Hide an offset that belongs to a deleted topic with the same name.
+                // Hide an offset that belongs to a deleted topic with the same name (guarantee
+                // `epoch-fencing`).
                 .filter(|offset| match (offset.topic_id, topics.topic_id(topic)) {
                     (Some(stored), Some(current)) => {
                         stored == current

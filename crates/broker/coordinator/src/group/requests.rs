@@ -41,7 +41,7 @@ impl Group {
         }
     }
 
-    /// Checks that the sender may commit offsets now (G-2).
+    /// Checks that the sender may commit offsets now (guarantee `one-owner-per-partition`).
     pub(crate) fn check_commit(
         &mut self,
         now: Now,

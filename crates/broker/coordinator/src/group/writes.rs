@@ -3,7 +3,8 @@
 //!
 //! # Invariant
 //! One write is in flight at a time, and the keys of a failed write are written again with the
-//! next. So when a member learns of a partition, its release by the last owner is committed (G-9).
+//! next. So when a member learns of a partition, its release by the last owner is committed
+//! (guarantee `one-owner-per-partition`).
 
 use std::collections::BTreeSet;
 
@@ -84,7 +85,8 @@ impl Group {
     ) {
         self.collect_changes();
         if self.writes.contains(&key) {
-            // Only a write that starts after the request proves the leadership (P-29).
+            // Only a write that starts after the request proves the leadership (guarantee
+            // `epoch-fencing`).
             self.writes.add([key]);
             self.writes.next.replies.push((token, reply));
             self.writes.retry_at = None;

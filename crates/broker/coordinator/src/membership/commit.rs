@@ -1,4 +1,5 @@
-//! Checks offset commits and fetches against the member epochs (G-2).
+//! Checks offset commits and fetches against the member epochs (guarantee
+//! `one-owner-per-partition`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The memory of a group's members, assignments and topology.
+//! The memory of a group's members, assignments and topology (guarantee `tenant-fairness`).
 
 use crate::{
     GroupError,

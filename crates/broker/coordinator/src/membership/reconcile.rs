@@ -3,7 +3,7 @@
 //!
 //! A client starts on a unit before it reports it, and repeats its old report after an error. So a
 //! member is asked to revoke a unit only after it has reported it: from then on, a report without
-//! the unit proves the revocation (G-9).
+//! the unit proves the revocation (guarantee `one-owner-per-partition`).
 
 use std::collections::BTreeSet;
 

@@ -15,8 +15,8 @@ const WRITTEN: i16 = 3;
 
 /// A group's generation with its members and their assignments.
 ///
-/// A value with members but no leader only reserves the generation id (G-4). A coordinator that
-/// loads such a value starts a rebalance.
+/// A value with members but no leader only reserves the generation id (guarantee
+/// `one-owner-per-partition`). A coordinator that loads such a value starts a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadataValue {
     /// The group's protocol type, for example `consumer`.

@@ -26,7 +26,8 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: WallClockMs,
     /// The expiry time, if the commit request set its own retention.
     pub expire_timestamp: Option<WallClockMs>,
-    /// The id of the consumed topic; not stored if `expire_timestamp` is set.
+    /// The id of the consumed topic (guarantee `epoch-fencing`); not stored if `expire_timestamp`
+    /// is set.
     pub topic_id: Option<TopicId>,
     /// Whether a mirror wrote it, and not a client of this cluster.
     pub is_mirrored: bool,

@@ -6,7 +6,7 @@ use ottla_budget::Tenant;
 
 use crate::codec::{DecodeError, EncodeError, ReadOwned, Reader, put_bytes};
 
-/// Who is charged for a group.
+/// Who is charged for a group (guarantee `tenant-fairness`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOwner {
     /// A principal, or the address of an anonymous client.

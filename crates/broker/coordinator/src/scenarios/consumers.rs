@@ -267,7 +267,7 @@ fn a_delayed_join_does_not_ask_for_another_report() {
 }
 
 #[test]
-fn g4_generations_continue_after_the_id_was_a_consumer_group() {
+fn generations_continue_after_the_id_was_a_consumer_group() {
     let mut world = World::new();
     let first = world.stable(&["a"]).remove(0);
     let leave = LeaveRequest {

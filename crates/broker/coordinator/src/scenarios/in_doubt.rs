@@ -54,7 +54,7 @@ fn a_commit_that_is_stored_late_does_not_bring_a_deleted_group_back() {
 }
 
 #[test]
-fn g1_expiry_does_not_delete_a_newer_in_doubt_offset() {
+fn expiry_does_not_delete_a_newer_in_doubt_offset() {
     let mut world = World::new();
     let retention = world.rules.offsets_retention_ms;
     world.commit(&commit_request(None, "t", 1));

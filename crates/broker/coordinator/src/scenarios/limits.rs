@@ -1,4 +1,4 @@
-//! Tenants at their share of the coordinator's memory.
+//! Tenants at their share of the coordinator's memory (guarantee `tenant-fairness`).
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl World {
 }
 
 #[test]
-fn x20_a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
+fn a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
     let mut world = limited();
     let fill = |world: &mut World| world.fill(|world, id| world.commit_to(&id, "t"));
     world.commit_to(GROUP, "t").unwrap();
@@ -82,7 +82,7 @@ fn x20_a_tenant_that_stored_its_share_keeps_working_and_leaves_room() {
 }
 
 #[test]
-fn x20_a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
+fn a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
     let mut world = limited();
     world.commit_to(GROUP, "t").unwrap();
     world.budget = StateBudget::new(["stored", "active"], 1_000);
@@ -97,7 +97,7 @@ fn x20_a_commit_at_the_limit_loses_only_the_offsets_that_grow() {
 }
 
 #[test]
-fn x20_state_without_an_owner_loads_beyond_the_limit() {
+fn state_without_an_owner_loads_beyond_the_limit() {
     let mut world = World::new();
     for number in 0..1_000 {
         world.commit_to(&number.to_string(), "t").unwrap();
@@ -111,7 +111,7 @@ fn x20_state_without_an_owner_loads_beyond_the_limit() {
 }
 
 #[test]
-fn x20_writes_in_flight_count() {
+fn writes_in_flight_count() {
     let mut world = limited();
     world.auto_commit = false;
     let mut request = commit_request(None, "t", 1);
@@ -122,7 +122,7 @@ fn x20_writes_in_flight_count() {
 }
 
 #[test]
-fn x20_members_are_charged_on_standbys_too() {
+fn members_are_charged_on_standbys_too() {
     let mut world = limited();
     let join = |world: &mut World, group_id: String| {
         let mut request = beat("m", 0, &Units::new(), &["t", "u"]);
@@ -142,7 +142,7 @@ fn x20_members_are_charged_on_standbys_too() {
 }
 
 #[test]
-fn x20_pending_member_ids_are_charged() {
+fn pending_member_ids_are_charged() {
     let mut world = limited();
     let ask = |world: &mut World, group_id: String| {
         let token = world.join(&JoinRequest {
@@ -157,7 +157,7 @@ fn x20_pending_member_ids_are_charged() {
 }
 
 #[test]
-fn x20_pending_offsets_are_charged_until_their_marker() {
+fn pending_offsets_are_charged_until_their_marker() {
     let mut world = limited();
     world.commit_to(GROUP, "t").unwrap();
     let (before, record) = (world.used(), world.log[0].clone());
@@ -169,7 +169,7 @@ fn x20_pending_offsets_are_charged_until_their_marker() {
 }
 
 #[test]
-fn x20_share_partitions_are_charged() {
+fn share_partitions_are_charged() {
     let mut world = limited();
     let topic_id = world.topics.0["t"];
     let mut alter = |count| {
@@ -193,7 +193,7 @@ fn x20_share_partitions_are_charged() {
 }
 
 #[test]
-fn x20_streams_tasks_are_charged_before_they_are_assigned() {
+fn streams_tasks_are_charged_before_they_are_assigned() {
     let topology = |topics: &[String]| {
         let subtopologies = topics.iter().enumerate().map(|(at, topic)| Subtopology {
             id: format!("{at:03}"),

@@ -172,7 +172,7 @@ fn a_new_member_starts_a_rebalance_that_ends_when_all_rejoin() {
             .all(|joined| joined.generation == GenerationId(2))
     );
     assert_eq!(joined[0].leader, old[0].member_id, "the leader stays");
-    // Requests with the previous generation id are rejected (G-2).
+    // Requests with the previous generation id are rejected (guarantee `one-owner-per-partition`).
     assert_eq!(world.heartbeat(&old[0]), Err(GroupError::IllegalGeneration));
     let late = world.sync(&sync_request(&old[1]));
     assert_eq!(world.synced(late), Err(GroupError::IllegalGeneration));
@@ -204,7 +204,7 @@ fn a_member_that_does_not_rejoin_in_time_is_removed() {
 }
 
 #[test]
-fn g4_an_in_flight_generation_id_is_not_reused() {
+fn an_in_flight_generation_id_is_not_reused() {
     let mut world = World::new();
     world.auto_commit = false;
     let (_, _) = world.new_member("a");
@@ -273,7 +273,7 @@ fn join_responses_wait_for_the_generation_record() {
     let (_, a) = world.new_member("a");
     world.advance(DELAY_MS);
     assert_eq!(world.appends.len(), 1);
-    assert!(!world.replies.contains_key(&a), "G-4");
+    assert!(!world.replies.contains_key(&a), "one-owner-per-partition");
     world.finish_append(AppendOutcome::Unknown);
     world.settle();
     assert_eq!(world.joined(a), Err(GroupError::CoordinatorNotAvailable));

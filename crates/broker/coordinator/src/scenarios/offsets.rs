@@ -19,7 +19,10 @@ fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     let mut world = World::new();
     world.auto_commit = false;
     let token = world.commit(&commit_request(None, "t", 7));
-    assert!(!world.replies.contains_key(&token), "G-1");
+    assert!(
+        !world.replies.contains_key(&token),
+        "committed-offsets-survive"
+    );
     assert_eq!(world.offset("t"), None);
     world.finish_append(AppendOutcome::Committed);
     world.settle();
@@ -34,11 +37,11 @@ fn an_offset_is_acknowledged_and_visible_only_once_committed() {
     );
     assert_eq!(world.offset("t"), Some(7));
     world.fail_over();
-    assert_eq!(world.offset("t"), Some(7), "P-44");
+    assert_eq!(world.offset("t"), Some(7), "committed-offsets-survive");
 }
 
 #[test]
-fn p44_a_commit_below_one_that_is_still_being_written_is_reported() {
+fn a_commit_below_one_that_is_still_being_written_is_reported() {
     let mut world = World::new();
     let joined = world.stable(&["a"]);
     world.coordinator.set_caller(Some(Tenant::named("alice")));
@@ -155,7 +158,7 @@ fn a_recreated_topic_does_not_inherit_offsets() {
     world.commit(&commit_request(None, "t", 1));
     world.commit(&commit_request(None, "u", 2));
     world.topics.create("t");
-    assert_eq!(world.offset("t"), None, "R-18");
+    assert_eq!(world.offset("t"), None, "epoch-fencing");
     let (coordinator, topics) = (&mut world.coordinator, &world.topics);
     coordinator.on_topics_changed(topics);
     world.settle();
@@ -172,7 +175,7 @@ fn a_recreated_topic_does_not_inherit_offsets() {
 }
 
 #[test]
-fn g1_topic_deletion_keeps_the_offsets_of_a_recreated_topic() {
+fn topic_deletion_keeps_the_offsets_of_a_recreated_topic() {
     let mut world = World::new();
     world.commit(&commit_request(None, "t", 1));
     world.topics.create("t");
@@ -202,7 +205,7 @@ fn offsets_expire_when_the_group_was_empty_for_the_retention() {
     assert_eq!(world.offset("t"), Some(1), "the topic is subscribed");
     assert_eq!(world.offset("u"), None, "the topic is not subscribed");
     world.advance(SESSION_MS + REBALANCE_MS);
-    // A wall-clock jump does not expire offsets (G-8).
+    // A wall-clock jump does not expire offsets (guarantee `no-early-expiry`).
     world.now.wall.0 += i64::try_from(2 * retention).unwrap();
     world.coordinator.expire(world.now, &world.topics);
     world.settle();
@@ -264,7 +267,7 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
     world
         .coordinator
         .apply_transactional(world.now, ProducerId(1), record.clone());
-    assert!(fetch(&world).unstable, "G-7");
+    assert!(fetch(&world).unstable, "atomic-transactions");
     world
         .coordinator
         .end_transaction(world.now, ProducerId(1), false);

@@ -1,5 +1,6 @@
 //! Random histories of one group with clients of both protocols, lost responses, failed and partial
-//! writes and failovers. No partition may have two owners (G-9), and the group must settle.
+//! writes and failovers. No partition may have two owners (guarantee `one-owner-per-partition`),
+//! and the group must settle.
 
 use proptest::prelude::*;
 

@@ -116,7 +116,10 @@ impl Checked {
                 if let Some(joined) = self.clients[*client].joined.clone() {
                     let newest = self.newest();
                     let result = self.heartbeat(*client, &joined);
-                    assert!(result.is_err() || joined.generation >= newest, "G-2");
+                    assert!(
+                        result.is_err() || joined.generation >= newest,
+                        "one-owner-per-partition"
+                    );
                 }
             }
             Op::Commit { client } => {
@@ -224,7 +227,7 @@ impl Checked {
             assert_eq!(
                 self.world.appends.len(),
                 appends,
-                "G-2: an old generation moved offsets"
+                "one-owner-per-partition: an old generation moved offsets"
             );
         }
         self.commits.insert(token, self.next_offset);
@@ -271,7 +274,7 @@ impl Checked {
         let offset = self.world.offset("t").unwrap_or(0);
         assert!(
             offset >= self.acked_offset,
-            "P-44: {offset} after an ack of {}",
+            "committed-offsets-survive: {offset} after an ack of {}",
             self.acked_offset
         );
         if let Some(group) = self.world.coordinator.live_group(GROUP) {
@@ -292,7 +295,8 @@ impl Checked {
             .iter()
             .position(|client| client.joining == Some(token));
         if let Ok(joined) = &result {
-            // A generation must be stored before any member receives it (G-4).
+            // A generation must be stored before any member receives it (guarantee
+            // `one-owner-per-partition`).
             assert!(is_stored(&self.world.log, joined.generation), "{joined:?}");
             if !joined.skip_assignment && !joined.members.is_empty() {
                 let leader = self
@@ -312,7 +316,7 @@ impl Checked {
                         .joined
                         .as_ref()
                         .is_none_or(|last| last.generation <= joined.generation),
-                    "G-4: generations rise"
+                    "one-owner-per-partition: generations rise"
                 );
                 client.member_id = Some(joined.member_id.clone());
                 if client
@@ -344,7 +348,7 @@ impl Checked {
         if assignment.is_empty() {
             return; // The group leader assigned nothing to this member.
         }
-        // Each generation has exactly one assignment (G-3).
+        // Each generation has exactly one assignment (guarantee `one-owner-per-partition`).
         let given = self
             .assigned
             .entry(generation)
@@ -358,11 +362,12 @@ impl Checked {
         let members = last.map(|value| value.members.clone()).unwrap_or_default();
         assert!(
             members.iter().any(|member| member.assignment == assignment),
-            "G-4: {assignment:?} of generation {generation} is not stored: {members:?}"
+            "one-owner-per-partition: {assignment:?} of generation {generation} is not stored: {members:?}"
         );
     }
 
-    /// Checks that the group becomes stable in time once all clients follow the protocol (G-5).
+    /// Checks that the group becomes stable in time once all clients follow the protocol (guarantee
+    /// `groups-stabilize`).
     fn check_converges(&mut self) {
         self.world.auto_commit = true;
         self.world.settle();

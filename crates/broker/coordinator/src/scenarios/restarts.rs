@@ -1,4 +1,5 @@
-//! Offsets age across restarts, but not by an outage or a wrong clock alone (G-8, P-35).
+//! Offsets age across restarts, but not by an outage or a wrong clock alone (guarantee
+//! `no-early-expiry`).
 
 use super::{consumers::beat, world::*};
 use crate::{GenerationId, Units};
@@ -33,7 +34,7 @@ fn groups() -> [World; 3] {
 }
 
 #[test]
-fn g8_offsets_expire_although_the_coordinator_restarts_daily() {
+fn offsets_expire_although_the_coordinator_restarts_daily() {
     for mut world in groups() {
         let days = (0..20).take_while(|_| world.survives(0, DAY_MS)).count();
         assert_eq!(days, 7);
@@ -42,7 +43,7 @@ fn g8_offsets_expire_although_the_coordinator_restarts_daily() {
 }
 
 #[test]
-fn g8_consumers_can_return_after_an_outage_longer_than_the_retention() {
+fn consumers_can_return_after_an_outage_longer_than_the_retention() {
     let [mut simple, classic, consumer] = groups();
     assert!(simple.survives(30 * DAY_MS, HOUR_MS / 4));
     assert!(!simple.survives(0, HOUR_MS));
@@ -52,7 +53,7 @@ fn g8_consumers_can_return_after_an_outage_longer_than_the_retention() {
 }
 
 #[test]
-fn p35_an_unconfirmed_clock_expires_no_offset() {
+fn an_unconfirmed_clock_expires_no_offset() {
     let [mut ahead, ..] = groups();
     ahead.now.uncertainty_ms = 30 * DAY_MS;
     assert!(ahead.survives(30 * DAY_MS, DAY_MS));

@@ -1,4 +1,5 @@
-//! Tests of members whose metadata is too large for the group record.
+//! Tests of members whose metadata is too large for the group record (guarantee
+//! `bounded-resources`).
 
 use bytes::Bytes;
 
@@ -30,7 +31,7 @@ fn join_with(world: &mut World, client_id: &str, protocols: usize, bytes: usize)
 }
 
 #[test]
-fn x12_oversized_member_metadata_is_rejected_and_not_retained() {
+fn oversized_member_metadata_is_rejected_and_not_retained() {
     let mut world = world();
     for (protocols, bytes) in [(1, 60_000_000), (1, 5_000), (3, 4_000), (1_000, 0)] {
         let token = join_with(&mut world, "a", protocols, bytes);
@@ -43,7 +44,7 @@ fn x12_oversized_member_metadata_is_rejected_and_not_retained() {
 }
 
 #[test]
-fn x12_a_member_that_does_not_fit_does_not_block_the_rebalance() {
+fn a_member_that_does_not_fit_does_not_block_the_rebalance() {
     let mut world = world();
     let stable = world.stable(&["a", "b"]);
     let new = ["c", "d", "e"].map(|client_id| join_with(&mut world, client_id, 1, 4_000));
@@ -76,7 +77,7 @@ fn assign(world: &mut World, joined: &[Joined], bytes: usize) -> Vec<Result<Sync
 }
 
 #[test]
-fn x12_an_assignment_too_large_to_store_is_tried_again_with_fewer_members() {
+fn an_assignment_too_large_to_store_is_tried_again_with_fewer_members() {
     let mut world = world();
     let tokens = ["a", "b", "c"].map(|client_id| world.new_member(client_id).1);
     world.advance(2 * DELAY_MS);
@@ -91,7 +92,7 @@ fn x12_an_assignment_too_large_to_store_is_tried_again_with_fewer_members() {
 }
 
 #[test]
-fn x12_an_oversized_client_id_is_rejected() {
+fn an_oversized_client_id_is_rejected() {
     let mut world = world();
     let token = join_with(&mut world, &"a".repeat(32_760), 1, 10);
     assert_eq!(world.joined(token), Err(GroupError::RecordTooLarge));

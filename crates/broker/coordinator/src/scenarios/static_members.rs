@@ -57,7 +57,7 @@ fn a_restarted_follower_rejoins_without_a_rebalance() {
     };
     let result = world.coordinator.heartbeat(world.now, &fenced);
     assert_eq!(result, Err(GroupError::FencedInstanceId));
-    // The fenced member cannot commit offsets either (G-2).
+    // The fenced member cannot commit offsets either (guarantee `one-owner-per-partition`).
     let mut stale = commit_request(Some(&joined[1]), "t", 1);
     stale.group_instance_id = Some("i2".to_owned());
     let token = world.commit(&stale);

@@ -1,4 +1,4 @@
-//! Tests of offsets that are committed in transactions (G-7).
+//! Tests of offsets that are committed in transactions (guarantee `atomic-transactions`).
 
 use ottla_types::{PartitionIndex, ProducerId};
 
@@ -148,7 +148,7 @@ fn expiry_keeps_a_group_with_pending_offsets() {
 }
 
 #[test]
-fn g2_membership_is_checked_only_if_the_request_names_a_member() {
+fn membership_is_checked_only_if_the_request_names_a_member() {
     let mut world = World::new();
     let instance = Some("i".to_owned());
     let token = world.join(&JoinRequest {

@@ -164,7 +164,7 @@ fn update(member: &str, connection: u64, epoch: i32) -> SessionUpdate {
 }
 
 #[test]
-fn x20_a_tenant_leaves_share_sessions_for_others() {
+fn a_tenant_leaves_share_sessions_for_others() {
     for (sessions_max, group_bytes, expected) in [(8, 1, 6), (100, 10 << 20, 4)] {
         let mut sessions = ShareSessions::new(sessions_max);
         let opened = (0..10).filter(|member| {

@@ -34,7 +34,8 @@ impl Default for TxnRules {
     }
 }
 
-/// Fences earlier producers of a transactional id and aborts their open transaction (T-4).
+/// Fences earlier producers of a transactional id and aborts their open transaction (guarantee
+/// `transaction-fencing`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitProducer {
     /// The producer's `transactional.id`.
@@ -203,7 +204,8 @@ pub struct Marker {
     pub leader_epoch: LeaderEpoch,
     pub producer: Producer,
     pub commit: bool,
-    /// The leader epoch of the coordinator's partition of `__transaction_state` (T-3).
+    /// The leader epoch of the coordinator's partition of `__transaction_state` (guarantee
+    /// `transaction-fencing`).
     pub coordinator_epoch: LeaderEpoch,
     /// The transaction's number, which increases within a coordinator epoch. The leader uses it to
     /// discard a delayed duplicate, which could otherwise end the producer's next transaction.
@@ -224,7 +226,8 @@ pub enum MarkerResult {
 pub enum TxnOutbound {
     /// Append these markers on this broker with acks=all.
     Markers(BrokerId, Vec<Marker>),
-    /// Store these markers of deleted partitions in the metadata, for an undelete (P-39).
+    /// Store these markers of deleted partitions in the metadata, for an undelete (guarantee
+    /// `complete-undelete`).
     MissedMarkers(Vec<Marker>),
     ProducerId,
 }
@@ -262,7 +265,8 @@ pub trait Cluster {
     }
 
     /// Returns whether this cluster was restored from one that issued the producer id. That cluster
-    /// may have acknowledged records and issued epochs which this one lacks (P-64).
+    /// may have acknowledged records and issued epochs which this one lacks (guarantee
+    /// `consistent-restore`).
     fn predates_restore(&self, _producer: ProducerId) -> bool {
         false
     }

@@ -213,7 +213,8 @@ impl Live {
     }
 
     /// Starts or cancels the transaction timeout. A new coordinator deducts the transaction's age,
-    /// so a wrong wall clock can shorten the wait but never extend it beyond one timeout (F-10).
+    /// so a wrong wall clock can shorten the wait but never extend it beyond one timeout (guarantee
+    /// `transactions-time-out`).
     ///
     /// As in Kafka, the abort comes at the next periodic check. Clients rely on that delay: with their
     /// defaults, two request timeouts add up to the transaction timeout (ADR 54).

@@ -38,7 +38,7 @@ impl Producer {
     }
 
     /// Returns whether this is the last epoch that a client may use. The highest epoch is reserved
-    /// for the markers that fence it (T-5).
+    /// for the markers that fence it (guarantee `transaction-fencing`).
     pub(super) fn is_exhausted(self) -> bool {
         self.epoch.get() >= i16::MAX - 1
     }
@@ -64,7 +64,8 @@ pub struct TxnMetadata {
     pub updated_at: WallClockMs,
     /// 2 if the producer's last EndTxn used transaction version 2, else 0. Informational.
     pub client_version: i16,
-    /// Who is charged for the transactional id; `None` in the record of an older version.
+    /// Who is charged for the transactional id (guarantee `tenant-fairness`); `None` in the record
+    /// of an older version.
     pub tenant: Option<Tenant>,
 }
 

@@ -164,7 +164,8 @@ impl Decider<'_> {
     }
 
     /// Returns the requested partitions that are not in the ongoing transaction. The others must
-    /// also be in the `committed` state, so that every later coordinator sends them markers (T-6).
+    /// also be in the `committed` state, so that every later coordinator sends them markers
+    /// (guarantee `atomic-transactions`).
     pub(super) fn verify(
         &self,
         request: &AddPartitions,
@@ -222,7 +223,8 @@ impl Decider<'_> {
         }))
     }
 
-    /// Returns the abort of a timed-out transaction (T-9), or `None` if it needs a new producer id.
+    /// Returns the abort of a timed-out transaction (guarantee `transactions-time-out`), or `None`
+    /// if it needs a new producer id.
     pub(super) fn time_out(&self) -> Option<TxnMetadata> {
         let current = self.current?;
         self.prepare_with_bump(current, false, Some(current.producer))

@@ -76,7 +76,7 @@ fn ongoing(epoch: i16) -> World {
 }
 
 #[test]
-fn t2_the_response_and_the_markers_wait_for_the_decision() {
+fn the_response_and_the_markers_wait_for_the_decision() {
     let mut world = ongoing(0);
     let tokens = [(); 2].map(|()| world.send(end(2, 0, COMMIT)));
     assert!(world.in_flight.is_empty());
@@ -135,7 +135,7 @@ fn version_2_without_an_open_transaction_follows_kip_890() {
 }
 
 #[test]
-fn p52_late_requests_cannot_touch_the_next_transaction() {
+fn late_requests_cannot_touch_the_next_transaction() {
     let mut world = ongoing(0);
     world.call(end(2, 0, COMMIT)).unwrap();
     world.call(add(1, &[1])).unwrap();
@@ -174,7 +174,7 @@ fn the_next_transaction_is_held_for_a_bounded_time() {
 }
 
 #[test]
-fn t4_a_new_producer_aborts_and_fences_the_old_one() {
+fn a_new_producer_aborts_and_fences_the_old_one() {
     let mut world = ongoing(0);
     let token = world.send(init(None));
     let zombie = [
@@ -197,7 +197,7 @@ fn t4_a_new_producer_aborts_and_fences_the_old_one() {
 }
 
 #[test]
-fn t9_a_timeout_takes_effect_at_the_next_periodic_check() {
+fn a_timeout_takes_effect_at_the_next_periodic_check() {
     let mut world = World::with(Default::default(), 15_000);
     assert_eq!(world.call(init(None)), granted(0));
     assert_eq!(world.call(add(0, &[0])), ADDED);
@@ -208,7 +208,7 @@ fn t9_a_timeout_takes_effect_at_the_next_periodic_check() {
 }
 
 #[test]
-fn t9_a_timeout_aborts_on_schedule_across_a_failover() {
+fn a_timeout_aborts_on_schedule_across_a_failover() {
     let mut world = ongoing(0);
     world.wait(u64::from(TIMEOUT_MS) - 1);
     world.fail_over();
@@ -222,7 +222,7 @@ fn t9_a_timeout_aborts_on_schedule_across_a_failover() {
 }
 
 #[test]
-fn t5_an_exhausted_epoch_continues_with_a_new_producer_id() {
+fn an_exhausted_epoch_continues_with_a_new_producer_id() {
     let last = i16::MAX - 1;
     let rotated = Ok(TxnReply::Producer(Producer::new(2, 0).unwrap()));
     for (wait_ms, request, outcome) in [
@@ -244,7 +244,7 @@ fn t5_an_exhausted_epoch_continues_with_a_new_producer_id() {
 }
 
 #[test]
-fn p51_a_decision_whose_write_failed_is_never_reversed() {
+fn a_decision_whose_write_failed_is_never_reversed() {
     let mut world = ongoing(0);
     let token = world.send(end(1, 0, COMMIT));
     world.finish_write(Err(CoordinatorError::NotAvailable));
@@ -286,7 +286,7 @@ fn markers_survive_failures_failovers_and_leader_changes() {
 }
 
 #[test]
-fn t6_only_committed_partitions_of_an_ongoing_transaction_are_verified() {
+fn only_committed_partitions_of_an_ongoing_transaction_are_verified() {
     let mut world = ongoing(0);
     let verify = |indexes| add_or_verify(0, indexes, true);
     let missing = |index| Ok(TxnReply::Missing(vec![partition(index)]));
@@ -330,7 +330,7 @@ fn only_idle_transactional_ids_expire() {
 }
 
 #[test]
-fn p35_a_time_that_the_cluster_does_not_confirm_expires_no_transactional_id() {
+fn a_time_that_the_cluster_does_not_confirm_expires_no_transactional_id() {
     let mut world = ongoing(0);
     assert_eq!(world.call(end(1, 0, COMMIT)), granted(0));
     world.settle();
@@ -372,7 +372,7 @@ fn records_have_kafkas_layout_and_truncation_is_detected() {
 }
 
 #[test]
-fn x20_a_tenant_with_its_share_of_ids_can_still_run_transactions() {
+fn a_tenant_with_its_share_of_ids_can_still_run_transactions() {
     let budget = crate::StateBudget::new(["stored", "active"], 100_000);
     let mut world = World::with_budget(budget.clone());
     let fill = |world: &mut World, tenant: &str| {

@@ -1,4 +1,5 @@
-//! The broker's view of the cluster's clock, which heartbeats keep current (P-35).
+//! The broker's view of the cluster's clock, which heartbeats keep current (guarantee
+//! `no-early-expiry`).
 
 use std::sync::Arc;
 

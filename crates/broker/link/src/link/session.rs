@@ -44,7 +44,8 @@ const INDEX_REPORT_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a newly elected controller gets to apply this broker's registration.
 const CONTROLLER_CATCH_UP: Duration = Duration::from_secs(1);
 /// The number of consecutive rejections in favor of a running broker after which this one gives up.
-/// The controller sends each only after a further heartbeat of that broker.
+/// The controller sends each only after a further heartbeat of that broker (guarantee
+/// `unique-node-identity`).
 const DUPLICATE_REJECTIONS_MAX: u32 = 4;
 
 pub(super) async fn run(link: &Link) {
@@ -136,8 +137,9 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
     }
 }
 
-/// Makes a snapshot of a running broker's directory recognizable as an older copy. It would
-/// otherwise pass for the original if it were started again while that broker is down.
+/// Makes a snapshot of a running broker's directory recognizable as an older copy (guarantee
+/// `stale-disks-detected`). It would otherwise pass for the original if it were started again while
+/// that broker is down.
 async fn mark_as_copy(link: &Link) {
     if let Some(Err(error)) = link.inner.host.persist_epoch(BrokerEpoch::ZERO).await {
         warn!(%error, "mark the log directory as a copy");

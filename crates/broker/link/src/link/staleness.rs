@@ -4,7 +4,7 @@ use std::{fmt, sync::atomic::Ordering, time::Duration};
 
 use super::Link;
 
-/// Why a node's metadata may be out of date, and since when (P-55).
+/// Why a node's metadata may be out of date, and since when (guarantee `accurate-health`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Staleness {
     /// Whether the node reaches an active controller, and only has to catch up.

@@ -1,4 +1,5 @@
-//! Follows the metadata log: receives a snapshot if needed, then applies records in order (C-1).
+//! Follows the metadata log: receives a snapshot if needed, then applies records in order
+//! (guarantee `durable-metadata`).
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -112,7 +113,8 @@ async fn subscribe(link: &Link) -> bool {
 }
 
 /// Keeps the work off the thread that sends the heartbeats. Even a small update takes time in
-/// proportion to the image, and a tenant can cause many in a row (F-9).
+/// proportion to the image, and a tenant can cause many in a row (guarantee
+/// `majority-stays-writable`).
 async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), UpdateError> {
     let link = link.clone();
     let applying = tokio::task::spawn_blocking(move || apply(&link, &update));
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn p45_metadata_never_goes_back_whichever_controller_it_comes_from() {
+    fn metadata_never_goes_back_whichever_controller_it_comes_from() {
         let (link, delivered) = link(None);
         link.open_feed();
         apply(&link, &snapshot(7)).unwrap();
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn r1_images_are_withheld_until_recovery_and_registration() {
+    fn images_are_withheld_until_recovery_and_registration() {
         for recovered_at in [4, 6] {
             let (link, delivered) = link(None);
             link.apply_records(recovered_at, &[]);
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn c16_metadata_of_another_recovery_is_rejected() {
+    fn metadata_of_another_recovery_is_rejected() {
         let recovered = |index| {
             let mut image = image(index, "sent");
             let id = uuid::Uuid::from_u128(index.into());

@@ -1,6 +1,7 @@
 //! The thread of the controller link, and the calls that run on it.
 //!
-//! The link has its own runtime so that load on the data path never delays a heartbeat (F-9).
+//! The link has its own runtime so that load on the data path never delays a heartbeat (guarantee
+//! `majority-stays-writable`).
 
 use std::time::Duration;
 

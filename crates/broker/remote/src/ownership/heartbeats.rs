@@ -1,4 +1,5 @@
-//! Tells a cluster from one that runs on copies of its disks, and so has the same claim (P-64).
+//! Tells a cluster from one that runs on copies of its disks, and so has the same claim (guarantee
+//! `consistent-restore`).
 //!
 //! # Invariant
 //! A broker writes heartbeats only while none come from outside its cluster, so the cluster that
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn p64_only_continued_heartbeats_of_an_unknown_broker_show_a_copy() {
+    fn only_continued_heartbeats_of_an_unknown_broker_show_a_copy() {
         let copy = [(1, 1), (1, 2), (1, 2), (1, 3)];
         assert_eq!(verdicts(&copy, 0), [Unknown, Unknown, Unknown, IsCopy]);
         assert_eq!(verdicts(&copy, 4), [Alone; 4]);

@@ -1,5 +1,5 @@
 //! Makes an incomplete point consistent: the partitions that depend on a missing one are restored from
-//! the last complete point instead (P-63).
+//! the last complete point instead (guarantee `consistent-restore`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Turns the metadata of a point into that of a new cluster.
 //!
-//! # Invariants (P-64)
+//! # Invariants (guarantee `consistent-restore`)
 //! * Producer ids and leader epochs continue far beyond the point's, since the original went on after it.
 //! * The result depends only on the point, the configuration and [`Restored`], so a restore can resume.
 

@@ -40,8 +40,8 @@ impl Leader {
     }
 
     /// To join the ISR, a follower must have reached the high watermark and the start of this epoch
-    /// . It must also be well within the lag limit. Otherwise a follower removed for lagging
-    /// could rejoin before the high watermark has moved.
+    /// (guarantee `isr-completeness`). It must also be well within the lag limit. Otherwise a
+    /// follower removed for lagging could rejoin before the high watermark has moved.
     fn is_ready_to_join(&self, now: MonotonicMs, broker: BrokerId, follower: &Follower) -> bool {
         let required = self.high_watermark.max(self.epoch_start_offset);
         !self.isr.committed().contains(&broker)
@@ -50,7 +50,8 @@ impl Leader {
             && self.unconfirmed_ms(now, broker) <= self.settings.replica_lag_time_ms_max / 2
     }
 
-    /// Removes demoted followers, the furthest behind first, as long as enough members remain (P-24).
+    /// Removes demoted followers, the furthest behind first, as long as enough members remain
+    /// (guarantee `slow-nodes-demoted`).
     fn remove_slow(&self, members: &mut BTreeSet<BrokerId>) {
         while members.len() > self.members_needed() || active(Mutant::DemotionIgnoresMinIsr) {
             let slow = members.iter().filter(|member| self.is_slow(**member));

@@ -138,7 +138,7 @@ fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
     let mut ack = Fixture::new(FlushMode::Ack, &[ME, B2]);
     ack.log(3, 10);
     ack.report(report(B2, 10, 10));
-    assert_eq!(ack.leader.high_watermark(), o(3), "R-3");
+    assert_eq!(ack.leader.high_watermark(), o(3), "acked-means-replicated");
     let mut page = Fixture::new(FlushMode::Page, &[ME, B2]);
     page.log(0, 10);
     page.report(report(B2, 9, 0));
@@ -168,7 +168,7 @@ fn below_min_isr_the_high_watermark_stands_still() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     assert!(!f.leader.has_min_isr());
     f.log(10, 10);
-    assert_eq!(f.leader.high_watermark(), o(0), "P-5");
+    assert_eq!(f.leader.high_watermark(), o(0), "acked-means-replicated");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
     assert_eq!(
         f.leader.high_watermark(),
         o(0),
-        "R-12: a removal counts when committed"
+        "isr-completeness: a removal counts when committed"
     );
     let effects =
         f.run(|leader, now, effects| leader.on_assignment(now, &assignment(2, &[ME, B2]), effects));
@@ -218,7 +218,11 @@ fn a_switch_to_ack_mode_completes_under_constant_load() {
         f.log(end - 5, end + 5);
         f.report(report(B3, end + 5, end - 5));
     }
-    assert_eq!(f.leader.flush_mode(), FlushMode::Ack, "R-3");
+    assert_eq!(
+        f.leader.flush_mode(),
+        FlushMode::Ack,
+        "acked-means-replicated"
+    );
 }
 
 #[test]
@@ -229,7 +233,7 @@ fn a_stalled_follower_is_removed_only_above_min_isr() {
     };
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(1, 1);
-    assert_eq!(proposed(&f.report(stalled)), None, "P-24");
+    assert_eq!(proposed(&f.report(stalled)), None, "slow-nodes-demoted");
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
     f.log(1, 1);
     assert_eq!(proposed(&f.report(stalled)), Some(vec![ME, B3]));
@@ -244,7 +248,7 @@ fn new_settings_apply_only_with_the_next_assignment() {
         min_insync_replicas: 1,
         ..settings(FlushMode::Ack)
     });
-    assert_eq!(f.leader.high_watermark(), o(0), "R-10");
+    assert_eq!(f.leader.high_watermark(), o(0), "epoch-fencing");
     let known = assignment(1, &[ME]);
     f.run(|leader, now, effects| leader.on_assignment(now, &known, effects));
     assert_eq!(f.leader.high_watermark(), o(10));
@@ -269,14 +273,14 @@ fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
     assert_eq!(
         proposed(&f.report(report(B3, 10, 10))),
         Some(vec![ME, B2, B3]),
-        "R-13"
+        "isr-completeness"
     );
     f.log(20, 20);
     f.report(report(B2, 20, 20));
     assert_eq!(
         f.leader.high_watermark(),
         o(10),
-        "R-12: the proposed member counts"
+        "isr-completeness: the proposed member counts"
     );
     f.response(&IsrResponse::Unknown);
     assert_eq!(f.leader.high_watermark(), o(10));
@@ -348,7 +352,7 @@ fn a_retried_proposal_keeps_its_broker_epochs() {
 }
 
 #[test]
-fn r12_a_late_response_does_not_affect_the_next_proposal() {
+fn a_late_response_does_not_affect_the_next_proposal() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME]);
     f.log(10, 10);
     let first = f.leader.isr.partition_epoch();
@@ -396,7 +400,7 @@ fn a_follower_joins_only_under_its_registered_broker_epoch() {
         .leader
         .clone()
         .on_report(MonotonicMs(0), other_epoch, &mut Vec::new());
-    assert_eq!(late, Err(ReportRejected::WrongEpoch), "R-11");
+    assert_eq!(late, Err(ReportRejected::WrongEpoch), "epoch-fencing");
 }
 
 /// Returns the report of a caught-up follower with the given log start offset.
@@ -447,7 +451,7 @@ fn the_low_watermark_ignores_fenced_replicas_outside_the_isr() {
 }
 
 #[test]
-fn r17_a_replica_below_an_acknowledged_low_watermark_cannot_join() {
+fn a_replica_below_an_acknowledged_low_watermark_cannot_join() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));

@@ -1,5 +1,5 @@
 //! Reserves disk space for a segment's tail, so that a full disk still fails an append before its
-//! acknowledgement (S-7).
+//! acknowledgement (guarantee `full-disk-tolerance`).
 
 use std::ops::Range;
 use std::sync::Arc;

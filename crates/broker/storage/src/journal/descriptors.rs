@@ -1,6 +1,7 @@
 //! The open descriptors of one journal file.
 //!
-//! Linux reports a write error once per descriptor, so syncs that overlap each need their own (S-6).
+//! Linux reports a write error once per descriptor, so syncs that overlap each need their own
+//! (guarantee `disk-failure-isolation`).
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -202,7 +202,8 @@ impl StoredJournal {
         Ok(())
     }
 
-    /// Returns whether no file that can hold entries is missing, shortened or unreadable (S-23).
+    /// Returns whether no file that can hold entries is missing, shortened or unreadable (guarantee
+    /// `crash-recovery`).
     fn is_complete(&self) -> bool {
         let has_no_gap = self.readable.len() == self.file_count;
         has_no_gap
@@ -222,7 +223,8 @@ struct FoundSegments {
     base_offsets: BTreeSet<Offset>,
     /// The segments that begin below this offset lie entirely below the log start offset.
     deleted_below: Offset,
-    /// The base offset of the last segment whose name is known to have been durable (S-24).
+    /// The base offset of the last segment whose name is known to have been durable (guarantee
+    /// `corruption-detected`).
     last_durable: Option<Offset>,
 }
 

@@ -3,7 +3,7 @@
 //! After a crash nothing else shows that the last segment was removed, and nothing else in a
 //! directory shows which partition of its topic it holds.
 //!
-//! # Invariant (S-24)
+//! # Invariant (guarantee `corruption-detected`)
 //! If the name has a base offset, a segment begins at or above it. So it names a segment only after
 //! a sync of the directory has made that durable, and durably drops the offset before the segment
 //! is removed.

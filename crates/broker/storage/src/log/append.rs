@@ -1,7 +1,8 @@
 //! Appends to a log. The leader assigns offsets; a follower stores the leader's bytes unchanged.
 //!
 //! # Invariants
-//! * An append is atomic: after a failure, partially written batches are truncated (S-7).
+//! * An append is atomic: after a failure, partially written batches are truncated (guarantee
+//!   `full-disk-tolerance`).
 //! * The returned bytes are identical to those in the file, so they can be sent to followers.
 
 use std::io::IoSlice;
@@ -122,7 +123,8 @@ impl Log {
         let below = self.dir.create_segment(base_offset, now)?;
         self.flushed.on_dir_changed();
         let empty = self.segments.replace_active(below);
-        // Start a new log generation, so that earlier flushes do not count for these batches.
+        // Start a new log generation, so that earlier flushes do not count for these batches
+        // (guarantee `acked-means-replicated`).
         self.enter_new_generation();
         let (start, flushed) = (self.start.offset(), self.flushed.offset());
         let producers = self.producers.current().clone();
@@ -140,12 +142,14 @@ impl Log {
         };
         self.publish_segments();
         self.start.publish(&self.shared);
-        // The new generation may have dropped the snapshot of adopted producers (P-8).
+        // The new generation may have dropped the snapshot of adopted producers (guarantee
+        // `idempotent-writes`).
         if self.has_producers() {
             self.producers.queue_snapshot(&self.segments);
         }
         if appended.is_err() {
-            // The rollback may have recorded `base_offset`, whose segment is removed next (S-24).
+            // The rollback may have recorded `base_offset`, whose segment is removed next
+            // (guarantee `corruption-detected`).
             let recorded = self.start.record(&self.dir, start);
             self.dir.state().check_removal(self.dir.path(), recorded)?;
             // Without a descriptor for this sync, a power loss can only cause a needless repair.

@@ -2,11 +2,14 @@
 //! or replaces segments with their compacted form (ADR 13).
 //!
 //! # Invariants
-//! * The log start offset never decreases and never exceeds the log end offset.
+//! * The log start offset never decreases and never exceeds the log end offset (guarantee
+//!   `monotonic-offsets`).
 //! * A segment is deleted only after a flush has made the log start offset and the next segment
-//!   durable. A power loss can then leave gaps only below the log start offset (S-9).
-//! * A segment is deleted only after a durable snapshot has the state of its producers (P-8) or, if
-//!   that cannot be written, after their ids are recorded (P-23).
+//!   durable. A power loss can then leave gaps only below the log start offset (guarantee
+//!   `crash-recovery`).
+//! * A segment is deleted only after a durable snapshot has the state of its producers (guarantee
+//!   `idempotent-writes`) or, if that cannot be written, after their ids are recorded (guarantee
+//!   `full-disk-tolerance`).
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! Several commits of a log can be in flight, beside a flush, and can end in any order.
 //!
-//! # Invariant (S-1)
+//! # Invariant (guarantee `crash-recovery`)
 //! A commit starts at or below the end of the one before it, or the flushed offset. A link is created
 //! only by a flush with new batches, so no commit uses it before that flush has made it durable.
 
@@ -44,7 +44,8 @@ impl Log {
     pub fn can_journal(&self) -> bool {
         self.journaling.has_entries_from(self.flushed.expected_offset())
             && !self.segments.is_detached()
-            // A producer must not roll segments faster than they are synced.
+            // A producer must not roll segments faster than they are synced (guarantee
+            // `tenant-fairness`).
             && self.flushed.unsynced().len() < UNSYNCED_SEGMENTS_MAX
     }
 
@@ -64,11 +65,11 @@ impl Log {
         })
     }
 
-    /// Applies the result of a commit, unless it began before a truncation. If the journal was
-    /// full, the log needs a flush.
+    /// Applies the result of a commit, unless it began before a truncation (guarantee
+    /// `acked-means-replicated`). If the journal was full, the log needs a flush.
     ///
     /// # Errors
-    /// The log directory has failed (S-6).
+    /// The log directory has failed (guarantee `disk-failure-isolation`).
     pub fn on_committed(&mut self, done: &CommitDone) -> Result<(), LogError> {
         if done.generation == self.generation {
             self.flushed.on_commit_ended(done.up_to, done.is_durable);

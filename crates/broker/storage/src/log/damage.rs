@@ -1,7 +1,7 @@
 //! Quarantines corrupt segments by renaming them to `.damaged`.
 //!
 //! # Invariants
-//! * Corrupt segments are kept until the replica has been repaired (S-2).
+//! * Corrupt segments are kept until the replica has been repaired (guarantee `crash-recovery`).
 //! * A `.damaged` file, possibly empty, exists before anything else changes, so the replica is
 //!   still reported as damaged after a crash.
 //! * A quarantined file is never overwritten by a later one.

@@ -1,4 +1,4 @@
-//! Tracks whether a partition directory needs an fsync (S-8).
+//! Tracks whether a partition directory needs an fsync (guarantee `crash-recovery`).
 
 /// Counts the file creations and removals in a partition directory, and how many are durable.
 #[derive(Debug, Default)]

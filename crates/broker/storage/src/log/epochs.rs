@@ -1,4 +1,5 @@
-//! A log's leader epoch cache, and whether its checkpoint file is out of date (KIP-101, R-9).
+//! A log's leader epoch cache, and whether its checkpoint file is out of date (KIP-101, guarantee
+//! `log-matching`).
 
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -83,7 +84,7 @@ impl LeaderEpochs {
         Ok(found)
     }
 
-    /// Rebuilds the leader epoch cache from all batch headers.
+    /// Rebuilds the leader epoch cache from all batch headers (guarantee `log-matching`).
     pub(super) fn rebuild(&mut self, log: LogView<'_>) -> Result<(), LogError> {
         self.cache.clear();
         self.mark_changed();

@@ -97,7 +97,8 @@ impl FlushJob {
         self.generation
     }
 
-    /// Fsyncs the sealed segments, then the directory and the active segment (S-8).
+    /// Fsyncs the sealed segments, then the directory and the active segment (guarantee
+    /// `crash-recovery`).
     #[must_use]
     pub fn run(self) -> FlushDone {
         self.run_reporting(&|| {})
@@ -131,7 +132,8 @@ impl FlushJob {
     }
 
     fn sync(&self, on_progress: &dyn Fn()) -> Result<(), DiskError> {
-        // After one fsync has failed, a later successful fsync proves nothing (S-6).
+        // After one fsync has failed, a later successful fsync proves nothing (guarantee
+        // `disk-failure-isolation`).
         self.state.ensure_online()?;
         let sync = |file: &dyn File| match self.is_stepwise {
             true => file.sync_in_steps(),
@@ -303,10 +305,12 @@ impl Log {
         })
     }
 
-    /// Applies a flush result. A flush that started before a truncation is ignored.
+    /// Applies a flush result. A flush that started before a truncation is ignored (guarantee
+    /// `acked-means-replicated`).
     ///
     /// # Errors
-    /// The flush failed. Unless the error is transient, the log directory is now offline (S-6).
+    /// The flush failed. Unless the error is transient, the log directory is now offline (guarantee
+    /// `disk-failure-isolation`).
     pub fn on_flushed(&mut self, done: FlushDone) -> Result<(), LogError> {
         if done.generation != self.generation {
             return Ok(done.result?);

@@ -1,6 +1,6 @@
-//! What of a log is durable, and what its next flush must still sync (S-8).
+//! What of a log is durable, and what its next flush must still sync (guarantee `crash-recovery`).
 //!
-//! # Invariant (S-4)
+//! # Invariant (guarantee `crash-recovery`)
 //! A truncation lowers the offset that checkpoints read before it writes the recovery floor.
 
 use std::collections::VecDeque;

@@ -2,11 +2,12 @@
 //!
 //! # Invariants
 //! * Without the clean-shutdown marker, every batch from the recovery point on is verified, and the
-//!   log is truncated at the first invalid one (P-27).
+//!   log is truncated at the first invalid one (guarantee `crash-recovery`).
 //! * Data that was durable is never truncated silently. It is quarantined and reported at every
-//!   startup until the controller has been notified (S-2, P-28).
+//!   startup until the controller has been notified (guarantees `crash-recovery`,
+//!   `corruption-detected`).
 //! * The log start offset is the recorded one, whichever segments exist. Records that are missing
-//!   above it are damage (S-24).
+//!   above it are damage (guarantee `corruption-detected`).
 //! * Recovered data is synced before it becomes readable.
 
 use std::collections::BTreeSet;
@@ -51,11 +52,13 @@ pub struct Recovery {
     /// The checkpointed high watermark, clamped to the log's offset range.
     pub high_watermark: Offset,
     /// Whether previously durable data was lost. The replica then counts as restarted uncleanly
-    ///
+    /// (guarantee `leader-completeness`).
     pub damaged_below_durable: bool,
-    /// The names of the `.lost` files, which an earlier process did not get to set aside (S-2).
+    /// The names of the `.lost` files, which an earlier process did not get to set aside (guarantee
+    /// `crash-recovery`).
     pub lost_files: Vec<String>,
-    /// Whether a checkpointed offset was beyond the recovered log end offset (S-4).
+    /// Whether a checkpointed offset was beyond the recovered log end offset (guarantee
+    /// `crash-recovery`).
     pub checkpoint_ahead: bool,
     pub scanned_bytes: u64,
     /// Bytes replayed after the latest snapshot to rebuild the producer state.
@@ -68,7 +71,7 @@ impl OpenLog {
         match self.clone().open_once() {
             Err(LogError::Corrupt { offset }) => {
                 // Corruption was found outside the verified range. Reopen with a full check, which
-                // truncates and reports it (P-28).
+                // truncates and reports it (guarantee `corruption-detected`).
                 tracing::error!(dir = %self.dir.display(), %offset, "log is damaged, verifying all segments");
                 let full_check = OpenLog {
                     clean: false,

@@ -1,10 +1,11 @@
-//! The producer state of a log, and the snapshots that save it (P-8).
+//! The producer state of a log, and the snapshots that save it (guarantee `idempotent-writes`).
 //!
 //! # Invariants
 //! * Stale state is never queued as a snapshot.
 //! * `snapshots` has the offset of every snapshot that may be on disk, so that a truncation removes
 //!   all that list truncated batches.
-//! * A segment is deleted only once a durable snapshot, or else `unsaved`, has its producers (P-23).
+//! * A segment is deleted only once a durable snapshot, or else `unsaved`, has its producers
+//!   (guarantee `full-disk-tolerance`).
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
@@ -56,7 +57,7 @@ pub(super) struct ProducerState {
     /// The offset of the newest snapshot on disk, up to which segments may be deleted.
     durable_snapshot: Offset,
     /// The log start offset at which a snapshot could not be written. Segments below it are deleted
-    /// once `unsaved` has their producers (P-23).
+    /// once `unsaved` has their producers (guarantee `full-disk-tolerance`).
     failed_snapshot: Offset,
     unsaved: UnsavedProducers,
 }
@@ -100,7 +101,7 @@ impl ProducerState {
     ) -> Option<AbortedTransaction> {
         let aborted = self.current.apply(header, marker);
         // Evict producers after each batch, as recovery does, so that both reach the same state
-        //
+        // (guarantee `idempotent-writes`).
         self.evictions += self.current.bound(producer_ids_max);
         self.count_unsnapshotted(header);
         aborted
@@ -114,7 +115,8 @@ impl ProducerState {
         producer_ids_max: usize,
     ) -> Option<AbortedTransaction> {
         let aborted = self.current.apply(header, marker);
-        // Enforce the limit during replay too: a log can contain any number of producer ids.
+        // Enforce the limit during replay too: a log can contain any number of producer ids
+        // (guarantee `bounded-resources`).
         self.current.bound(producer_ids_max);
         aborted
     }
@@ -166,7 +168,8 @@ impl ProducerState {
         evicted + std::mem::take(&mut self.evictions)
     }
 
-    /// Takes note of the high watermark, and returns the last stable offset (T-8).
+    /// Takes note of the high watermark, and returns the last stable offset (guarantee
+    /// `read-committed-isolation`).
     #[inline]
     pub(super) fn advance_last_stable_offset(
         &mut self,
@@ -210,7 +213,7 @@ impl ProducerState {
         let imported_end = self.imported_end(epochs, end);
         let verdict = self.current.check(header, imported_end);
         // Once the last imported batch is deleted, nothing shows which of the deleted batches were
-        // imported. Refuse a batch whose verdict depends on that (P-8).
+        // imported. Refuse a batch whose verdict depends on that (guarantee `idempotent-writes`).
         let is_end_unknown = imported_end > 0
             && self
                 .imported_epoch
@@ -247,7 +250,7 @@ impl ProducerState {
     }
 
     /// Returns whether the log is empty, and nothing shows the producers of the records below it. The
-    /// leader must then hand them over (P-8).
+    /// leader must then hand them over (guarantee `idempotent-writes`).
     #[inline]
     pub(super) fn needs_handover(&self, segments: &Segments) -> bool {
         !segments.is_detached() && self.missing_below == Some(segments.end_offset())
@@ -511,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn p23_stale_state_is_not_saved_and_delays_no_deletion() {
+    fn stale_state_is_not_saved_and_delays_no_deletion() {
         let mut state = ProducerState::default();
         state.set_stale(true);
         state.queue_snapshot_at(Offset::saturating(1));

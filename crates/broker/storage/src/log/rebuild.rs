@@ -1,4 +1,5 @@
-//! Rebuilds the producer state, aborted transactions and leader epochs from the batches (S-3, T-7).
+//! Rebuilds the producer state, aborted transactions and leader epochs from the batches (guarantees
+//! `crash-recovery`, `read-committed-isolation`).
 
 use ottla_mutants::{Mutant, active};
 use ottla_records::{BatchError, EndTransaction, check_crc, end_transaction};
@@ -60,7 +61,8 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    /// Loads the leader epoch cache and producer state, and reconciles them with the batches (S-3).
+    /// Loads the leader epoch cache and producer state, and reconciles them with the batches
+    /// (guarantee `crash-recovery`).
     pub(super) fn restore(&mut self, clean: bool) -> Result<(), LogError> {
         let found = self.epochs.load(self.log)?;
         self.recover_producers()?;
@@ -155,7 +157,7 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Writes the producer state of the deleted segments as a snapshot, if only the snapshots beyond
-    /// `end` have it (P-8).
+    /// `end` have it (guarantee `idempotent-writes`).
     pub(super) fn keep_deleted_producers(&mut self, end: Offset) -> Result<(), DiskError> {
         let first = self.log.segments.first_base_offset();
         if first == Offset::ZERO || end < first {

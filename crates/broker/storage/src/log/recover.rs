@@ -311,7 +311,8 @@ impl SegmentRecovery<'_> {
     }
 
     /// Rewrites verified data in place, so that the next fsync persists it. After a failed fsync in
-    /// an earlier process, Linux marks the cached pages clean and never writes them (S-6).
+    /// an earlier process, Linux marks the cached pages clean and never writes them (guarantee
+    /// `disk-failure-isolation`).
     ///
     /// Skipped in flush mode `page`, which does not promise durability and may have a long unsynced
     /// tail.
@@ -363,7 +364,7 @@ impl SegmentRecovery<'_> {
             );
         } else if lost > 0 && open.marks.recovery_point.is_none() {
             // Without a recovery point, the truncated data may have been durable, so keep a copy
-            // (S-20).
+            // (guarantee `no-unrequested-deletion`).
             self.quarantine(candidate, good_bytes, &later, names::CUT)?;
             tracing::warn!(dir = %open.dir.display(), offset = %end, bytes = lost,
                 "truncated a log without a recovery point, the rest is kept in .cut files");
@@ -427,7 +428,7 @@ impl SegmentRecovery<'_> {
     }
 
     /// Rebuilds a segment's index files. On a full disk, returns the segment with in-memory indexes
-    /// instead, so that the broker can still serve it (P-23).
+    /// instead, so that the broker can still serve it (guarantee `full-disk-tolerance`).
     fn rebuild_indexes(&self, candidate: &Candidate) -> Result<Option<Arc<Segment>>, LogError> {
         let (open, base_offset) = (self.open, candidate.base_offset);
         let mut active = open.check_scan(base_offset, self.reopen(candidate))?;

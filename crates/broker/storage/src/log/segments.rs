@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * The segments are ordered by offset, and only the last one, the active segment, is written.
-//! * The name of the [`ActiveFile`] follows the active segment, once that is durable (S-24).
+//! * The name of the [`ActiveFile`] follows the active segment, once that is durable (guarantee
+//!   `corruption-detected`).
 //! * Readers see a change only once the log has published a new [`Segments::snapshot`].
 
 use std::ops::Range;
@@ -25,7 +26,8 @@ use crate::scan::ScanError;
 use crate::segment::Segment;
 
 /// While this many segments wait for their sync, only its size ends a segment. A producer chooses the
-/// timestamps, and could otherwise make each small batch cost a segment and three syncs.
+/// timestamps, and could otherwise make each small batch cost a segment and three syncs (guarantee
+/// `tenant-fairness`).
 pub(super) const UNSYNCED_SEGMENTS_MAX: usize = 8;
 
 /// A log's segments. An index counts from the oldest; the active segment follows the sealed ones.

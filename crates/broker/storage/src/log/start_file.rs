@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! * The file's new name is durable before any segment is removed, so a first segment that begins
-//!   above the recorded offset proves a loss (S-24).
+//!   above the recorded offset proves a loss (guarantee `corruption-detected`).
 //! * The file never names an outdated offset. If it cannot be renamed it is removed, and recovery
 //!   uses `log-start-offset-checkpoint` instead.
 
@@ -103,7 +103,8 @@ impl LogStart {
         let created = state.files.open(&to, Access::Create);
         match state.check_read("create", &to, created) {
             Ok(_) => self.on_file_changed(Some(offset)),
-            // Retention must go on, because it frees space (P-23). Its next run tries again.
+            // Retention must go on, because it frees space (guarantee `full-disk-tolerance`). Its
+            // next run tries again.
             Err(error) if error.is_transient() => {}
             Err(error) => return Err(error),
         }

@@ -54,7 +54,7 @@ impl Log {
     /// Advances [`Log::written_offset`] to the log end offset.
     ///
     /// # Errors
-    /// The log directory has failed (S-6).
+    /// The log directory has failed (guarantee `disk-failure-isolation`).
     pub fn write_unflushed(&mut self) -> Result<(), LogError> {
         if self.written_offset() < self.log_end_offset() {
             self.segments.active().write_tail()?;

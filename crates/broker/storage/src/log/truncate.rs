@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //! * When the call returns, the data is gone from disk and the log generation has changed, so
-//!   earlier flushes are ignored.
+//!   earlier flushes are ignored (guarantee `acked-means-replicated`).
 //! * A power loss may undo the removal of any segment. Recovery ends the log at the first gap above
-//!   the recovery floor, so a prefix remains (S-9).
+//!   the recovery floor, so a prefix remains (guarantee `crash-recovery`).
 //! * Recovery must not assume that data appended after a truncation is durable because an old
 //!   checkpoint covers its offsets. The `recovery-floor` file caps the checkpointed offsets until
 //!   the next checkpoint.
@@ -56,7 +56,8 @@ impl Log {
         self.ensure_writable()?;
         if offset >= self.log_end_offset() {
             // Drop a trailing leader epoch without records. Otherwise the next leader's batches
-            // from an older epoch would be rejected as an epoch regression.
+            // from an older epoch would be rejected as an epoch regression (guarantee
+            // `log-matching`).
             self.epochs.truncate_from_end(self.log_end_offset());
             return Ok(false);
         }
@@ -106,7 +107,7 @@ impl Log {
         self.publish_segments();
         if let Some(damage) = damage {
             // Carry over corruption below the truncation point: it may not be read again soon
-            // (P-28).
+            // (guarantee `corruption-detected`).
             self.reader().keep_damage(damage);
         }
         self.segments.truncate_files(&self.dir, &cut, position)?;
@@ -122,7 +123,8 @@ impl Log {
     /// this call succeeds.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.dir.state().ensure_online()?;
-        // An electable replica may become the leader before it has its leader's producer state (P-8).
+        // An electable replica may become the leader before it has its leader's producer state
+        // (guarantee `idempotent-writes`).
         if offset > Offset::ZERO && offset <= self.log_end_offset() {
             self.producers.record_unsaved(&self.dir, None)?;
         }
@@ -268,7 +270,8 @@ impl Log {
                 .segments
                 .on_durable(&self.dir, self.segments.active().base_offset()),
             // The next flush syncs the directory. Do not fail here: the caller must still rebuild
-            // the producer state, or retries of truncated batches would count as duplicates (P-8).
+            // the producer state, or retries of truncated batches would count as duplicates
+            // (guarantee `idempotent-writes`).
             Err(error) if error.is_transient() => {}
             Err(error) => return Err(error.into()),
         }

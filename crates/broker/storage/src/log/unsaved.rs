@@ -1,5 +1,6 @@
 //! Records producer ids in the name of a file, before a log drops batches that no snapshot covers. A
-//! name needs no data block, so this works on a disk that has no room for a snapshot (P-8, P-23).
+//! name needs no data block, so this works on a disk that has no room for a snapshot (guarantees
+//! `idempotent-writes`, `full-disk-tolerance`).
 //!
 //! # Invariant
 //! The file's name is durable before any segment is removed, and stays until a durable snapshot covers the

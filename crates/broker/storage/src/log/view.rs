@@ -1,4 +1,5 @@
-//! Reads a log's segments on behalf of its writer, and records the corruption that it meets (P-28).
+//! Reads a log's segments on behalf of its writer, and records the corruption that it meets
+//! (guarantee `corruption-detected`).
 
 use std::sync::Arc;
 
@@ -91,7 +92,7 @@ impl LogView<'_> {
     }
 
     /// Returns the largest timestamp of segment `at`. Falls back to the file's modification time if
-    /// the records have no timestamps or the time index is invalid (S-3).
+    /// the records have no timestamps or the time index is invalid (guarantee `crash-recovery`).
     pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
         let (state, dir) = (self.dir.state(), self.dir.path());
         let known = match self.segments.sealed().get(at) {
@@ -125,7 +126,7 @@ impl LogView<'_> {
 
     /// Converts the result of scanning `segment` for `offset` to a [`LogError`], and records any
     /// corruption. The replica must then be repaired, because its producer state may be incomplete
-    /// (P-8).
+    /// (guarantee `idempotent-writes`).
     pub(super) fn check_scan<T>(
         &self,
         result: Result<T, ScanError>,

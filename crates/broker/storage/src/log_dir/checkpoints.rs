@@ -1,12 +1,13 @@
 //! A log directory's checkpoints: recovery points, log start offsets and high watermarks.
 //!
 //! # Invariants
-//! * Each checkpoint file is replaced atomically (S-4).
+//! * Each checkpoint file is replaced atomically (guarantee `crash-recovery`).
 //! * After [`LogDir::write_log_starts`] returns, a crash cannot restore an earlier log start offset
-//!
-//! * A recreated partition never inherits the checkpoint entries of a deleted one.
+//!   (guarantee `monotonic-offsets`).
+//! * A recreated partition never inherits the checkpoint entries of a deleted one (guarantee
+//!   `epoch-fencing`).
 //! * The files are written from a copy of the entries, so a sync that hangs blocks only other writers
-//!   of these files (P-60). Lock [`OnDisk`] before [`Checkpoints`].
+//!   of these files (guarantee `disk-failure-isolation`). Lock [`OnDisk`] before [`Checkpoints`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ const CHECKPOINT_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMarks {
     pub topic: String,
-    /// The topic id and partition index, used to discard the offsets of a deleted topic.
+    /// The topic id and partition index, used to discard the offsets of a deleted topic (guarantee
+    /// `epoch-fencing`).
     pub id: PartitionId,
     pub recovery_point: Offset,
     pub log_start_offset: Offset,

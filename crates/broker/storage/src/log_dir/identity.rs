@@ -1,9 +1,12 @@
 //! A log directory's identity, clean-shutdown marker and boot id.
 //!
 //! # Invariants
-//! * The clean-shutdown marker is durably removed before any log is written (S-5).
-//! * A reboot is reported at every startup until the controller has accepted a registration.
-//! * No log is created or opened once the path has stopped leading to the locked directory (S-10).
+//! * The clean-shutdown marker is durably removed before any log is written (guarantee
+//!   `crash-recovery`).
+//! * A reboot is reported at every startup until the controller has accepted a registration
+//!   (guarantee `leader-completeness`).
+//! * No log is created or opened once the path has stopped leading to the locked directory
+//!   (guarantee `unique-node-identity`).
 
 use std::io;
 use std::path::PathBuf;
@@ -32,7 +35,8 @@ impl LogDir {
     /// Permanently binds the directory to a cluster id and to the controller quorum's formation id.
     ///
     /// # Errors
-    /// The directory is bound to different ids (S-10), or cannot be written.
+    /// The directory is bound to different ids (guarantee `unique-node-identity`), or cannot be
+    /// written.
     pub fn set_cluster(&self, cluster_id: &str, formation_id: Uuid) -> Result<(), LogDirError> {
         let mut meta = self.meta.lock();
         match &meta.cluster_id {
@@ -96,7 +100,7 @@ impl LogDir {
 
     /// Persists the current boot id after the controller has accepted the broker's registration.
     /// Later process crashes in this boot then do not count as a possible loss of unsynced data
-    ///
+    /// (guarantee `leader-completeness`).
     ///
     /// # Errors
     /// The directory cannot be written. It then holds this boot id or the previous one, and the call
@@ -179,7 +183,7 @@ pub(super) fn boot_changed(state: &DirState) -> Result<bool, DiskError> {
 }
 
 /// Persists the current boot id. Returns `false` on a full disk, which must not prevent startup
-/// (P-23); the next startup then assumes a power loss.
+/// (guarantee `full-disk-tolerance`); the next startup then assumes a power loss.
 pub(super) fn record_boot(state: &DirState) -> Result<bool, DiskError> {
     if !boot_changed(state)? {
         return Ok(true);

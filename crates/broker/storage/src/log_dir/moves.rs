@@ -3,7 +3,7 @@
 //! The switch syncs and marks the source, completes the copy, gives it the partition's name, and
 //! renames the source for deletion. Each step is durable before the next.
 //!
-//! # Invariants (S-40)
+//! # Invariants (guarantee `safe-reassignment`)
 //! * At every moment, a complete log has the partition's name in one of the directories.
 //! * While both have it, they hold the same records and nothing is appended.
 
@@ -128,7 +128,8 @@ impl LogDir {
         if moved.is_err() {
             self.delete_partition(&topic, id.partition)?;
         }
-        // If this fails the disk, the controller learns that its logs are outdated (P-61).
+        // If this fails the disk, the controller learns that its logs are outdated (guarantee
+        // `stale-disks-detected`).
         let _ = loser.state.sync_dir(loser.path());
         moved
     }

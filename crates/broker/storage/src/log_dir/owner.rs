@@ -1,5 +1,5 @@
 //! Reads a directory's identity without modifying it, so that a misconfigured node can fail before
-//! it writes anything (S-21).
+//! it writes anything (guarantee `no-unrequested-deletion`).
 
 use std::path::Path;
 use std::sync::Arc;

@@ -9,7 +9,8 @@
 //! submodules add what only one reason needs.
 //!
 //! # Invariants
-//! * Only [`LogDir::delete_parked`] deletes a parked directory (S-20).
+//! * Only [`LogDir::delete_parked`] deletes a parked directory (guarantee
+//!   `no-unrequested-deletion`).
 //! * A parked directory is renamed only under a claim, so never by two threads at once.
 //! * After a crash the records are under the old name or the new one, and the step can be repeated.
 
@@ -40,9 +41,10 @@ pub use strays::Stray;
 /// Why a directory is parked, with the id that identifies it in its log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parked {
-    /// The metadata does not account for its records, so it stays until an operator decides (S-20).
+    /// The metadata does not account for its records, so it stays until an operator decides
+    /// (guarantee `no-unrequested-deletion`).
     Stray(Uuid),
-    /// Its topic was deleted, and can still be undeleted (P-39).
+    /// Its topic was deleted, and can still be undeleted (guarantee `complete-undelete`).
     Retained(PartitionId),
 }
 

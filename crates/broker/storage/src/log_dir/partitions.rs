@@ -1,9 +1,10 @@
 //! Lists, opens and deletes the partitions of a log directory.
 //!
 //! # Invariants
-//! * A partition directory is opened only with the topic id it was created for, and by one
-//!   topic at a time (`reservations.rs`).
-//! * Topic names are validated before they are used in a path.
+//! * A partition directory is opened only with the topic id it was created for (guarantee
+//!   `epoch-fencing`), and by one topic at a time (`reservations.rs`).
+//! * Topic names are validated before they are used in a path (guarantee
+//!   `malformed-input-rejected`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -61,7 +62,8 @@ impl LogDir {
         let mut found = PartitionDirs::default();
         for ((entry, topic, partition), bytes) in dirs.into_iter().zip(contents) {
             let bytes = match bytes {
-                // One unreadable partition must not keep the others offline (P-11).
+                // One unreadable partition must not keep the others offline (guarantee
+                // `acked-records-survive`).
                 Err(error) if !error.is_transient() => {
                     tracing::warn!(name = %entry.name, %error, "unreadable directory, left alone");
                     found.unreadable.push((topic.to_owned(), partition));
@@ -246,7 +248,7 @@ impl LogDir {
         }
         if self.holds_data(dir)? {
             // The directory has records but no topic id, so they may belong to another topic
-            //
+            // (guarantee `epoch-fencing`).
             return Err(LogError::TopicIdMismatch {
                 expected,
                 found: None,
@@ -366,8 +368,8 @@ impl LogDir {
     }
 
     /// Deletes the directory of a partition that is not open, or keeps it as a stray, if it still
-    /// belongs to this topic id. Returns false if the caller must retry, because another
-    /// topic of the same name is inspecting the directory.
+    /// belongs to this topic id (guarantee `epoch-fencing`). Returns false if the caller must
+    /// retry, because another topic of the same name is inspecting the directory.
     ///
     /// # Errors
     /// The directory cannot be changed. A transient error can be retried.
@@ -394,7 +396,7 @@ impl LogDir {
             Ok(true)
         };
         if !names::is_topic_name(topic) {
-            return Ok(true); // An invalid topic name never had a directory.
+            return Ok(true); // An invalid topic name never had a directory (guarantee `malformed-input-rejected`).
         }
         let key = (topic.to_owned(), id.partition);
         let reservation = self.reservations.take(&key, id.topic_id);
@@ -420,7 +422,7 @@ impl LogDir {
 
     /// Renames a partition directory that has records but no topic id to a stray, so that the
     /// replica can be recreated. Use it only for a replica whose data the cluster does not rely on
-    ///
+    /// (guarantee `epoch-fencing`).
     ///
     /// # Errors
     /// Another topic has reserved the name, or the directory cannot be modified.

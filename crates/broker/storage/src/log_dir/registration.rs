@@ -1,5 +1,5 @@
 //! The file that records the broker's last registration, so that the controller can recognize an
-//! older copy of the directory.
+//! older copy of the directory (guarantee `stale-disks-detected`).
 //!
 //! Unlike the clean-shutdown marker it is never removed, so it also identifies a crashed broker.
 
@@ -67,7 +67,7 @@ mod tests {
     use crate::testing::{Faults, MemFiles};
 
     #[test]
-    fn r22_a_power_cut_leaves_the_previous_epoch_or_the_new_one() {
+    fn a_power_cut_leaves_the_previous_epoch_or_the_new_one() {
         let open = |files| LogDir::open(Path::new("/data"), BrokerId(1), Arc::new(files)).unwrap();
         let [old, new] = [7, 12].map(BrokerEpoch::saturating);
         for seed in 0..100 {

@@ -1,4 +1,5 @@
-//! Decides whether a reassignment or a topic deletion applies to the log on disk (S-20).
+//! Decides whether a reassignment or a topic deletion applies to the log on disk (guarantee
+//! `no-unrequested-deletion`).
 //!
 //! A partition can move away and back, or be deleted and undeleted. Controllers restored from a
 //! backup taken in between report that removal again, so the log records the last one it outlived.

@@ -5,7 +5,8 @@
 //! being created or renamed.
 //!
 //! # Invariants
-//! * A name is reserved from the first access to the directory until the directory is gone.
+//! * A name is reserved from the first access to the directory until the directory is gone
+//!   (guarantee `epoch-fencing`).
 
 use std::collections::BTreeMap;
 

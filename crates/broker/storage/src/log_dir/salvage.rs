@@ -1,4 +1,5 @@
-//! Makes strays of quarantined segments whose records may be nowhere else (S-2).
+//! Makes strays of quarantined segments whose records may be nowhere else (guarantee
+//! `crash-recovery`).
 //!
 //! # Invariants
 //! * The segments of such a stray have only intact batches, so an import serves all that it lists.

@@ -1,4 +1,5 @@
-//! Copies the end of a log to a stray partition, before a follower truncates it.
+//! Copies the end of a log to a stray partition, before a follower truncates it (guarantee
+//! `safe-truncation`).
 //!
 //! # Invariants
 //! * A copy with its final name is complete and durable.

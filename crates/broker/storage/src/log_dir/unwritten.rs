@@ -3,7 +3,8 @@
 //!
 //! # Invariants
 //! * A log counts as unwritten only if opening it would yield an empty, undamaged log at offset 0. A
-//!   log that lost files is thus detected exactly as if every log were opened (S-24).
+//!   log that lost files is thus detected exactly as if every log were opened (guarantee
+//!   `corruption-detected`).
 //! * The directory and its topic id are durable before the log's first record is.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,7 +149,8 @@ impl LogDir {
     }
 
     /// Refuses a bare directory while another one holds this partition's log. The two were swapped,
-    /// and opening this one would write a log into what belongs to the other partition (S-24).
+    /// and opening this one would write a log into what belongs to the other partition (guarantee
+    /// `corruption-detected`).
     pub(super) fn ensure_not_swapped(&self, key: &Key) -> Result<(), DiskError> {
         if !self.is_bare(&key.0, key.1) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The ids of producers whose state a log has dropped before they expired (P-8, ADR 53).
+//! The ids of producers whose state a log has dropped before they expired (guarantee
+//! `idempotent-writes`, ADR 53).
 //!
 //! # Invariant
 //! Until it expires, the set only grows: merging ranges adds ids and never removes one. An id that is

@@ -195,6 +195,7 @@ pub enum SequenceVerdict {
     },
     /// The batch is non-transactional, but the producer has an open transaction in this partition.
     TransactionOpen,
-    /// The batch may be a retry, but the log has dropped the state that would tell (P-8).
+    /// The batch may be a retry, but the log has dropped the state that would tell (guarantee
+    /// `idempotent-writes`).
     Forgotten,
 }

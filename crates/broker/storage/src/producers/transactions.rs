@@ -1,4 +1,5 @@
-//! Tracks the transactions that hold back a partition's last stable offset (T-8).
+//! Tracks the transactions that hold back a partition's last stable offset (guarantee
+//! `read-committed-isolation`).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
 //! Tracks the corrupt and the missing records of an open log. While there are any, only CRC-checked
-//! reads may be served (P-28).
+//! reads may be served (guarantee `corruption-detected`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::{LogReader, Snapshot};
 use crate::scan::Corruption;
 use crate::segment::Segment;
 
-/// Where a log is known to be corrupt or to lack a segment (P-28).
+/// Where a log is known to be corrupt or to lack a segment (guarantee `corruption-detected`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first offset known to be lost.

@@ -15,7 +15,7 @@ use crate::scan::{HeaderScan, LOOKUP_CHUNK, LocatedBatch, SCAN_CHUNK, ScanError,
 use crate::segment::Segment;
 
 /// Decompression limit per batch in a timestamp lookup. Lookups run concurrently, and a small batch
-/// can expand to hundreds of megabytes.
+/// can expand to hundreds of megabytes (guarantee `bounded-resources`).
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of markers and empty batches that [`LogReader::timestamp_at`] skips.
@@ -237,8 +237,9 @@ fn first_record(
         Ok(Some((offset, timestamp))) => Ok(Some((Offset::saturating(offset), timestamp, epoch))),
         // The matching records were compacted away or are below the log start offset.
         Ok(None) if header.record_count == 0 || header.first_offset() < start => Ok(None),
-        // The CRC matches, so the producer sent these bytes and the log is not corrupt (P-28).
-        // Returning the batch's first offset skips no record and avoids decoding further batches.
+        // The CRC matches, so the producer sent these bytes and the log is not corrupt (guarantee
+        // `corruption-detected`). Returning the batch's first offset skips no record and avoids
+        // decoding further batches.
         Ok(None) | Err(_) => {
             let first = header.first_offset().max(start);
             Ok(Some((first, header.max_timestamp, epoch)))

@@ -91,7 +91,7 @@ fn batch_larger_than_a_segment_is_rejected() {
 }
 
 #[test]
-fn r9_leader_epoch_never_decreases() {
+fn leader_epoch_never_decreases() {
     let mut rig = TestLog::new(config());
     rig.log
         .append_as_leader(batch("a", 1), epoch(3), NOW)
@@ -186,7 +186,7 @@ fn a_follower_may_start_inside_a_batch() {
 }
 
 #[test]
-fn s7_append_below_the_log_start_rolls_back_on_a_full_disk() {
+fn append_below_the_log_start_rolls_back_on_a_full_disk() {
     let mut leader = TestLog::new(config());
     leader.append("a", 10);
     // The rollback must need no space to record this producer.
@@ -225,7 +225,7 @@ fn s7_append_below_the_log_start_rolls_back_on_a_full_disk() {
             assert!(!killed.recovery.damaged_below_durable, "{space}");
             follower.log.append_as_follower(&all, NOW).unwrap();
         }
-        assert!(follower.log.generation() > before, "R-3");
+        assert!(follower.log.generation() > before, "acked-means-replicated");
         assert!(follower.log.flushed_offset() <= offset(10));
         let expected: Vec<Bytes> = [first.clone()].into_iter().chain(more.clone()).collect();
         assert_eq!(follower.contents(), expected, "{space}");
@@ -295,7 +295,7 @@ fn write(rig: &mut TestLog, id: i64, producer_epoch: i16, sequence: i32, count: 
 }
 
 #[test]
-fn p8_duplicates_are_detected_and_gaps_rejected() {
+fn duplicates_are_detected_and_gaps_rejected() {
     let mut rig = TestLog::new(config());
     // An unknown producer may start at any sequence number.
     write(&mut rig, 9, 0, 100, 5);
@@ -320,7 +320,7 @@ fn p8_duplicates_are_detected_and_gaps_rejected() {
 }
 
 #[test]
-fn p50_newer_producer_epoch_fences_older_ones() {
+fn newer_producer_epoch_fences_older_ones() {
     let mut rig = TestLog::new(config());
     write(&mut rig, 9, 3, 0, 5);
     assert!(matches!(
@@ -361,7 +361,7 @@ fn sequences_wrap_after_the_largest() {
 }
 
 #[test]
-fn x17_producers_are_bounded_and_expire() {
+fn producers_are_bounded_and_expire() {
     let bounded = LogConfig {
         producer_ids_max: 100,
         ..config()
@@ -395,7 +395,7 @@ fn x17_producers_are_bounded_and_expire() {
 }
 
 #[test]
-fn p8_p50_producer_expiration_ignores_record_timestamps() {
+fn producer_expiration_ignores_record_timestamps() {
     let day_ms = 24 * 60 * 60 * 1000;
     for timestamp in [-1, 0, NOW.0 - 2 * day_ms, NOW.0 + 2 * day_ms] {
         for restart in [false, true] {
@@ -421,7 +421,7 @@ fn p8_p50_producer_expiration_ignores_record_timestamps() {
 }
 
 #[test]
-fn x17_idle_times_and_evictions_of_producers_survive_restarts() {
+fn idle_times_and_evictions_of_producers_survive_restarts() {
     const HOUR: u64 = 3_600_000;
     let at = |hours: u64| ottla_types::WallClockMs(NOW.0 + (hours * HOUR).cast_signed()).into();
     let restart = |mut rig: TestLog| {

@@ -1,4 +1,5 @@
-//! Tests of the recorded log start offset and of missing segments (S-24).
+//! Tests of the recorded log start offset and of missing segments (guarantee
+//! `corruption-detected`).
 
 use std::path::PathBuf;
 
@@ -89,7 +90,7 @@ fn assert_missing(stopped: &Stopped, from: i64, to: i64) {
 }
 
 #[test]
-fn s24_a_removed_or_emptied_segment_is_damage_and_the_rest_stays_readable() {
+fn a_removed_or_emptied_segment_is_damage_and_the_rest_stays_readable() {
     for (is_clean, at) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
         let stopped = Stopped::new(is_clean);
         stopped.files.lose(&stopped.segment(at));
@@ -101,7 +102,7 @@ fn s24_a_removed_or_emptied_segment_is_damage_and_the_rest_stays_readable() {
 }
 
 #[test]
-fn s24_a_segment_cut_at_a_batch_boundary_is_damage() {
+fn a_segment_cut_at_a_batch_boundary_is_damage() {
     let stopped = Stopped::new(true);
     let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len());
     stopped.files.corrupt(&stopped.segment(0), cut);
@@ -109,7 +110,7 @@ fn s24_a_segment_cut_at_a_batch_boundary_is_damage() {
 }
 
 #[test]
-fn s24_a_segment_cut_inside_a_batch_is_damage_before_it_is_read() {
+fn a_segment_cut_inside_a_batch_is_damage_before_it_is_read() {
     let stopped = Stopped::new(true);
     let cut = |bytes: &mut Vec<u8>| bytes.truncate(stopped.batches[0].len() + 30);
     stopped.files.corrupt(&stopped.segment(0), cut);
@@ -117,7 +118,7 @@ fn s24_a_segment_cut_inside_a_batch_is_damage_before_it_is_read() {
 }
 
 #[test]
-fn s24_the_start_file_and_the_checkpoint_each_prove_a_missing_first_segment() {
+fn the_start_file_and_the_checkpoint_each_prove_a_missing_first_segment() {
     let stopped = Stopped::new(true);
     stopped.files.lose(&stopped.segment(0));
     stopped.lose_checkpoints();
@@ -134,7 +135,7 @@ fn s24_the_start_file_and_the_checkpoint_each_prove_a_missing_first_segment() {
 }
 
 #[test]
-fn s24_missing_last_segments_are_damage_until_the_controller_knows() {
+fn missing_last_segments_are_damage_until_the_controller_knows() {
     for (is_clean, has_checkpoints) in [(true, true), (true, false), (false, true), (false, false)]
     {
         for is_all in [false, true] {
@@ -155,7 +156,7 @@ fn s24_missing_last_segments_are_damage_until_the_controller_knows() {
 }
 
 #[test]
-fn s24_a_wrong_checkpoint_deletes_nothing() {
+fn a_wrong_checkpoint_deletes_nothing() {
     for wrong in [30, 1_000] {
         let stopped = Stopped::new(true);
         let text = format!("0\n1\n{TOPIC} 0 {wrong}\n").into_bytes();
@@ -166,7 +167,7 @@ fn s24_a_wrong_checkpoint_deletes_nothing() {
 }
 
 #[test]
-fn s24_damage_ends_when_the_log_start_passes_the_last_gap() {
+fn damage_ends_when_the_log_start_passes_the_last_gap() {
     let stopped = Stopped::new(true);
     stopped.files.lose(&stopped.segment(0));
     stopped.files.lose(&stopped.segment(2));
@@ -178,7 +179,7 @@ fn s24_damage_ends_when_the_log_start_passes_the_last_gap() {
 }
 
 #[test]
-fn s24_retention_of_the_segment_before_a_gap_does_not_skip_the_gap() {
+fn retention_of_the_segment_before_a_gap_does_not_skip_the_gap() {
     let stopped = Stopped::new(true);
     stopped.files.lose(&stopped.segment(1));
     let mut rig = stopped.open();
@@ -193,7 +194,7 @@ fn s24_retention_of_the_segment_before_a_gap_does_not_skip_the_gap() {
 }
 
 #[test]
-fn s3_a_shortened_time_index_expires_nothing_early() {
+fn a_shortened_time_index_expires_nothing_early() {
     let mut rig = TestLog::new(LogConfig {
         retention_ms: Some(1_000),
         ..config()
@@ -214,7 +215,7 @@ fn s3_a_shortened_time_index_expires_nothing_early() {
 }
 
 #[test]
-fn s24_the_scrub_finds_a_segment_that_was_removed_from_an_open_log() {
+fn the_scrub_finds_a_segment_that_was_removed_from_an_open_log() {
     let stopped = Stopped::new(true);
     let rig = stopped.open();
     stopped.files.lose(&stopped.segment(1));
@@ -224,7 +225,7 @@ fn s24_the_scrub_finds_a_segment_that_was_removed_from_an_open_log() {
 }
 
 #[test]
-fn s24_a_crash_while_the_log_start_moves_is_no_damage() {
+fn a_crash_while_the_log_start_moves_is_no_damage() {
     let changes: [fn(&mut TestLog) -> bool; 3] = [
         |rig| rig.log.set_log_start_offset(offset(61)).is_ok(),
         |rig| rig.log.truncate_fully_and_start_at(offset(200)).is_ok(),
@@ -252,7 +253,7 @@ fn s24_a_crash_while_the_log_start_moves_is_no_damage() {
 }
 
 #[test]
-fn r17_a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
+fn a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
     for (fail_renames, seed) in (0..8).map(|seed| (seed % 2 == 0, seed)) {
         let mut rig = Stopped::new(true).open();
         rig.files.set_faults(Faults {
@@ -269,7 +270,7 @@ fn r17_a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
 }
 
 #[test]
-fn s3_damaged_checkpoints_lose_no_records() {
+fn damaged_checkpoints_lose_no_records() {
     for name in CHECKPOINTS {
         let (stopped, path) = (Stopped::new(false), root().join(name));
         assert!(stopped.files.content(&path).is_some(), "{name}");
@@ -281,7 +282,7 @@ fn s3_damaged_checkpoints_lose_no_records() {
 }
 
 #[test]
-fn p13_a_corrupt_list_of_page_logs_does_not_turn_a_lost_tail_into_damage() {
+fn a_corrupt_list_of_page_logs_does_not_turn_a_lost_tail_into_damage() {
     let mut rig = TestLog::new(LogConfig {
         flush_messages: u64::MAX,
         ..config()

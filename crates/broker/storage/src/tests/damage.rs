@@ -5,7 +5,7 @@ use crate::testing::{FailedReads, Faults};
 use crate::{LogConfig, PartitionMarks, ReadError};
 
 #[test]
-fn s2_corruption_of_durable_data_is_reported_and_quarantined() {
+fn corruption_of_durable_data_is_reported_and_quarantined() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -39,7 +39,7 @@ fn s2_corruption_of_durable_data_is_reported_and_quarantined() {
 }
 
 #[test]
-fn p28_corruption_found_during_replay_is_truncated_and_reported() {
+fn corruption_found_during_replay_is_truncated_and_reported() {
     for clean in [true, false] {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
@@ -73,7 +73,7 @@ fn p28_corruption_found_during_replay_is_truncated_and_reported() {
 }
 
 #[test]
-fn s2_log_ending_below_the_high_watermark_is_damaged() {
+fn log_ending_below_the_high_watermark_is_damaged() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
@@ -86,11 +86,15 @@ fn s2_log_ending_below_the_high_watermark_is_damaged() {
         .corrupt(&path, |bytes| bytes.truncate(bytes.len() - all[9].len()));
     let rig = rig.kill();
     assert!(rig.recovery.damaged_below_durable && rig.recovery.checkpoint_ahead);
-    assert_eq!(rig.recovery.high_watermark, offset(18), "S-4: clamped");
+    assert_eq!(
+        rig.recovery.high_watermark,
+        offset(18),
+        "crash-recovery: clamped"
+    );
 }
 
 #[test]
-fn p13_lost_tail_is_not_damage_in_page_mode() {
+fn lost_tail_is_not_damage_in_page_mode() {
     for seed in 0..50 {
         let page = LogConfig {
             flush_messages: u64::MAX,
@@ -107,7 +111,7 @@ fn p13_lost_tail_is_not_damage_in_page_mode() {
         assert_eq!(
             rig.recovery.checkpoint_ahead,
             found.len() < 40,
-            "S-4, seed {seed}"
+            "crash-recovery, seed {seed}"
         );
     }
 }
@@ -119,7 +123,7 @@ fn power_cut_before_metadata(rig: TestLog, seed: u64) -> TestLog {
 }
 
 #[test]
-fn p13_flush_mode_is_known_before_topic_configs() {
+fn flush_mode_is_known_before_topic_configs() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         ..config()
@@ -142,7 +146,7 @@ fn p13_flush_mode_is_known_before_topic_configs() {
 }
 
 #[test]
-fn s2_high_watermark_is_durable_after_switching_back_to_ack_mode() {
+fn high_watermark_is_durable_after_switching_back_to_ack_mode() {
     let page = LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
@@ -164,7 +168,7 @@ fn s2_high_watermark_is_durable_after_switching_back_to_ack_mode() {
 }
 
 #[test]
-fn s2_losing_flushed_data_is_damage_in_page_mode() {
+fn losing_flushed_data_is_damage_in_page_mode() {
     let mut rig = TestLog::new(LogConfig {
         flush_messages: u64::MAX,
         segment_bytes: 100_000,
@@ -188,7 +192,7 @@ fn set_last_offset_delta(bytes: &mut [u8], position: usize, size: usize, delta: 
 }
 
 #[test]
-fn p28_batch_extending_past_its_segment_is_corrupt() {
+fn batch_extending_past_its_segment_is_corrupt() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -210,7 +214,7 @@ fn p28_batch_extending_past_its_segment_is_corrupt() {
 }
 
 #[test]
-fn p28_decreasing_offsets_in_a_segment_are_corrupt() {
+fn decreasing_offsets_in_a_segment_are_corrupt() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -249,7 +253,7 @@ pub(super) fn scrub(rig: &TestLog) -> usize {
 }
 
 #[test]
-fn p28_scrub_reports_corruption_that_was_repaired_meanwhile() {
+fn scrub_reports_corruption_that_was_repaired_meanwhile() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
@@ -267,7 +271,7 @@ fn p28_scrub_reports_corruption_that_was_repaired_meanwhile() {
 }
 
 #[test]
-fn p28_scrub_reads_all_flushed_data_and_finds_corruption() {
+fn scrub_reads_all_flushed_data_and_finds_corruption() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -296,7 +300,7 @@ fn p28_scrub_reads_all_flushed_data_and_finds_corruption() {
 }
 
 #[test]
-fn p28_verified_slice_ends_before_a_corrupt_batch() {
+fn verified_slice_ends_before_a_corrupt_batch() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
@@ -318,7 +322,7 @@ fn p28_verified_slice_ends_before_a_corrupt_batch() {
 }
 
 #[test]
-fn s2_damaged_log_is_quarantined_and_refilled() {
+fn damaged_log_is_quarantined_and_refilled() {
     for in_segment in [0, 2, 99] {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
@@ -345,7 +349,7 @@ fn s2_damaged_log_is_quarantined_and_refilled() {
         rig.flush();
         assert_eq!(rig.contents(), all);
         let rebuilt = rig.log.rebuild_derived_state().0;
-        assert_eq!(rig.log.epochs(), &rebuilt, "R-9");
+        assert_eq!(rig.log.epochs(), &rebuilt, "log-matching");
         rig.log.forget_damage(true).unwrap();
         rig.checkpoint();
         let rig = rig.kill();
@@ -355,7 +359,7 @@ fn s2_damaged_log_is_quarantined_and_refilled() {
 }
 
 #[test]
-fn p28_damage_is_reported_until_it_is_truncated() {
+fn damage_is_reported_until_it_is_truncated() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
@@ -369,7 +373,7 @@ fn p28_damage_is_reported_until_it_is_truncated() {
 }
 
 #[test]
-fn s2_unreplicated_quarantined_records_stay_on_disk() {
+fn unreplicated_quarantined_records_stay_on_disk() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 50);
     rig.flush();
@@ -394,7 +398,7 @@ fn lose_segment(rig: &TestLog, base: i64, errno: i32) {
 }
 
 #[test]
-fn p28_bad_sector_affects_one_replica_and_not_the_directory() {
+fn bad_sector_affects_one_replica_and_not_the_directory() {
     // A bad sector yields `EIO` for buffered reads and `ENODATA` for direct reads.
     for errno in [5, 61] {
         for scrubbed in [true, false] {
@@ -425,7 +429,7 @@ fn p28_bad_sector_affects_one_replica_and_not_the_directory() {
 }
 
 #[test]
-fn p28_bad_sector_at_startup_leaves_the_directory_online() {
+fn bad_sector_at_startup_leaves_the_directory_online() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -447,7 +451,7 @@ fn p28_bad_sector_at_startup_leaves_the_directory_online() {
 }
 
 #[test]
-fn s2_crash_during_quarantine_loses_no_segment() {
+fn crash_during_quarantine_loses_no_segment() {
     for calls in 0..40 {
         let mut rig = TestLog::new(config());
         fill(&mut rig, 50);
@@ -474,7 +478,7 @@ fn s2_crash_during_quarantine_loses_no_segment() {
 }
 
 #[test]
-fn s2_second_quarantine_keeps_the_files_of_the_first() {
+fn second_quarantine_keeps_the_files_of_the_first() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();

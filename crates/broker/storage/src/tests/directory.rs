@@ -16,7 +16,7 @@ fn open(files: &MemFiles) -> Result<(LogDir, OpenedDir), LogDirError> {
 }
 
 #[test]
-fn s10_a_directory_belongs_to_one_process_node_and_cluster() {
+fn a_directory_belongs_to_one_process_node_and_cluster() {
     let files = MemFiles::new();
     let (dir, opened) = open(&files).unwrap();
     assert!(opened.new_directory && !opened.clean_shutdown && !opened.boot_id_changed);
@@ -50,7 +50,7 @@ fn s10_a_directory_belongs_to_one_process_node_and_cluster() {
 }
 
 #[test]
-fn s10_a_damaged_meta_file_stops_the_start() {
+fn a_damaged_meta_file_stops_the_start() {
     let files = MemFiles::new();
     drop(open(&files).unwrap());
     files.corrupt(&root().join("meta.properties"), |bytes| {
@@ -60,7 +60,7 @@ fn s10_a_damaged_meta_file_stops_the_start() {
 }
 
 #[test]
-fn s5_clean_shutdown_marker_is_removed_before_any_write() {
+fn clean_shutdown_marker_is_removed_before_any_write() {
     for seed in 0..20 {
         let files = MemFiles::new();
         let (dir, _) = open(&files).unwrap();
@@ -76,7 +76,7 @@ fn s5_clean_shutdown_marker_is_removed_before_any_write() {
 }
 
 #[test]
-fn s5_unclosed_log_prevents_the_clean_shutdown_marker() {
+fn unclosed_log_prevents_the_clean_shutdown_marker() {
     let rejected = |dir: &LogDir| {
         let marked = dir.mark_clean_shutdown(BrokerEpoch::new(1));
         matches!(marked, Err(LogDirError::NotClosed { partition, .. }) if partition == id().partition)
@@ -153,7 +153,7 @@ fn deleting_a_half_created_log_spares_its_successor() {
 }
 
 #[test]
-fn r14_reboot_is_reported_until_confirmed() {
+fn reboot_is_reported_until_confirmed() {
     let files = MemFiles::new();
     drop(open(&files).unwrap());
     let (_, opened) = open(&files.after_kill()).unwrap();
@@ -173,7 +173,7 @@ fn r14_reboot_is_reported_until_confirmed() {
 }
 
 #[test]
-fn r18_a_directory_of_another_topic_id_is_not_opened() {
+fn a_directory_of_another_topic_id_is_not_opened() {
     let mut rig = TestLog::new(config());
     rig.append("a", 1);
     let other = PartitionId {
@@ -206,7 +206,7 @@ fn r18_a_directory_of_another_topic_id_is_not_opened() {
 }
 
 #[test]
-fn x14_topic_names_are_checked_before_a_path_is_built() {
+fn topic_names_are_checked_before_a_path_is_built() {
     let (dir, _) = open(&MemFiles::new()).unwrap();
     for name in ["", ".", "..", "../x", "a/b", "a b", "a\n", &"x".repeat(250)] {
         let error = dir.open_log(name, id(), config(), NOW).unwrap_err();
@@ -236,7 +236,7 @@ fn listing_partitions_ignores_other_directories() {
 }
 
 #[test]
-fn p11_a_partition_that_cannot_be_read_leaves_the_others_in_service() {
+fn a_partition_that_cannot_be_read_leaves_the_others_in_service() {
     let mut rig = TestLog::new(config());
     rig.append("a", 1);
     let unreadable = root().join("x-0").join("partition.metadata");
@@ -245,7 +245,7 @@ fn p11_a_partition_that_cannot_be_read_leaves_the_others_in_service() {
     let listed = rig.dir.list_partitions().unwrap();
     assert_eq!(listed, [(TOPIC.to_owned(), id())]);
     // An unreadable topic id is reported like a missing one, and the directory can become a stray
-    //
+    // (guarantee `leader-completeness`).
     let opened = rig.dir.open_log("x", id(), config(), NOW);
     let mismatch = matches!(opened, Err(LogError::TopicIdMismatch { found: None, .. }));
     assert!(mismatch && !rig.dir.failed());
@@ -314,7 +314,7 @@ fn a_deleted_partition_is_gone_and_its_name_is_free() {
 }
 
 #[test]
-fn r18_deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
+fn deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
     let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.append(&format!("{n}"), 1);
@@ -355,7 +355,7 @@ fn unsynced_entries_follow_a_directory_rename() {
 }
 
 #[test]
-fn r18_two_topics_create_and_delete_the_same_name_concurrently() {
+fn two_topics_create_and_delete_the_same_name_concurrently() {
     let files = MemFiles::new();
     let (dir, _) = open(&files).unwrap();
     std::thread::scope(|scope| {
@@ -385,7 +385,7 @@ fn r18_two_topics_create_and_delete_the_same_name_concurrently() {
 }
 
 #[test]
-fn s4_checkpoints_are_clamped_to_what_is_flushed() {
+fn checkpoints_are_clamped_to_what_is_flushed() {
     let mut rig = TestLog::new(config());
     for n in 0..10 {
         rig.append(&format!("{n}"), 1);
@@ -419,7 +419,7 @@ fn s4_checkpoints_are_clamped_to_what_is_flushed() {
 }
 
 #[test]
-fn s4_interrupted_checkpoint_leaves_the_previous_file() {
+fn interrupted_checkpoint_leaves_the_previous_file() {
     for calls in 0..20 {
         for seed in 0..5 {
             let mut rig = TestLog::new(config());
@@ -447,7 +447,7 @@ fn s4_interrupted_checkpoint_leaves_the_previous_file() {
 }
 
 #[test]
-fn p23_startup_succeeds_on_a_full_disk() {
+fn startup_succeeds_on_a_full_disk() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let (end, first) = (rig.log.log_end_offset(), rig.partition_dir());

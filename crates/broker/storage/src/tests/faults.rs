@@ -9,7 +9,7 @@ use crate::testing::{FailedReads, Faults};
 use crate::{AppendError, LogConfig, LogError};
 
 #[test]
-fn s7_append_on_a_full_disk_is_atomic_and_retriable() {
+fn append_on_a_full_disk_is_atomic_and_retriable() {
     for space in 0..600 {
         let mut rig = TestLog::new(config());
         let mut all: Vec<Bytes> = (0..5)
@@ -48,7 +48,7 @@ fn s7_append_on_a_full_disk_is_atomic_and_retriable() {
 }
 
 #[test]
-fn s7_bytes_that_a_full_disk_cannot_remove_take_the_directory_offline() {
+fn bytes_that_a_full_disk_cannot_remove_take_the_directory_offline() {
     let removals: [fn(&mut TestLog) -> bool; 2] = [
         |rig| rig.log.truncate_to(offset(2)).is_ok(),
         |rig| (rig.log.append_as_leader(batch("c", 2), epoch(0), NOW)).is_ok(),
@@ -94,7 +94,7 @@ fn running_out_of_file_descriptors_is_retriable() {
     assert!(matches!(error, AppendError::TooManyFiles), "{error:?}");
     assert_eq!(rig.contents(), all);
     // The producer state must be rolled back, or a retry would be acknowledged as a duplicate
-    // (P-8).
+    // (guarantee `idempotent-writes`).
     assert_eq!(rig.log.producer_count(), 0);
     rig.files.set_faults(Faults::default());
     let appended = rig
@@ -117,7 +117,7 @@ fn running_out_of_file_descriptors_is_retriable() {
 }
 
 #[test]
-fn p8_rollback_without_descriptors_does_not_replay_the_log() {
+fn rollback_without_descriptors_does_not_replay_the_log() {
     let mut rig = TestLog::new(config());
     for n in 0..50 {
         let batch = idempotent(3, 0, n * 2, 2);
@@ -147,11 +147,11 @@ fn p8_rollback_without_descriptors_does_not_replay_the_log() {
     rig.files.set_faults(Faults::default());
     assert_eq!(rig.contents(), all);
     rig.flush();
-    assert_eq!(rig.kill().log.producers(), producers, "R-16");
+    assert_eq!(rig.kill().log.producers(), producers, "idempotent-writes");
 }
 
 #[test]
-fn p23_reads_continue_while_the_disk_is_full() {
+fn reads_continue_while_the_disk_is_full() {
     let mut rig = TestLog::new(config());
     let all: Vec<Bytes> = (0..20)
         .map(|n| rig.append(&format!("{n}"), 2).bytes)
@@ -184,7 +184,7 @@ fn short_writes_are_finished() {
 }
 
 #[test]
-fn s6_failed_sync_permanently_fails_the_directory() {
+fn failed_sync_permanently_fails_the_directory() {
     let mut rig = TestLog::new(config()).delete();
     rig.append("a", 2);
     let job = rig.log.begin_flush().unwrap();
@@ -219,7 +219,7 @@ fn s6_failed_sync_permanently_fails_the_directory() {
 }
 
 #[test]
-fn s6_in_flight_flush_fails_after_another_flush_failed() {
+fn in_flight_flush_fails_after_another_flush_failed() {
     let mut rig = TestLog::new(config());
     rig.append("a", 2);
     let first = rig.log.begin_flush().unwrap();
@@ -237,7 +237,7 @@ fn s6_in_flight_flush_fails_after_another_flush_failed() {
 }
 
 #[test]
-fn s6_restart_persists_the_data_of_a_failed_sync() {
+fn restart_persists_the_data_of_a_failed_sync() {
     for seed in 0..20 {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 30);
@@ -255,7 +255,7 @@ fn s6_restart_persists_the_data_of_a_failed_sync() {
 }
 
 #[test]
-fn p25_a_write_error_fails_the_directory() {
+fn a_write_error_fails_the_directory() {
     let mut rig = TestLog::new(config());
     rig.append("a", 2);
     rig.files.set_faults(Faults {
@@ -273,7 +273,7 @@ fn p25_a_write_error_fails_the_directory() {
 }
 
 #[test]
-fn s7_truncation_on_a_full_disk_is_atomic() {
+fn truncation_on_a_full_disk_is_atomic() {
     for space in 0..300 {
         let mut rig = TestLog::new(config());
         let all: Vec<Bytes> = (0..30)
@@ -299,7 +299,7 @@ fn s7_truncation_on_a_full_disk_is_atomic() {
 }
 
 #[test]
-fn r3_a_truncation_that_fails_half_way_lowers_the_flushed_offset() {
+fn a_truncation_that_fails_half_way_lowers_the_flushed_offset() {
     for calls in 0.. {
         let mut rig = TestLog::new(config());
         fill(&mut rig, 60);
@@ -345,7 +345,7 @@ fn failed_full_truncation_rejects_appends_until_retried() {
 }
 
 #[test]
-fn p60_a_checkpoint_that_hangs_does_not_block_the_removal_of_a_log() {
+fn a_checkpoint_that_hangs_does_not_block_the_removal_of_a_log() {
     let mut rig = TestLog::new(config());
     rig.append("a", 1);
     rig.flush();
@@ -367,7 +367,8 @@ fn p60_a_checkpoint_that_hangs_does_not_block_the_removal_of_a_log() {
         files.set_faults(Faults::default());
         outcome.unwrap().unwrap();
     });
-    // The files still list the deleted log, so a new one of its name must rewrite them.
+    // The files still list the deleted log, so a new one of its name must rewrite them (guarantee
+    // `epoch-fencing`).
     let path = dir.path().join("replication-offset-checkpoint");
     let listed = files.content(&path);
     drop(dir.open_log(TOPIC, id(), config(), NOW).unwrap());

@@ -1,4 +1,5 @@
-//! The file cache: handles keep their file, and eviction hides no sync error (S-13).
+//! The file cache: handles keep their file, and eviction hides no sync error (guarantee
+//! `bounded-resources`).
 
 use std::io;
 use std::path::Path;
@@ -108,7 +109,7 @@ fn readers_keep_their_file_while_another_thread_swaps_names() {
 }
 
 #[test]
-fn s6_a_sync_error_during_eviction_fails_the_next_sync() {
+fn a_sync_error_during_eviction_fails_the_next_sync() {
     let (disk, files) = cache();
     let dirty = create(&files, "/d/a", &[1]);
     disk.set_faults(Faults {
@@ -151,7 +152,7 @@ fn a_log_works_with_one_descriptor() {
 }
 
 #[test]
-fn p28_a_segment_that_another_process_removed_is_damage() {
+fn a_segment_that_another_process_removed_is_damage() {
     let mut rig = TestLog::open(cache().0, config());
     fill(&mut rig, 60);
     let path = segment_path(&rig.partition_dir(), 0, names::LOG);
@@ -162,7 +163,7 @@ fn p28_a_segment_that_another_process_removed_is_damage() {
 }
 
 #[test]
-fn x20_only_a_large_sync_writes_in_steps() {
+fn only_a_large_sync_writes_in_steps() {
     let directory = tempfile::tempdir().unwrap();
     let files = CachedFiles::new(Arc::new(crate::OsFiles), 1);
     let file = files

@@ -17,7 +17,7 @@ fn flush_covers_only_earlier_appends() {
 }
 
 #[test]
-fn r3_flush_started_before_a_truncation_is_ignored() {
+fn flush_started_before_a_truncation_is_ignored() {
     let mut rig = TestLog::new(config());
     for n in 0..5 {
         rig.append(&format!("{n}"), 2);
@@ -40,7 +40,7 @@ fn r3_flush_started_before_a_truncation_is_ignored() {
 
 /// Simulates a replica that is reassigned away and back during a flush.
 #[test]
-fn r3_flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
+fn flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
     let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.append(&format!("{n}"), 2);
@@ -78,7 +78,7 @@ fn a_log_deleted_under_a_flush_does_not_fail_the_directory() {
 }
 
 #[test]
-fn s8_flush_makes_rolled_segments_and_their_directory_entries_durable() {
+fn flush_makes_rolled_segments_and_their_directory_entries_durable() {
     for seed in 0..200 {
         let mut rig = TestLog::new(config());
         let mut expected = Vec::new();
@@ -133,7 +133,7 @@ fn flush_without_new_data_does_not_sync() {
 
 /// Covers a segment that is sealed while a flush of all its batches is in progress.
 #[test]
-fn s3_indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_cut() {
+fn indexes_of_a_segment_that_is_sealed_during_a_flush_survive_a_power_cut() {
     for (seed, flushed) in (0..300).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut rig = TestLog::new(config());
         for n in 0.. {

@@ -1,4 +1,5 @@
-//! Tests that a log refuses a retry which it can no longer recognize (P-8).
+//! Tests that a log refuses a retry which it can no longer recognize (guarantee
+//! `idempotent-writes`).
 
 use ottla_records::BatchHeader;
 use ottla_types::MonotonicMs;
@@ -27,7 +28,7 @@ fn with_limit(producer_ids_max: usize) -> TestLog {
 }
 
 #[test]
-fn p8_an_evicted_producer_is_refused_until_it_bumps_its_epoch_or_expires() {
+fn an_evicted_producer_is_refused_until_it_bumps_its_epoch_or_expires() {
     let mut rig = with_limit(10);
     (0..100).for_each(|id| send(&mut rig, id, 0, 0));
     assert_eq!(rig.log.evict_producers(usize::MAX), 90);
@@ -50,7 +51,7 @@ fn p8_an_evicted_producer_is_refused_until_it_bumps_its_epoch_or_expires() {
 }
 
 #[test]
-fn p8_short_lived_producers_do_not_displace_an_idle_one() {
+fn short_lived_producers_do_not_displace_an_idle_one() {
     let mut rig = with_limit(10);
     (0..2).for_each(|sequence| send(&mut rig, 0, 0, sequence));
     (1..100).for_each(|id| send(&mut rig, id, 0, 0));
@@ -58,7 +59,7 @@ fn p8_short_lived_producers_do_not_displace_an_idle_one() {
 }
 
 #[test]
-fn p8_a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches() {
+fn a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches() {
     let mut rig = TestLog::new(config());
     send(&mut rig, 1, 0, 0);
     rig.log.evict_producers(0);
@@ -67,7 +68,7 @@ fn p8_a_replica_that_has_met_an_evicted_producer_again_refuses_its_older_batches
 }
 
 #[test]
-fn p8_a_deletion_on_a_full_disk_leaves_the_producer_ids() {
+fn a_deletion_on_a_full_disk_leaves_the_producer_ids() {
     let mut rig = TestLog::new(config());
     // The snapshot on disk is outdated: it expects sequence 1 of producer 1.
     send(&mut rig, 1, 0, 0);
@@ -87,7 +88,11 @@ fn p8_a_deletion_on_a_full_disk_leaves_the_producer_ids() {
             .unwrap();
         rig.flush();
     }
-    assert_eq!(rig.log.segment_count(), 1, "the space is freed (P-23)");
+    assert_eq!(
+        rig.log.segment_count(),
+        1,
+        "the space is freed (guarantee full-disk-tolerance)"
+    );
     rig.files.set_faults(Faults::default());
     let rig = rig.kill();
     assert_eq!(verdict(&rig, 1, 0, 1), Forgotten);
@@ -96,7 +101,7 @@ fn p8_a_deletion_on_a_full_disk_leaves_the_producer_ids() {
 }
 
 #[test]
-fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
+fn an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
     let (mut leader, mut follower) = (TestLog::new(config()), TestLog::new(config()));
     send(&mut leader, 1, 0, 0);
     send(&mut follower, 1, 0, 0);
@@ -118,7 +123,7 @@ fn p8_an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
 }
 
 #[test]
-fn p8_compaction_keeps_the_headers_of_evicted_producers_until_they_expire() {
+fn compaction_keeps_the_headers_of_evicted_producers_until_they_expire() {
     let header = |id| BatchHeader::parse(&idempotent(id, 0, 0, 1)).unwrap();
     let mut producers = crate::producers::Producers::default();
     for id in 0..1_000 {
@@ -137,7 +142,7 @@ fn p8_compaction_keeps_the_headers_of_evicted_producers_until_they_expire() {
 
 proptest! {
     #[test]
-    fn p8_no_stored_batch_counts_as_new(
+    fn no_stored_batch_counts_as_new(
         producers in prop::collection::hash_map(
             prop_oneof![0..300i64, 0..=i64::MAX], prop_oneof![0..2i16, 0..=i16::MAX], 1..100),
     ) {

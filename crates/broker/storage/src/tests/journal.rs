@@ -1,4 +1,4 @@
-//! The write-ahead journal: replay, invalidation, reuse and erasure (S-22, S-23).
+//! The write-ahead journal: replay, invalidation, reuse and erasure (guarantee `crash-recovery`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ fn rolled_twice() -> TestLog {
 }
 
 #[test]
-fn s8_a_roll_costs_an_append_no_sync_and_survives_a_power_loss_at_each_later_step() {
+fn a_roll_costs_an_append_no_sync_and_survives_a_power_loss_at_each_later_step() {
     for calls in 0..40 {
         let mut rig = rolled_twice();
         rig.checkpoint();
@@ -126,7 +126,7 @@ fn s8_a_roll_costs_an_append_no_sync_and_survives_a_power_loss_at_each_later_ste
 }
 
 #[test]
-fn s23_the_journal_keeps_the_entries_of_a_segment_until_its_name_is_durable() {
+fn the_journal_keeps_the_entries_of_a_segment_until_its_name_is_durable() {
     let rig = rolled_twice();
     rig.maintain_journal(JOURNAL.retention_ms);
     assert!(!journal_has_secret(&rig.files));
@@ -134,7 +134,7 @@ fn s23_the_journal_keeps_the_entries_of_a_segment_until_its_name_is_durable() {
 }
 
 #[test]
-fn s3_the_indexes_of_an_unflushed_roll_are_not_trusted() {
+fn the_indexes_of_an_unflushed_roll_are_not_trusted() {
     let rig = rolled_twice();
     rig.checkpoint();
     let last_entries = |files: &MemFiles| {
@@ -185,7 +185,7 @@ fn fail_an_append(rig: &mut TestLog) {
 }
 
 #[test]
-fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
+fn no_commit_follows_a_partial_write_before_the_segment_is_synced() {
     let mut rig = journaled(config());
     fail_an_append(&mut rig);
     rig.append("later", 1);
@@ -193,7 +193,7 @@ fn s7_no_commit_follows_a_partial_write_before_the_segment_is_synced() {
 }
 
 #[test]
-fn s22_a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() {
+fn a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() {
     let mut rig = rolled_twice();
     let job = rig.log.begin_flush().unwrap();
     fail_an_append(&mut rig);
@@ -204,7 +204,7 @@ fn s22_a_flush_unlinks_its_sealed_segments_although_an_append_fails_meanwhile() 
 }
 
 #[test]
-fn s1_a_commit_counts_only_after_the_earlier_ones() {
+fn a_commit_counts_only_after_the_earlier_ones() {
     let mut rig = journaled(LogConfig::default());
     let [first, second] = [(); 2].map(|()| {
         rig.append("overlaps", 1);
@@ -219,7 +219,7 @@ fn s1_a_commit_counts_only_after_the_earlier_ones() {
 }
 
 #[test]
-fn s23_files_are_reused_within_the_size_limit() {
+fn files_are_reused_within_the_size_limit() {
     let mut rig = journaled(LogConfig::default());
     for _ in 0..10 {
         append_flushed(&mut rig, "more", 3);
@@ -246,7 +246,7 @@ fn large_appends_and_a_full_journal_sync_the_segment() {
 }
 
 #[test]
-fn s22_replay_restores_neither_truncated_nor_deleted_batches() {
+fn replay_restores_neither_truncated_nor_deleted_batches() {
     let mut rig = journaled(LogConfig::default());
     rig.log.truncate_to(offset(3)).unwrap();
     assert_durable(&rig);
@@ -258,7 +258,7 @@ fn s22_replay_restores_neither_truncated_nor_deleted_batches() {
 }
 
 #[test]
-fn s22_replay_does_not_restore_compacted_batches() {
+fn replay_does_not_restore_compacted_batches() {
     let compaction = Some(CompactionConfig {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
@@ -328,7 +328,7 @@ fn a_missing_journal_is_reported_as_damage() {
 }
 
 #[test]
-fn s23_a_shortened_journal_file_is_reported_as_damage() {
+fn a_shortened_journal_file_is_reported_as_damage() {
     for (number, length) in [(0, 0), (0, 4096), (1, 0), (2, 4096)] {
         let rig = journaled(LogConfig::default());
         let path = &paths_with(&rig.files, "ottla-journal")[number];
@@ -338,7 +338,7 @@ fn s23_a_shortened_journal_file_is_reported_as_damage() {
 }
 
 #[test]
-fn s23_a_journal_without_a_recorded_size_is_reported_as_damage() {
+fn a_journal_without_a_recorded_size_is_reported_as_damage() {
     let rig = journaled(LogConfig::default());
     let files = rig.files.after_power_cut(0);
     let recorded = paths_with(&files, &format!("x{}", JOURNAL.file_bytes));
@@ -351,7 +351,7 @@ fn s23_a_journal_without_a_recorded_size_is_reported_as_damage() {
 }
 
 #[test]
-fn s23_a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
+fn a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
     let rig = journaled(LogConfig::default());
     for files in (0..12).map(|seed| rig.files.after_power_cut(seed)) {
         let path = &paths_with(&files, "partition.metadata")[0];
@@ -367,7 +367,7 @@ fn s23_a_clean_shutdown_keeps_the_journal_for_a_log_without_a_topic_id() {
 }
 
 #[test]
-fn s6_a_failed_background_sync_is_repaired_by_replay() {
+fn a_failed_background_sync_is_repaired_by_replay() {
     let rig = journaled(LogConfig::default());
     let contents = rig.contents();
     rig.checkpoint();

@@ -1,4 +1,5 @@
-//! Compares the log with a simple list of batches under random operations and crashes (S-1).
+//! Compares the log with a simple list of batches under random operations and crashes (guarantee
+//! `crash-recovery`).
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
@@ -134,14 +135,15 @@ impl Model {
         assert_eq!(rig.log.log_start_offset(), self.log_start);
         assert!(rig.log.flushed_offset() <= rig.log.log_end_offset());
         assert_eq!(rig.contents(), self.visible());
-        // The in-memory leader epochs and producer state must match a full scan.
+        // The in-memory leader epochs and producer state must match a full scan (guarantees
+        // `log-matching`, `idempotent-writes`).
         let (epochs, producers) = rig.log.rebuild_derived_state();
         let mut kept = rig.log.epochs().clone();
         // The latest leader epoch may have no batches.
         kept.truncate_from_end(rig.log.log_end_offset());
-        assert_eq!(epochs, kept, "R-9");
+        assert_eq!(epochs, kept, "log-matching");
         if self.log_start == Offset::ZERO {
-            assert_eq!(producers, rig.log.producers(), "R-16");
+            assert_eq!(producers, rig.log.producers(), "idempotent-writes");
         }
     }
 
@@ -150,19 +152,23 @@ impl Model {
         let end = rig.log.log_end_offset();
         assert!(
             end >= self.durable.max(self.log_start),
-            "S-1: durable records were lost"
+            "crash-recovery: durable records were lost"
         );
         if !may_lose_unflushed {
-            assert_eq!(end, self.end(), "P-11: a kill loses nothing");
+            assert_eq!(
+                end,
+                self.end(),
+                "acked-records-survive: a kill loses nothing"
+            );
         }
         self.batches.retain(|b| header(b).next_offset() <= end);
-        assert!(!rig.recovery.damaged_below_durable, "S-2");
+        assert!(!rig.recovery.damaged_below_durable, "crash-recovery");
         // The recovered log start offset comes from the checkpoint or the first segment.
         let start = rig.log.log_start_offset();
-        assert!(start <= self.log_start, "R-17");
+        assert!(start <= self.log_start, "monotonic-offsets");
         assert!(
             start >= self.kept_start,
-            "R-17: the persisted log start offset decreased"
+            "monotonic-offsets: the persisted log start offset decreased"
         );
         let first = self
             .batches
@@ -309,7 +315,10 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                 match rig.log.append_many_as_leader(new, epoch(model.epoch), NOW) {
                     Ok(appended) => model.batches.extend(appended.into_iter().map(|a| a.bytes)),
                     Err(error) => {
-                        assert!(matches!(error, crate::AppendError::NoSpace), "S-7: {error}");
+                        assert!(
+                            matches!(error, crate::AppendError::NoSpace),
+                            "full-disk-tolerance: {error}"
+                        );
                         (model.tag, model.sequence) = (tag, sequence);
                     }
                 }
@@ -318,14 +327,14 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
             Step::Restart => {
                 (flush, commits) = (None, Vec::new());
                 rig = rig.restart();
-                assert_eq!(rig.recovery.scanned_bytes, 0, "S-5");
+                assert_eq!(rig.recovery.scanned_bytes, 0, "crash-recovery");
                 model.crashed(&mut rig, false);
             }
             Step::Kill => {
                 (flush, commits) = (None, Vec::new());
                 let written = rig.log.written_offset();
                 rig = rig.kill();
-                assert!(rig.log.log_end_offset() >= written, "P-11");
+                assert!(rig.log.log_end_offset() >= written, "acked-records-survive");
                 model.crashed(&mut rig, counts_when == CountsWhen::Flushed);
             }
             Step::PowerCut { seed, calls } => {
@@ -387,12 +396,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases.max(1000), ..ProptestConfig::default() })]
 
     #[test]
-    fn s1_log_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
+    fn log_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
         run(steps, LogConfig { retention_ms: Some(1000), ..config() }, CountsWhen::Appended);
     }
 
     #[test]
-    fn s1_log_with_a_tail_in_memory_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
+    fn log_with_a_tail_in_memory_matches_the_model(steps in proptest::collection::vec(step(), 1..60)) {
         run(steps, LogConfig { retention_ms: Some(1000), ..config() }, CountsWhen::Flushed);
     }
 }

@@ -41,7 +41,7 @@ fn a_read_begins_with_the_batch_that_holds_the_offset() {
 }
 
 #[test]
-fn p41_read_respects_its_upper_bound_and_size_limit() {
+fn read_respects_its_upper_bound_and_size_limit() {
     let (rig, all) = filled();
     let reader = rig.log.reader();
     let ends: Vec<Offset> = all.iter().map(|b| header(b).next_offset()).collect();
@@ -96,7 +96,7 @@ fn offset_outside_the_log_is_out_of_range() {
 }
 
 #[test]
-fn p28_a_damaged_batch_is_not_served() {
+fn a_damaged_batch_is_not_served() {
     let (rig, all) = filled();
     let path = segment_path(&rig.partition_dir(), 0, "log");
     let second = all[0].len() + 70;
@@ -112,7 +112,7 @@ fn p28_a_damaged_batch_is_not_served() {
 }
 
 #[test]
-fn s3_corrupt_index_does_not_affect_reads() {
+fn corrupt_index_does_not_affect_reads() {
     let (rig, all) = filled();
     let dir = rig.partition_dir();
     for path in rig.files.paths(&dir) {
@@ -207,7 +207,7 @@ fn with_batch(batch: BytesMut) -> TestLog {
 }
 
 #[test]
-fn p28_undecodable_batch_with_a_valid_crc_is_not_damage() {
+fn undecodable_batch_with_a_valid_crc_is_not_damage() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Gzip);
     builder.push(NOW.0 + 50, None, Some(b"value"), &[]);
     let mut batch = builder.build();
@@ -224,7 +224,7 @@ fn p28_undecodable_batch_with_a_valid_crc_is_not_damage() {
 }
 
 #[test]
-fn x5_timestamp_lookup_limits_decompression() {
+fn timestamp_lookup_limits_decompression() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Zstd);
     builder.push(NOW.0 + 10, None, Some(&vec![0; 20 << 20]), &[]);
     builder.push(NOW.0 + 50, None, None, &[]);
@@ -236,7 +236,7 @@ fn x5_timestamp_lookup_limits_decompression() {
 }
 
 #[test]
-fn x5_overstated_max_timestamp_ends_the_lookup() {
+fn overstated_max_timestamp_ends_the_lookup() {
     let mut builder = BatchBuilder::new(NOW.0).codec(Codec::Gzip);
     builder.push(NOW.0, None, Some(b"old"), &[]);
     let mut batch = builder.build();
@@ -341,7 +341,7 @@ fn old_pages_are_taken_once_and_never_near_the_log_end() {
 }
 
 #[test]
-fn p28_what_the_kernel_may_have_read_ahead_is_not_newest() {
+fn what_the_kernel_may_have_read_ahead_is_not_newest() {
     let mut rig = TestLog::new(LogConfig::default());
     let reader = rig.log.reader();
     let slice = |at| reader.locate(offset(at), offset(at + 1), 1, true).unwrap();

@@ -12,7 +12,7 @@ use super::support::{
 use crate::{LogConfig, LogDir, PartitionMarks, SequenceVerdict};
 
 #[test]
-fn s5_clean_shutdown_needs_no_scan() {
+fn clean_shutdown_needs_no_scan() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let epochs = rig.log.epochs().clone();
@@ -27,7 +27,7 @@ fn s5_clean_shutdown_needs_no_scan() {
 }
 
 #[test]
-fn s5_clean_shutdown_marker_applies_to_one_restart_only() {
+fn clean_shutdown_marker_applies_to_one_restart_only() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 10);
     let rig = rig.restart().kill();
@@ -41,7 +41,7 @@ fn s5_clean_shutdown_marker_applies_to_one_restart_only() {
 }
 
 #[test]
-fn p11_a_kill_loses_nothing_that_was_written() {
+fn a_kill_loses_nothing_that_was_written() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
     let mut rig = rig.kill();
@@ -55,7 +55,7 @@ fn p11_a_kill_loses_nothing_that_was_written() {
 }
 
 #[test]
-fn p27_torn_tail_is_truncated_to_the_last_complete_batch() {
+fn torn_tail_is_truncated_to_the_last_complete_batch() {
     for removed_bytes in 1..120 {
         let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
@@ -79,7 +79,7 @@ fn p27_torn_tail_is_truncated_to_the_last_complete_batch() {
 }
 
 #[test]
-fn p27_segments_after_a_torn_batch_are_removed() {
+fn segments_after_a_torn_batch_are_removed() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     let segments = rig.log.segment_count();
@@ -98,7 +98,7 @@ fn p27_segments_after_a_torn_batch_are_removed() {
 }
 
 #[test]
-fn s12_the_scan_begins_at_the_recovery_point() {
+fn the_scan_begins_at_the_recovery_point() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 1 << 20,
         ..config()
@@ -122,7 +122,7 @@ fn s12_the_scan_begins_at_the_recovery_point() {
 }
 
 #[test]
-fn s12_startup_replays_only_batches_after_the_snapshot() {
+fn startup_replays_only_batches_after_the_snapshot() {
     let snapshots_of = |rig: &TestLog| {
         let paths = rig.files.paths(&rig.partition_dir());
         let ends_with = |suffix: &str| {
@@ -155,7 +155,7 @@ fn s12_startup_replays_only_batches_after_the_snapshot() {
         } else {
             rig.power_cut(u64::from(round.unsigned_abs()))
         };
-        assert_eq!(rig.log.producers(), producers, "R-16");
+        assert_eq!(rig.log.producers(), producers, "idempotent-writes");
         if round % 2 == 0 {
             let replayed = rig.recovery.replayed_bytes;
             assert!(replayed < 5_000 + last, "{replayed}");
@@ -182,7 +182,7 @@ fn fill_more(rig: &mut TestLog, count: i32) -> usize {
 }
 
 #[test]
-fn s3_missing_or_corrupt_derived_files_are_rebuilt() {
+fn missing_or_corrupt_derived_files_are_rebuilt() {
     for kind in [
         "index",
         "timeindex",
@@ -232,7 +232,7 @@ fn s3_missing_or_corrupt_derived_files_are_rebuilt() {
 }
 
 #[test]
-fn r9_well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
+fn well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 40);
     rig.flush();
@@ -260,7 +260,7 @@ fn r9_well_formed_but_wrong_epoch_checkpoint_is_rebuilt() {
 }
 
 #[test]
-fn p8_the_last_five_batches_survive_a_restart_of_either_kind() {
+fn the_last_five_batches_survive_a_restart_of_either_kind() {
     for clean in [true, false] {
         let mut rig = TestLog::new(config());
         for n in 0..9 {
@@ -279,7 +279,7 @@ fn p8_the_last_five_batches_survive_a_restart_of_either_kind() {
 }
 
 #[test]
-fn x17_recovery_evicts_the_same_producers() {
+fn recovery_evicts_the_same_producers() {
     for together in [1, 7] {
         let mut rig = TestLog::new(LogConfig {
             segment_bytes: 1 << 20,
@@ -295,7 +295,7 @@ fn x17_recovery_evicts_the_same_producers() {
         }
         let producers = rig.log.producers();
         assert!(producers.len() <= 100);
-        assert_eq!(rig.kill().log.producers(), producers, "R-16");
+        assert_eq!(rig.kill().log.producers(), producers, "idempotent-writes");
     }
 }
 
@@ -375,7 +375,7 @@ fn recreated_partition_ignores_old_checkpoints_after_a_crash() {
 }
 
 #[test]
-fn r18_offsets_collected_before_a_deletion_do_not_apply_to_the_new_topic() {
+fn offsets_collected_before_a_deletion_do_not_apply_to_the_new_topic() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 5);
     rig.flush();
@@ -411,7 +411,7 @@ fn truncating_at_the_log_end_removes_an_empty_epoch() {
 }
 
 #[test]
-fn s1_corrupt_base_offset_is_detected() {
+fn corrupt_base_offset_is_detected() {
     // The CRC does not cover the base offset. Corrupt it in each batch in turn, in sealed and
     // active segments.
     for corrupted in 0..40 {

@@ -77,7 +77,7 @@ fn a_size_limit_explains_a_deletion_only_after_enough_growth() {
 }
 
 #[test]
-fn r17_retention_stops_at_the_high_watermark() {
+fn retention_stops_at_the_high_watermark() {
     let everything = LogConfig {
         retention_ms: Some(0),
         ..config()
@@ -175,7 +175,7 @@ fn readers_of_a_deleted_segment_finish() {
 }
 
 #[test]
-fn s9_interrupted_deletion_leaves_no_gap() {
+fn interrupted_deletion_leaves_no_gap() {
     for calls in 0..40 {
         for seed in 0..4 {
             let (mut rig, all) = timed(
@@ -207,7 +207,7 @@ fn s9_interrupted_deletion_leaves_no_gap() {
 }
 
 #[test]
-fn r17_persisted_log_start_survives_a_crash_and_stale_checkpoints() {
+fn persisted_log_start_survives_a_crash_and_stale_checkpoints() {
     for power_cut in [false, true] {
         let (mut rig, all) = timed(config(), 60);
         rig.flush();
@@ -242,7 +242,7 @@ fn recreated_partition_does_not_inherit_the_log_start() {
 }
 
 #[test]
-fn s3_corrupt_time_index_does_not_expire_records() {
+fn corrupt_time_index_does_not_expire_records() {
     let hour = LogConfig {
         retention_ms: Some(3_600_000),
         ..config()
@@ -258,7 +258,7 @@ fn s3_corrupt_time_index_does_not_expire_records() {
 }
 
 #[test]
-fn p23_retention_frees_space_when_files_cannot_be_created() {
+fn retention_frees_space_when_files_cannot_be_created() {
     let short = LogConfig {
         retention_ms: Some(20_000),
         ..config()
@@ -296,7 +296,7 @@ fn p23_retention_frees_space_when_files_cannot_be_created() {
 }
 
 #[test]
-fn p23_retention_frees_space_when_renames_fail() {
+fn retention_frees_space_when_renames_fail() {
     let short = LogConfig {
         retention_ms: Some(20_000),
         ..config()
@@ -321,7 +321,7 @@ fn p23_retention_frees_space_when_renames_fail() {
 }
 
 #[test]
-fn s3_missing_time_index_does_not_expire_records() {
+fn missing_time_index_does_not_expire_records() {
     let mut rig = TestLog::new(LogConfig {
         segment_bytes: 100_000,
         ..config()
@@ -343,7 +343,7 @@ fn s3_missing_time_index_does_not_expire_records() {
 }
 
 #[test]
-fn s3_time_index_incomplete_after_a_full_disk_does_not_expire_records() {
+fn time_index_incomplete_after_a_full_disk_does_not_expire_records() {
     let old = NOW.0 - 30 * 24 * 3_600_000;
     for space in (4_500..7_000).step_by(12) {
         let mut rig = TestLog::new(LogConfig {
@@ -370,7 +370,7 @@ fn s3_time_index_incomplete_after_a_full_disk_does_not_expire_records() {
 }
 
 #[test]
-fn p28_scrub_ignores_only_batches_entirely_below_the_log_start() {
+fn scrub_ignores_only_batches_entirely_below_the_log_start() {
     for (start, matters) in [(4, true), (5, true), (6, false)] {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);
@@ -385,7 +385,7 @@ fn p28_scrub_ignores_only_batches_entirely_below_the_log_start() {
 }
 
 #[test]
-fn p28_a_refreshed_scrub_reads_every_byte_once() {
+fn a_refreshed_scrub_reads_every_byte_once() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
@@ -400,7 +400,7 @@ fn p28_a_refreshed_scrub_reads_every_byte_once() {
 }
 
 #[test]
-fn x20_a_log_over_its_share_of_segments_rolls_only_by_size() {
+fn a_log_over_its_share_of_segments_rolls_only_by_size() {
     for (is_held, rolls) in [(false, true), (true, false)] {
         let mut rig = TestLog::new(crate::LogConfig {
             segment_index_bytes: 4,
@@ -449,7 +449,7 @@ fn a_deleted_segment_is_freed_in_steps_unless_it_has_a_reader() {
 
 /// Found by the simulator: a retry was stored twice after local retention and a power loss.
 #[test]
-fn p8_a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
+fn a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
     for seed in 0..60 {
         let mut rig = TestLog::new(LogConfig {
             segment_ms: 1,
@@ -482,7 +482,7 @@ fn p8_a_retry_is_recognized_after_its_segment_is_deleted_and_the_power_fails() {
 }
 
 #[test]
-fn p8_p23_a_snapshot_that_cannot_be_written_releases_only_a_waiting_deletion() {
+fn a_snapshot_that_cannot_be_written_releases_only_a_waiting_deletion() {
     let mut rig = TestLog::new(LogConfig {
         segment_ms: 1,
         ..config()

@@ -1,4 +1,5 @@
-//! Tests that the intact batches of a quarantined segment can be imported (S-2).
+//! Tests that the intact batches of a quarantined segment can be imported (guarantee
+//! `crash-recovery`).
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, stamp};
@@ -62,7 +63,7 @@ fn import_all(rig: &TestLog) -> Vec<Bytes> {
 }
 
 #[test]
-fn s2_all_batches_but_the_corrupt_one_can_be_imported() {
+fn all_batches_but_the_corrupt_one_can_be_imported() {
     for position in FIELDS {
         let (rig, mut batches) = with_lost_files(position);
         set_aside(&rig, 0).unwrap();
@@ -76,7 +77,7 @@ fn s2_all_batches_but_the_corrupt_one_can_be_imported() {
 }
 
 #[test]
-fn s2_the_next_start_finishes_what_a_power_cut_has_interrupted() {
+fn the_next_start_finishes_what_a_power_cut_has_interrupted() {
     for calls in 0.. {
         let (rig, mut batches) = with_lost_files(65);
         rig.files.set_faults(Faults {
@@ -96,7 +97,7 @@ fn s2_the_next_start_finishes_what_a_power_cut_has_interrupted() {
 }
 
 #[test]
-fn s2_without_room_for_copies_the_corrupt_segment_still_becomes_a_stray() {
+fn without_room_for_copies_the_corrupt_segment_still_becomes_a_stray() {
     let (rig, _) = with_lost_files(65);
     assert!(set_aside(&rig, u64::MAX).is_err());
     assert_eq!(rig.dir.stray_count_of(StrayKind::PossibleLoss), 1);
@@ -127,7 +128,7 @@ fn salvaged(config: LogConfig, batches: &[Vec<u8>]) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn s2_batches_in_the_value_of_a_corrupt_record_are_ignored() {
+fn batches_in_the_value_of_a_corrupt_record_are_ignored() {
     let embedded: Vec<u8> = (0..200)
         .flat_map(|n| stored(1000 - n / 2 * 4 + n % 2 * 2))
         .collect();
@@ -146,7 +147,7 @@ fn s2_batches_in_the_value_of_a_corrupt_record_are_ignored() {
 }
 
 #[test]
-fn s2_a_corrupt_length_that_points_at_a_later_batch_hides_none() {
+fn a_corrupt_length_that_points_at_a_later_batch_hides_none() {
     let mut batches = [100, 102, 104, 106].map(stored);
     let length = u32::try_from(2 * batches[1].len() - 12).unwrap();
     batches[1][8..12].copy_from_slice(&length.to_be_bytes());
@@ -155,7 +156,7 @@ fn s2_a_corrupt_length_that_points_at_a_later_batch_hides_none() {
 }
 
 #[test]
-fn s2_a_batch_with_a_corrupt_base_offset_is_left_out() {
+fn a_batch_with_a_corrupt_base_offset_is_left_out() {
     let ranges = |offsets: [i64; 3]| salvaged(config(), &offsets.map(stored));
     for wrong in [99, 100, 101, 103, 104, 500] {
         assert_eq!(
@@ -171,7 +172,7 @@ fn s2_a_batch_with_a_corrupt_base_offset_is_left_out() {
 }
 
 #[test]
-fn s2_the_gaps_that_compaction_has_left_are_not_corruption() {
+fn the_gaps_that_compaction_has_left_are_not_corruption() {
     assert_eq!(
         salvaged(config(), &[105, 110, 500].map(stored)),
         [(105, 502)]

@@ -1,4 +1,5 @@
-//! Tests that a log without evidence of deletion is kept as a stray and can be imported (S-20).
+//! Tests that a log without evidence of deletion is kept as a stray and can be imported (guarantee
+//! `no-unrequested-deletion`).
 
 use std::sync::Arc;
 
@@ -146,7 +147,7 @@ fn a_transient_read_error_does_not_make_a_partition_a_stray() {
 }
 
 #[test]
-fn c19_imported_batches_neither_duplicate_nor_fence_a_new_producer() {
+fn imported_batches_neither_duplicate_nor_fence_a_new_producer() {
     let mut log = TestLog::new(config()).log;
     let append = |log: &mut crate::Log, (id, producer_epoch, sequence), leader_epoch| {
         let batch = idempotent(id, producer_epoch, sequence, 1);
@@ -169,7 +170,7 @@ fn c19_imported_batches_neither_duplicate_nor_fence_a_new_producer() {
 }
 
 #[test]
-fn p8_an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
+fn an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
     let mut log = TestLog::new(config()).log;
     log.set_imported_epoch(Some(epoch(3)));
     for (producer, leader_epoch) in [(0, 3), (1, 4), (2, 4)] {
@@ -207,7 +208,7 @@ fn with_retained() -> (MemFiles, LogDir, Vec<Bytes>) {
 }
 
 #[test]
-fn p39_a_retained_log_returns_with_its_offsets_after_a_restart() {
+fn a_retained_log_returns_with_its_offsets_after_a_restart() {
     let (files, dir, batches) = with_retained();
     drop(dir);
     let dir = open(&files);
@@ -233,7 +234,7 @@ fn p39_a_retained_log_returns_with_its_offsets_after_a_restart() {
 }
 
 #[test]
-fn p34_after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
+fn after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 3);
     rig.flush();
@@ -244,7 +245,7 @@ fn p34_after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
 }
 
 #[test]
-fn p39_a_retained_log_is_deleted_only_under_its_own_id() {
+fn a_retained_log_is_deleted_only_under_its_own_id() {
     let (_files, dir, _) = with_retained();
     let others = [
         Parked::Stray(id().topic_id.uuid()),
@@ -258,7 +259,7 @@ fn p39_a_retained_log_is_deleted_only_under_its_own_id() {
 }
 
 #[test]
-fn p39_a_retained_log_that_lost_a_segment_is_not_restored() {
+fn a_retained_log_that_lost_a_segment_is_not_restored() {
     let (files, dir, _) = with_retained();
     let is_segment = |path: &std::path::PathBuf| path.extension().is_some_and(|end| end == "log");
     let segment = files.paths(&root()).into_iter().rfind(is_segment).unwrap();
@@ -289,7 +290,7 @@ fn the_copy_of_a_stopped_move_can_be_imported_or_purged() {
 }
 
 #[test]
-fn r29_a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
+fn a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
     let set_aside = |rig: &TestLog| {
         rig.dir.set_aside(
             &LogTail::of(&rig.log, offset(10)),
@@ -326,7 +327,7 @@ fn r29_a_tail_is_set_aside_once_and_whole_after_a_power_cut_at_any_step() {
 }
 
 #[test]
-fn r29_a_tail_is_not_copied_into_the_reserve() {
+fn a_tail_is_not_copied_into_the_reserve() {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 30);
     rig.files.set_faults(Faults {

@@ -50,7 +50,7 @@ fn truncation_removes_the_containing_batch_and_all_later_ones() {
         assert_eq!(rig.contents(), expected, "to {to}");
         assert!(!rig.recovery.damaged_below_durable);
         let rebuilt = rig.log.rebuild_derived_state().0;
-        assert_eq!(&rebuilt, rig.log.epochs(), "R-9, to {to}");
+        assert_eq!(&rebuilt, rig.log.epochs(), "log-matching, to {to}");
     }
 }
 
@@ -67,7 +67,7 @@ fn truncating_beyond_the_end_changes_nothing() {
 }
 
 #[test]
-fn s1_data_appended_after_a_truncation_is_not_assumed_durable() {
+fn data_appended_after_a_truncation_is_not_assumed_durable() {
     let mut partial_losses = 0;
     for seed in 0..300 {
         let mut rig = TestLog::new(LogConfig {
@@ -128,7 +128,7 @@ fn recovery_floor_is_removed_after_the_next_checkpoint() {
 }
 
 #[test]
-fn s2_recovery_floor_does_not_hide_damage_in_an_idle_log() {
+fn recovery_floor_does_not_hide_damage_in_an_idle_log() {
     for is_flushed in [true, false] {
         let mut rig = TestLog::new(LogConfig {
             segment_bytes: 100_000,
@@ -163,7 +163,7 @@ fn s2_recovery_floor_does_not_hide_damage_in_an_idle_log() {
 }
 
 #[test]
-fn r16_truncation_rebuilds_producer_state() {
+fn truncation_rebuilds_producer_state() {
     let mut rig = TestLog::new(config());
     for n in 0..20 {
         rig.log
@@ -259,7 +259,7 @@ fn full_truncation_restarts_the_log_at_any_offset() {
 }
 
 #[test]
-fn s9_interrupted_truncation_leaves_a_prefix() {
+fn interrupted_truncation_leaves_a_prefix() {
     // Simulate a power loss after each mutating file system call in turn.
     for calls in 0..60 {
         for seed in 0..6 {
@@ -292,7 +292,7 @@ fn s9_interrupted_truncation_leaves_a_prefix() {
 }
 
 #[test]
-fn r23_a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
+fn a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
     let mut rig = TestLog::new(config());
     rig.append("kept", 2);
     rig.append("given up", 3);
@@ -305,7 +305,7 @@ fn r23_a_high_watermark_from_before_a_truncation_does_not_cover_new_records() {
 }
 
 #[test]
-fn t8_producer_state_that_corruption_cut_short_is_not_used() {
+fn producer_state_that_corruption_cut_short_is_not_used() {
     let mut rig = TestLog::new(LogConfig {
         index_interval_bytes: 1,
         ..LogConfig::default()
@@ -332,7 +332,7 @@ fn t8_producer_state_that_corruption_cut_short_is_not_used() {
 }
 
 #[test]
-fn p8_truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments() {
+fn truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments() {
     for calls in (0..40).map(Some).chain([None]) {
         let mut rig = TestLog::new(LogConfig {
             segment_ms: 1,
@@ -373,7 +373,7 @@ fn p8_truncation_below_the_only_snapshot_keeps_the_producers_of_deleted_segments
 }
 
 #[test]
-fn p8_only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
+fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
     let mut leader = TestLog::new(config());
     for sequence in [0, 2] {
         let batch = idempotent(7 + i64::from(sequence), 0, sequence, 2);
@@ -414,7 +414,7 @@ fn p8_only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
 }
 
 #[test]
-fn p8_adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
+fn adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
     let mut leader = TestLog::new(config());
     let marker = end_transaction_marker(0, ProducerId(7), ProducerEpoch::ZERO, true, 0);
     for batch in [idempotent(7, 0, 0, 1), marker] {
@@ -435,7 +435,7 @@ fn p8_adopted_state_does_not_expect_a_continuing_producer_to_start_at_zero() {
 }
 
 #[test]
-fn r7_no_checkpoint_brings_back_the_high_watermark_from_before_a_truncation() {
+fn no_checkpoint_brings_back_the_high_watermark_from_before_a_truncation() {
     let outdated_marks: fn(TestLog, PartitionMarks) -> TestLog = |rig, marks| {
         rig.dir.write_checkpoints(&[marks]).unwrap();
         rig
@@ -463,7 +463,7 @@ fn r7_no_checkpoint_brings_back_the_high_watermark_from_before_a_truncation() {
 }
 
 #[test]
-fn r7_a_truncation_of_unflushed_records_caps_the_checkpointed_high_watermark() {
+fn a_truncation_of_unflushed_records_caps_the_checkpointed_high_watermark() {
     let config = LogConfig {
         flush_messages: u64::MAX,
         ..LogConfig::default()

@@ -50,7 +50,7 @@ fn a_log_stays_unwritten_when_it_is_reassigned_away_and_back() {
 }
 
 #[test]
-fn s8_the_first_flush_makes_the_files_of_an_unwritten_log_durable() {
+fn the_first_flush_makes_the_files_of_an_unwritten_log_durable() {
     for seed in 0..16 {
         let files = MemFiles::new();
         open_dir(&files).create_log(TOPIC, id()).unwrap();
@@ -68,7 +68,7 @@ fn s8_the_first_flush_makes_the_files_of_an_unwritten_log_durable() {
 }
 
 #[test]
-fn s24_a_log_that_lost_its_files_is_not_unwritten() {
+fn a_log_that_lost_its_files_is_not_unwritten() {
     for is_checkpointed in [false, true] {
         let mut rig = TestLog::new(config());
         rig.append("lost", 1);
@@ -164,7 +164,7 @@ fn the_empty_reader_reads_like_an_empty_log() {
 }
 
 #[test]
-fn p39_an_unwritten_log_of_a_deleted_topic_is_intact() {
+fn an_unwritten_log_of_a_deleted_topic_is_intact() {
     let dir = open_dir(&MemFiles::new());
     dir.create_log(TOPIC, id()).unwrap();
     let state = crate::FinalState {
@@ -179,7 +179,7 @@ fn p39_an_unwritten_log_of_a_deleted_topic_is_intact() {
 }
 
 #[test]
-fn s10_no_log_is_created_at_the_old_path_of_a_moved_directory() {
+fn no_log_is_created_at_the_old_path_of_a_moved_directory() {
     for leaves_mount_point in [false, true] {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("data");
@@ -196,7 +196,7 @@ fn s10_no_log_is_created_at_the_old_path_of_a_moved_directory() {
 }
 
 #[test]
-fn s24_a_log_swapped_with_an_unwritten_one_is_refused_until_it_is_back() {
+fn a_log_swapped_with_an_unwritten_one_is_refused_until_it_is_back() {
     let mut rig = TestLog::new(config());
     let batch = rig.append("kept", 1).bytes;
     rig.flush();

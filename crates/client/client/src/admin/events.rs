@@ -137,8 +137,8 @@ fn merge(
 }
 
 /// Keeps `limit` events, and returns whether there were more. The class that has the most loses its
-/// oldest, so a flood of rebalances hides no failure. The classes are the pools of a broker.
-/// Within a class, the same applies to principals.
+/// oldest, so a flood of rebalances hides no failure. The classes are the pools of a broker
+/// (guarantee `tenant-fairness`). Within a class, the same applies to principals.
 pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     let by_principal = ranks(events.iter().map(|event| (class(event), &*event.principal)));
     // From here on, the events that are dropped first come first.
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_flood_of_one_class_hides_no_other() {
+    fn a_flood_of_one_class_hides_no_other() {
         let kinds = ["node", "leader", "admin"]
             .into_iter()
             .chain(["rebalance"; 20]);

@@ -585,7 +585,8 @@ fn flags(response: &DescribeHealthResponse) -> BTreeMap<BrokerId, Vec<String>> {
     flags
 }
 
-/// Describes the partitions that acknowledge with fewer copies than their topic's config shows (P-1).
+/// Describes the partitions that acknowledge with fewer copies than their topic's config shows
+/// (guarantee `acked-means-replicated`).
 fn capped_min_isr(
     partitions: &[PartitionHealth],
     configured: &BTreeMap<String, usize>,

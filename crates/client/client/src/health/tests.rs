@@ -46,7 +46,7 @@ fn each_failed_part_is_named_once() {
 }
 
 #[test]
-fn p55_what_was_not_checked_is_neither_healthy_nor_safe() {
+fn what_was_not_checked_is_neither_healthy_nor_safe() {
     let mut health = cluster(&[&[1, 2, 3]]);
     assert_eq!(risks(&health, 1), "");
     assert!(risks(&health, 4).contains("no such node"));
@@ -154,7 +154,7 @@ fn a_demotion_and_a_silent_link_are_named_with_their_evidence() {
 }
 
 #[test]
-fn p55_only_nodes_that_are_known_to_reach_each_other_count() {
+fn only_nodes_that_are_known_to_reach_each_other_count() {
     for (kind, risk) in [
         (
             LinkKind::Replication,

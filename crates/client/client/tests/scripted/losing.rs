@@ -258,7 +258,7 @@ async fn cooperative_member_keeps_consuming_during_a_rebalance() {
 }
 
 #[tokio::test]
-async fn g3_a_cooperative_member_that_cannot_rejoin_gives_its_partitions_up() {
+async fn a_cooperative_member_that_cannot_rejoin_gives_its_partitions_up() {
     let (cluster, group) = start().await;
     let mut consumer = stuck_in_rebalance(&cluster, &group).await;
     group.lock().is_silent = true;

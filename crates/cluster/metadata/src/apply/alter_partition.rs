@@ -71,7 +71,7 @@ impl Draft<'_> {
     }
 
     /// Checks that each proposed ISR member is in service, in the broker epoch in which the leader
-    /// saw it.
+    /// saw it (guarantee `isr-completeness`).
     fn check_members(
         &self,
         proposal: &AlterPartition,

@@ -3,7 +3,8 @@
 //! # Invariants
 //! * A move applies only to the partition epoch for which it was planned.
 //! * A decommissioning or cordoned broker gets no new replica. An undelete brings back its old ones.
-//! * The directories of a decommissioned broker never register again (P-57).
+//! * The directories of a decommissioned broker never register again (guarantee
+//!   `safe-reassignment`).
 
 use std::collections::BTreeSet;
 

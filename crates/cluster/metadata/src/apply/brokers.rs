@@ -1,9 +1,10 @@
 //! The broker lifecycle: registration, unfencing, controlled shutdown, fencing and removal.
 //!
 //! # Invariants
-//! * A broker id has one live incarnation, and an older one never replaces a newer one (C-8).
+//! * A broker id has one live incarnation, and an older one never replaces a newer one (guarantee
+//!   `unique-node-identity`).
 //! * The command that takes a broker out of service also ends its leaderships and elects their
-//!   successors. A restart therefore ends every leadership.
+//!   successors. A restart therefore ends every leadership (guarantee `epoch-fencing`).
 
 use std::collections::BTreeSet;
 
@@ -242,7 +243,8 @@ impl Draft<'_> {
     }
 
     /// Moves all leaderships off a stopping broker. Partitions without another candidate become
-    /// leaderless immediately, so the shutdown does not wait for them (C-7).
+    /// leaderless immediately, so the shutdown does not wait for them (guarantee
+    /// `consistent-metadata`).
     pub(super) fn begin_controlled_shutdown(
         &mut self,
         broker_id: BrokerId,
@@ -264,8 +266,8 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Unregisters a broker that is fenced and holds no replicas (C-7). Kafka also accepts one with
-    /// replicas, which is decommissioned instead.
+    /// Unregisters a broker that is fenced and holds no replicas (guarantee `consistent-metadata`).
+    /// Kafka also accepts one with replicas, which is decommissioned instead.
     pub(super) fn unregister_broker(
         &mut self,
         broker_id: BrokerId,
@@ -326,7 +328,8 @@ impl Draft<'_> {
     }
 }
 
-/// Checks that a new process may take the place of the registered one (C-8).
+/// Checks that a new process may take the place of the registered one (guarantee
+/// `unique-node-identity`).
 fn check_succession(
     former: &BrokerRecord,
     registration: &Registration,
@@ -366,7 +369,7 @@ fn data_state(former: &BrokerRecord, registration: &Registration, is_stale: bool
 }
 
 /// Returns whether the log directory holds an older broker epoch than it is known to have persisted
-///
+/// (guarantee `stale-disks-detected`).
 fn is_older_copy(former: &BrokerRecord, registration: &Registration) -> bool {
     let (known, found) = (former.directory_epoch, registration.directory_epoch);
     share_a_directory(&former.directory_ids, &registration.directory_ids)

@@ -15,7 +15,8 @@ use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outcome, Record};
 
 const VALUE_BYTES_MAX: usize = 32_767;
-/// Bounds the time for which one command keeps the controllers from everything else.
+/// Bounds the time for which one command keeps the controllers from everything else (guarantee
+/// `tenant-fairness`).
 const LIST_BYTES_MAX: usize = 1 << 20;
 /// Every broker compiles their patterns, and tests each client against all of them.
 const SUBSCRIPTIONS_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! Producer ids and leader epochs, which are never issued twice (C-19).
+//! Producer ids and leader epochs, which are never issued twice (guarantee `ids-never-reused`).
 //!
 //! Restored controllers do not know what they issued after the backup, and a broker that could tell
 //! them may be down. So they skip a random distance: producer ids at every activation, and leader
@@ -11,7 +11,7 @@ use super::{Draft, imports::LAST_EPOCH_MAX};
 use crate::partition::Event;
 use crate::{CommandError, Outcome, Record, Registration};
 
-/// The number of producer ids in one allocated block (C-11).
+/// The number of producer ids in one allocated block (guarantee `ids-never-reused`).
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
 /// The least number of producer id blocks to skip; at most twice as many are. The ids last for 90
 /// million activations.

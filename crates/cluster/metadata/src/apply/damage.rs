@@ -1,10 +1,11 @@
-//! Handles replicas that a running broker found damaged (P-28). Leadership moves away, and the
-//! replica copies the data from the new leader.
+//! Handles replicas that a running broker found damaged (guarantee `corruption-detected`).
+//! Leadership moves away, and the replica copies the data from the new leader.
 //!
 //! # Invariants
 //! * A damaged replica stays in the ISR until another replica with all committed records leads.
 //! * Every change bumps the leader epoch, which invalidates the replica's earlier acknowledgements
-//!   . Once it sees that epoch it may truncate, and it must catch up to rejoin the ISR.
+//!   (guarantee `safe-reassignment`). Once it sees that epoch it may truncate, and it must catch up
+//!   to rejoin the ISR.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! # Invariant
 //! A demotion takes no replica out of an ISR. The leaders do that, where enough members remain
-//! (P-24).
+//! (guarantee `slow-nodes-demoted`).
 
 use std::collections::BTreeSet;
 

@@ -2,9 +2,11 @@
 //!
 //! # Invariants
 //! * A replica on a failed directory cannot lead or join the ISR until its broker registers again
-//!   with healthy directories (P-25).
-//! * A space report only affects which ISR member leads, never ISR membership (P-23).
-//! * A reported log end is valid only within the reporter's broker epoch.
+//!   with healthy directories (guarantee `disk-failure-isolation`).
+//! * A space report only affects which ISR member leads, never ISR membership (guarantee
+//!   `full-disk-tolerance`).
+//! * A reported log end is valid only within the reporter's broker epoch (guarantee
+//!   `leader-completeness`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Bounds group configs, which need no existing group and never expire.
+//! Bounds group configs, which need no existing group and never expire (guarantee
+//! `tenant-fairness`).
 //!
 //! The broker names the requester under [`GROUP_CONFIG_OWNER`], which is stored like a config. A
 //! group's configs belong to the last tenant that enlarged them.

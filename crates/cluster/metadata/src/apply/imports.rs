@@ -63,7 +63,8 @@ impl Draft<'_> {
         for record in records {
             self.emit(record);
         }
-        // The logs may come from another cluster, which issued the same producer ids (C-19).
+        // The logs may come from another cluster, which issued the same producer ids (guarantee
+        // `ids-never-reused`).
         if let Some(source) = sources.values().next() {
             self.skip_producer_ids(source.stray_id);
         }

@@ -1,8 +1,9 @@
-//! Enforces the protection of internal topics, and raises their replication factor (P-38).
+//! Enforces the protection of internal topics, and raises their replication factor (guarantee
+//! `no-unrequested-deletion`).
 //!
 //! # Invariants
 //! * Nothing here applies to a topic before it is declared, so log entries that predate the
-//!   declaration replay as they were first applied (C-2).
+//!   declaration replay as they were first applied (guarantee `consistent-metadata`).
 //! * A reassignment starts by itself only if none is in progress and the replicas are not pinned.
 
 use std::collections::BTreeSet;

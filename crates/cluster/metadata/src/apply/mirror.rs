@@ -81,7 +81,8 @@ impl Draft<'_> {
             offsets_ends: Vec::new(),
         };
         self.store_mirror(name, mirror);
-        // From now on, no producer gets an id that the source may have issued too (C-19).
+        // From now on, no producer gets an id that the source may have issued too (guarantee
+        // `ids-never-reused`).
         self.skip_producer_ids(id);
         Ok(())
     }

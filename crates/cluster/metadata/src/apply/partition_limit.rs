@@ -1,4 +1,5 @@
-//! Bounds the partitions of the cluster, and charges each topic to its creator.
+//! Bounds the partitions of the cluster, and charges each topic to its creator (guarantee
+//! `tenant-fairness`).
 //!
 //! A deleted topic counts until it is purged, so an undelete needs no admission.
 

@@ -1,6 +1,6 @@
 //! Requested voter changes, and the recovery of a quorum from one surviving controller.
 //!
-//! # Invariants (C-16, P-37)
+//! # Invariants (guarantee `safe-quorum-recovery`)
 //! The survivor may lack changes that the lost majority committed. After a recovery, therefore:
 //! * Every counter continues far beyond the survivor's value.
 //! * No ISR is trusted. A partition waits for the log ends of all its replicas and elects the
@@ -63,8 +63,9 @@ impl Draft<'_> {
         }
         self.mark_remote_logs_outdated();
         self.withdraw_cuts();
-        // This skips the producer ids (C-19), and ends the survivor's history where its log ended, so
-        // that a running broker that has seen more stops (C-18).
+        // This skips the producer ids (guarantee `ids-never-reused`), and ends the survivor's
+        // history where its log ended, so that a running broker that has seen more stops (guarantee
+        // `safe-quorum-recovery`).
         self.activate(index, id)
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! * Only a partition's current leader changes its remote log, and only from the current version.
-//! * A partition that is being restored has no leader until a replica has all its records (P-63).
+//! * A partition that is being restored has no leader until a replica has all its records
+//!   (guarantee `consistent-restore`).
 
 use std::{collections::BTreeSet, slice};
 

@@ -2,8 +2,10 @@
 //!
 //! # Invariants
 //! * A failed directory leaves the broker's record in the command that takes its replicas offline.
-//!   If it returns, the registration therefore shows that its logs may be outdated (P-61).
-//! * A replica is rebuilt only in a new leader epoch, which voids its acknowledgements.
+//!   If it returns, the registration therefore shows that its logs may be outdated (guarantee
+//!   `stale-disks-detected`).
+//! * A replica is rebuilt only in a new leader epoch, which voids its acknowledgements (guarantee
+//!   `safe-reassignment`).
 
 use std::collections::BTreeSet;
 

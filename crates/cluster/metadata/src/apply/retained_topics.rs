@@ -1,4 +1,4 @@
-//! Keeps deleted topics until they are purged or undeleted (P-39).
+//! Keeps deleted topics until they are purged or undeleted (guarantee `complete-undelete`).
 //!
 //! # Invariants
 //! * Brokers remove a retained log only after its purge is committed, so a purge and an undelete
@@ -199,8 +199,9 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Stops relying on the retained logs that a restarted broker may have lost records of.
-    /// If it runs on another directory than its `replaced` registration, they may come back.
+    /// Stops relying on the retained logs that a restarted broker may have lost records of
+    /// (guarantee `leader-completeness`). If it runs on another directory than its `replaced`
+    /// registration, they may come back (guarantee `leader-completeness`).
     pub(super) fn distrust_retained_logs(&mut self, restart: &Restart<'_>) {
         let registration = restart.registration;
         for topic in self.image.retained_topics.clone().into_values() {

@@ -1,10 +1,11 @@
-//! Removes a leader that a follower found to lack committed records.
+//! Removes a leader that a follower found to lack committed records (guarantee `safe-truncation`).
 //!
 //! # Invariants
 //! * The successor comes from the ISR or ELR. A replica that cannot follow the stale leader is
 //!   still a member only if nothing was committed without it, so its election loses nothing.
 //! * Without such a member, all replicas report their logs. One that contains all others is elected
-//!   . If they have diverged, both sides may hold acknowledged records: an operator decides.
+//!   (guarantee `leader-completeness`). If they have diverged, both sides may hold acknowledged
+//!   records: an operator decides.
 
 use std::collections::BTreeSet;
 

@@ -88,8 +88,9 @@ impl Draft<'_> {
         Ok(created)
     }
 
-    /// Detects a retried creation by its topic id, which is unique to the request (C-10). The retry
-    /// succeeds even if the topic has since been deleted, and does not recreate it.
+    /// Detects a retried creation by its topic id, which is unique to the request (guarantee
+    /// `durable-metadata`). The retry succeeds even if the topic has since been deleted, and does
+    /// not recreate it.
     fn created_before(&self, topic: &CreateTopic) -> Option<CreatedTopic> {
         if self.image.deleted_topics.contains(&topic.topic_id)
             || self.image.retained_topics.contains_key(&topic.topic_id)

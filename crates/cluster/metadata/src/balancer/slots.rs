@@ -1,5 +1,5 @@
 //! Limits the replicas that each broker copies at a time, and shares them among the topics' owners
-//!
+//! (guarantee `tenant-fairness`).
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Decides whether one reading is bad, by comparing it with the same reading of other brokers.
 //!
 //! # Invariant
-//! Nothing is found on absolute figures alone: if all are slow, none is (P-24).
+//! Nothing is found on absolute figures alone: if all are slow, none is (guarantee
+//! `slow-nodes-demoted`).
 
 use ottla_mutants::{Mutant, active};
 

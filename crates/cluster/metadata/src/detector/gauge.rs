@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn p66_a_run_lasts_between_the_stops_wherever_they_lie_in_the_slots() {
+    fn a_run_lasts_between_the_stops_wherever_they_lie_in_the_slots() {
         for phase_ms in (0..1_000).step_by(50) {
             let (mut gauge, mut now) = (Gauge::new(1_000), MonotonicMs(0));
             while now.0 < 12_000 {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn p66_slow_probes_make_a_run_in_about_seven_slots_whatever_they_take() {
+    fn slow_probes_make_a_run_in_about_seven_slots_whatever_they_take() {
         for took_ms in [500_u64, 950, 1_400, 1_900, 2_900] {
             let slow = vec![took_ms; usize::try_from(7_000_u64.div_ceil(took_ms + 200)).unwrap()];
             let recent = after([&[1; 50][..], &slow].concat());

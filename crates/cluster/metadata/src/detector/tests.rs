@@ -190,7 +190,7 @@ fn cut(calls: &[(i32, i32)]) -> impl FnMut(i32, Target, u64) -> u64 + '_ {
 }
 
 #[test]
-fn p24_a_slow_or_hung_disk_demotes_its_broker() {
+fn a_slow_or_hung_disk_demotes_its_broker() {
     for (ms, within_ms) in [(50, 4_000), (500, 7_000), (1_900, 5_000)] {
         Cluster::new(3, 1).expect(2, DemotionCause::SlowDisk, within_ms, &mut slow_disk(2, ms));
     }
@@ -198,7 +198,7 @@ fn p24_a_slow_or_hung_disk_demotes_its_broker() {
 }
 
 #[test]
-fn p60_one_slow_disk_of_several_is_demoted_alone() {
+fn one_slow_disk_of_several_is_demoted_alone() {
     let mut cluster = Cluster::new(3, 2);
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
     let demotion = &cluster.demotions[&BrokerId(2)][0];
@@ -210,7 +210,7 @@ fn p60_one_slow_disk_of_several_is_demoted_alone() {
 }
 
 #[test]
-fn p24_a_process_that_stops_in_every_second_is_demoted() {
+fn a_process_that_stops_in_every_second_is_demoted() {
     let mut stops = |_, target, now_ms: u64| match target {
         Target::Peer(3) if now_ms % 1_000 >= 700 => 1_000 - now_ms % 1_000,
         _ => 1,
@@ -219,7 +219,7 @@ fn p24_a_process_that_stops_in_every_second_is_demoted() {
 }
 
 #[test]
-fn p24_a_blocked_shard_demotes_its_broker() {
+fn a_blocked_shard_demotes_its_broker() {
     let mut blocked = |id, target, _| match (id, target) {
         (1, Target::Shards) => NEVER,
         _ => 1,
@@ -228,7 +228,7 @@ fn p24_a_blocked_shard_demotes_its_broker() {
 }
 
 #[test]
-fn p24_if_all_are_slow_nobody_leaves() {
+fn if_all_are_slow_nobody_leaves() {
     for ms in [50, 300, 2_500, 8_000, NEVER] {
         let mut cluster = Cluster::new(3, 1);
         assert_eq!(cluster.run(60_000, &mut |_, _, _| ms), None, "{ms} ms");
@@ -237,20 +237,20 @@ fn p24_if_all_are_slow_nobody_leaves() {
 }
 
 #[test]
-fn p24_half_of_the_brokers_may_be_busy_while_the_others_idle() {
+fn half_of_the_brokers_may_be_busy_while_the_others_idle() {
     let mut busy = |id, _, _| if id <= 3 { 80 } else { 1 };
     assert_eq!(Cluster::new(6, 1).run(60_000, &mut busy), None);
 }
 
 #[test]
-fn p24_one_pause_within_the_session_timeout_demotes_nobody() {
+fn one_pause_within_the_session_timeout_demotes_nobody() {
     let mut cluster = Cluster::new(3, 1);
     assert_eq!(cluster.run(2_400, &mut slow_disk(2, NEVER)), None);
     assert_eq!(cluster.run(60_000, &mut well), None);
 }
 
 #[test]
-fn p24_ten_minutes_of_random_hiccups_demote_nobody() {
+fn ten_minutes_of_random_hiccups_demote_nobody() {
     // The rates at which independent hiccups are most likely to look like one slow broker.
     for per_thousand in [50, 250] {
         let mut state = per_thousand;
@@ -263,7 +263,7 @@ fn p24_ten_minutes_of_random_hiccups_demote_nobody() {
 }
 
 #[test]
-fn p66_every_set_of_cuts_leaves_two_connected_brokers_their_roles() {
+fn every_set_of_cuts_leaves_two_connected_brokers_their_roles() {
     const CALLS: [(i32, i32); 6] = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
     for bits in 1..64 {
         let cuts = Vec::from_iter(
@@ -311,7 +311,7 @@ fn a_dead_link_is_found_among_slow_ones() {
 }
 
 #[test]
-fn p66_a_second_cut_moves_the_blame_without_a_wait() {
+fn a_second_cut_moves_the_blame_without_a_wait() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(
         3,
@@ -328,7 +328,7 @@ fn p66_a_second_cut_moves_the_blame_without_a_wait() {
 }
 
 #[test]
-fn p24_the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
+fn the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
     let mut cluster = Cluster::new(3, 1);
     for (well_before_ms, period_ms) in [(0, 5_000), (0, 10_000), (0, 20_000), (200_000, 5_000)] {
         assert_eq!(cluster.run(well_before_ms, &mut well), None);
@@ -342,7 +342,7 @@ fn p24_the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
 }
 
 #[test]
-fn p24_hiccups_that_all_brokers_have_do_not_delay_a_return() {
+fn hiccups_that_all_brokers_have_do_not_delay_a_return() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 10_000, &mut slow_disk(2, 200));
     let mut busy = |_, target, now_ms: u64| match target {
@@ -354,7 +354,7 @@ fn p24_hiccups_that_all_brokers_have_do_not_delay_a_return() {
 }
 
 #[test]
-fn p24_a_healthy_broker_returns_at_once_if_another_is_down() {
+fn a_healthy_broker_returns_at_once_if_another_is_down() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
     cluster.probes.retain(|(id, _), _| *id != 3);
@@ -385,7 +385,7 @@ fn writing(mebibytes: u64) -> DiskLoad {
 }
 
 #[test]
-fn p24_load_excuses_a_slow_disk_only_while_no_peer_does_as_much() {
+fn load_excuses_a_slow_disk_only_while_no_peer_does_as_much() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads = [(1, writing(20)), (2, writing(25))].into();
     assert_eq!(cluster.run(60_000, &mut slow_disk(2, 500)), None);
@@ -397,14 +397,14 @@ fn p24_load_excuses_a_slow_disk_only_while_no_peer_does_as_much() {
 }
 
 #[test]
-fn p24_the_load_that_a_disk_has_had_all_along_is_no_excuse() {
+fn the_load_that_a_disk_has_had_all_along_is_no_excuse() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads.insert(2, writing(5));
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
 }
 
 #[test]
-fn p24_a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
+fn a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
     let is_demoted = |per_s, others_ms| {
         let mut cluster = Cluster::new(3, 1);
         let operations = Work {
@@ -433,7 +433,7 @@ fn p24_a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
 }
 
 #[test]
-fn p24_load_excuses_no_hang() {
+fn load_excuses_no_hang() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads.insert(2, writing(25));
     cluster.expect(2, DemotionCause::HungDisk, 3_000, &mut slow_disk(2, NEVER));
@@ -457,7 +457,7 @@ fn with_busy_cpu(runnable_ms_per_s: u64) -> Cluster {
 }
 
 #[test]
-fn p24_a_lack_of_cpu_time_excuses_only_the_delay_that_it_causes() {
+fn a_lack_of_cpu_time_excuses_only_the_delay_that_it_causes() {
     let mut late = |id, target, _| match id == 2 || target == Target::Peer(2) {
         true => 150,
         false => 1,
@@ -468,7 +468,7 @@ fn p24_a_lack_of_cpu_time_excuses_only_the_delay_that_it_causes() {
 }
 
 #[test]
-fn p24_one_slow_link_of_a_saturated_broker_demotes_neither_end() {
+fn one_slow_link_of_a_saturated_broker_demotes_neither_end() {
     let mut one_link = |id, target, _| match (id, target) {
         (2, Target::Peer(3)) => 150,
         _ => 1,

@@ -1,5 +1,6 @@
 //! Remembers log directories that hold all committed records of a leaderless partition while their
-//! broker runs on another directory, for example because a volume was not mounted.
+//! broker runs on another directory, for example because a volume was not mounted (guarantee
+//! `leader-completeness`).
 //!
 //! # Invariants
 //! * An absent log has every committed record: it was in the ISR or ELR when its directory was
@@ -73,7 +74,8 @@ pub(super) fn recognize(
 }
 
 /// Returns a recognized log to the ELR when its broker is unfenced. Only then has the directory
-/// recorded an epoch that marks the directory used in between as an older copy.
+/// recorded an epoch that marks the directory used in between as an older copy (guarantee
+/// `stale-disks-detected`).
 pub(super) fn reinstate(record: &mut PartitionRecord, broker: &BrokerRecord) {
     if broker.in_service() && broker.directory_epoch.will_record {
         restore(record, broker.broker_id, broker.epoch);

@@ -1,4 +1,5 @@
-//! Compares logs after an outage, before any replica truncates (R-29, ADR 52).
+//! Compares logs after an outage, before any replica truncates (guarantee `safe-truncation`, ADR
+//! 52).
 //!
 //! A leader that takes over within a live ISR has held its log all along. Any other may have read it
 //! from a disk that lost files or was restored, so a follower with more records may be right. If its

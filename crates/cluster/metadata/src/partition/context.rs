@@ -47,9 +47,10 @@ impl TopicRules {
 pub(crate) struct Electable {
     /// Brokers that are in service and have a live heartbeat stream.
     pub(crate) brokers: BTreeSet<BrokerId>,
-    /// Demoted brokers that make no progress at all, which are elected last (P-24).
+    /// Demoted brokers that make no progress at all, which are elected last (guarantee
+    /// `slow-nodes-demoted`).
     pub(crate) stuck: BTreeSet<BrokerId>,
-    /// Brokers with a full disk, which still serve reads (P-23).
+    /// Brokers with a full disk, which still serve reads (guarantee `full-disk-tolerance`).
     pub(crate) full: BTreeSet<BrokerId>,
     /// All demoted brokers. The slow ones are elected before those with a full disk.
     pub(crate) demoted: BTreeSet<BrokerId>,

@@ -3,7 +3,7 @@
 //! # Invariants
 //! * A new leader is in the ISR.
 //! * An election is clean unless it sets `last_unclean_epoch`, which allows followers to truncate
-//!   committed records.
+//!   committed records (guarantee `safe-truncation`).
 
 mod lengths;
 
@@ -107,12 +107,14 @@ pub(super) fn elect_with(record: &mut PartitionRecord, cx: Context<'_>, unclean:
     } else if let Some(leader) = electable.first_of(&record.elr().to_vec()) {
         lead_alone(record, leader, min_isr);
     } else if let Some(leader) = electable.first_of(&complete_logs(record)) {
-        // No replica has to truncate, so followers keep protecting their committed records.
+        // No replica has to truncate, so followers keep protecting their committed records
+        // (guarantee `safe-truncation`).
         lead_alone(record, leader, min_isr);
         record.possible_loss = true;
     } else if let Some(leader) = electable.first_of(&longest_logs(record)) {
         if record.awaits_all_logs() {
-            // A clean election, so that no follower gives up committed records for it.
+            // A clean election, so that no follower gives up committed records for it (guarantee
+            // `safe-truncation`).
             lead_alone(record, leader, min_isr);
         } else {
             lead_uncleanly(record, leader);
@@ -136,7 +138,7 @@ fn awaits_member(record: &PartitionRecord, electable: &Electable) -> bool {
 }
 
 /// Elects an offline replica, which starts with an empty or outdated log. Only an operator may do
-/// that: `unclean.leader.election.enable` waits for the disk (P-61).
+/// that: `unclean.leader.election.enable` waits for the disk (guarantee `stale-disks-detected`).
 fn give_up_disk(record: &mut PartitionRecord, cx: Context<'_>) {
     let mut offline = record.replicas().to_vec();
     offline.retain(|id| record.may_give_up_disk_on(*id));
@@ -152,8 +154,8 @@ fn give_up_disk(record: &mut PartitionRecord, cx: Context<'_>) {
     }
 }
 
-/// Moves the leadership from a full disk (P-23), or from a broker that is demoted (P-24) or in
-/// maintenance, to a fitter ISR member.
+/// Moves the leadership from a full disk (guarantee `full-disk-tolerance`), or from a broker that
+/// is demoted (guarantee `slow-nodes-demoted`) or in maintenance, to a fitter ISR member.
 pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &Electable) {
     let electable = electable.for_partition(record);
     if let Some(leader) = record.leader()

@@ -1,4 +1,5 @@
-//! The one transition function of a partition: it applies an event, and then moves the epochs (C-6).
+//! The one transition function of a partition: it applies an event, and then moves the epochs
+//! (guarantee `ids-never-reused`).
 
 use ottla_types::{BrokerId, LeaderEpoch, Level, PartitionEpoch};
 
@@ -27,11 +28,12 @@ pub(crate) enum Event<'a> {
     Inherit(InheritEvent<'a>),
     /// `min.insync.replicas` has changed.
     MinIsrChanged(Context<'a>),
-    /// The controller quorum was recovered from one survivor (P-37).
+    /// The controller quorum was recovered from one survivor (guarantee `safe-quorum-recovery`).
     QuorumRecovered(Level),
-    /// Earlier leader epochs may be in use elsewhere (C-19, ADR 50).
+    /// Earlier leader epochs may be in use elsewhere (guarantee `ids-never-reused`, ADR 50).
     LeaderEpochRaised(LeaderEpoch),
-    /// The record is about to be committed, and is to note who missed an outage.
+    /// The record is about to be committed, and is to note who missed an outage (guarantee
+    /// `safe-truncation`).
     Committing {
         /// `None` for a new or undeleted partition.
         replaces: Option<&'a PartitionRecord>,
@@ -45,9 +47,10 @@ enum Fencing {
     /// As far as the change requires.
     AsNeeded,
     /// The partition epoch moves even without a change. This fences an earlier proposal whose
-    /// outcome the leader does not know.
+    /// outcome the leader does not know (guarantee `isr-completeness`).
     Proposals,
-    /// Both move even without a change, which voids all acknowledgements.
+    /// Both move even without a change, which voids all acknowledgements (guarantee
+    /// `safe-reassignment`).
     To(LeaderEpoch, PartitionEpoch),
     /// No replica acts on the change yet: the record is not committed, or its topic is deleted.
     Nothing,
@@ -76,7 +79,8 @@ impl PartitionRecord {
     ///
     /// # Panics
     /// If the rules would elect a leader outside the ISR or lower an epoch. No command can cause
-    /// either, and brokers that acted on such a record could lose committed records (C-6, C-7).
+    /// either, and brokers that acted on such a record could lose committed records (guarantees
+    /// `ids-never-reused`, `consistent-metadata`).
     pub(crate) fn after(&self, event: Event<'_>) -> Option<PartitionRecord> {
         let fencing = self.fencing(&event);
         let mut next = self.clone();
@@ -111,14 +115,14 @@ impl PartitionRecord {
         let new_leader = next.leader().filter(|_| next.leader() != self.leader());
         assert!(
             new_leader.is_none_or(|leader| next.isr().contains(&leader)),
-            "C-7: a leader was elected outside the ISR: {self:?} to {next:?}"
+            "consistent-metadata: a leader was elected outside the ISR: {self:?} to {next:?}"
         );
         // The first epoch of an inherited log is what its command says.
         assert!(
             matches!(fencing, Fencing::Nothing)
                 || (next.leader_epoch >= self.leader_epoch
                     && next.partition_epoch >= self.partition_epoch),
-            "C-6: an epoch fell: {self:?} to {next:?}"
+            "ids-never-reused: an epoch fell: {self:?} to {next:?}"
         );
         Some(next)
     }
@@ -174,11 +178,12 @@ impl PartitionRecord {
         let mut removed = self.replicas().to_vec();
         removed.retain(|id| !next.replicas().contains(id));
         // A removed replica deletes its log, so a new leader epoch must invalidate its
-        // acknowledgements.
+        // acknowledgements (guarantee `safe-reassignment`).
         if self.leader() != next.leader() || !removed.is_empty() {
             next.leader_epoch = self.leader_epoch.next();
         }
-        // Without this evidence, a replica that may have more than its leader becomes a stray.
+        // Without this evidence, a replica that may have more than its leader becomes a stray
+        // (guarantee `safe-truncation`).
         removed.retain(|id| self.missed_outage(*id).is_none() || self.adding_replicas.contains(id));
         (next.removals).extend(removed.into_iter().map(|id| (id, next.leader_epoch)));
         next.partition_epoch = self.partition_epoch.next();

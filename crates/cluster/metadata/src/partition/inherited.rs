@@ -24,11 +24,12 @@ pub struct Inherited {
     /// The stray directory that the first leader takes as its log, if the partition was imported.
     pub imported_from: Option<Uuid>,
     /// The last leader epoch of an imported or restored log. Its producers may be another cluster's
-    /// (C-19).
+    /// (guarantee `ids-never-reused`).
     pub imported_epoch: Option<LeaderEpoch>,
     /// The topic id of the imported stray log. Group offsets committed under that id stay valid.
     pub former_topic_id: Option<TopicId>,
-    /// Whether the partition was undeleted, so that no ISR member may start with an empty log (P-39).
+    /// Whether the partition was undeleted, so that no ISR member may start with an empty log
+    /// (guarantee `complete-undelete`).
     pub undeleted: bool,
     /// The markers of transactions that ended while the partition was deleted, oldest first.
     pub missed_markers: Vec<MissedMarker>,
@@ -148,7 +149,8 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
             record.leadership = Leadership::Restoring(Box::new(source));
             record.replicas.update_known(Replica::demote);
             record.leader_epoch = last_epoch.next();
-            // The producers of the source may go on, and write to this topic too (C-19).
+            // The producers of the source may go on, and write to this topic too (guarantee
+            // `ids-never-reused`).
             inherited.imported_epoch = Some(last_epoch);
         }
         InheritEvent::Downloaded(broker_id) => {
@@ -203,7 +205,8 @@ fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>)
     if let Some(leader) = record.leader()
         && comparison::is_enabled(undelete.level)
     {
-        // Any of the logs may be from a snapshot, so the others join after a comparison.
+        // Any of the logs may be from a snapshot, so the others join after a comparison (guarantee
+        // `safe-truncation`).
         replace_isr(record, &[leader], cx.rules.min_isr_of(record));
     }
 }

@@ -14,7 +14,8 @@ use crate::{Challenge, RestoreSource};
 pub(super) enum Leadership {
     Led(BrokerId),
     Vacant(Box<Vacancy>),
-    /// No replica has downloaded the records of a restored partition yet (P-63).
+    /// No replica has downloaded the records of a restored partition yet (guarantee
+    /// `consistent-restore`).
     Restoring(Box<RestoreSource>),
     /// The record of a deleted topic goes on naming its last leader, but nothing is appended. It is
     /// `Led` until a log goes absent.
@@ -30,14 +31,15 @@ pub(super) enum Leadership {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Vacancy {
     /// Ordered by broker id. In flush mode `page`, the longest log is elected once all of the last
-    /// known ELR have reported.
+    /// known ELR have reported (guarantee `leader-completeness`).
     pub(super) reported_logs: Vec<ReportedLog>,
     /// In the order in which they went absent.
     pub(super) absent_logs: Vec<AbsentLog>,
     /// After a quorum recovery, the former ISR and then ELR members that still have their log.
-    /// Meanwhile all replicas are in the last known ELR (P-37).
+    /// Meanwhile all replicas are in the last known ELR (guarantee `safe-quorum-recovery`).
     pub(super) recovered_isr: Vec<BrokerId>,
-    /// If set, a newer leader epoch does not imply a more complete log (R-23, P-34).
+    /// If set, a newer leader epoch does not imply a more complete log (guarantees
+    /// `safe-truncation`, `stale-disks-detected`).
     pub(super) leader_was_stale: bool,
     /// See [`super::PartitionRecord::was_found_unwritten`].
     pub(super) was_found_unwritten: bool,
@@ -143,7 +145,8 @@ pub struct ReportedLog {
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
-    /// The reported ends of the other logs that are a prefix of this one.
+    /// The reported ends of the other logs that are a prefix of this one (guarantee
+    /// `leader-completeness`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub contains: BTreeSet<LogEnd>,
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
@@ -159,13 +162,14 @@ pub struct ReportedLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownCommits {
-    /// The end of the records that the replica refuses to truncate.
+    /// The end of the records that the replica refuses to truncate (guarantee `safe-truncation`).
     pub protected: LogEnd,
     /// The start offsets of the first few epochs of which no record is known to be committed.
     pub uncommitted_epochs: BTreeMap<LeaderEpoch, Offset>,
 }
 
-/// The leader epoch of a log's last record and its end offset, which identify its contents.
+/// The leader epoch of a log's last record and its end offset, which identify its contents
+/// (guarantee `log-matching`).
 pub type LogEnd = (Option<LeaderEpoch>, Offset);
 
 impl ReportedLog {
@@ -185,6 +189,7 @@ pub struct AbsentLog {
     pub recorded: Option<BrokerEpoch>,
     /// The broker epoch of the last registration on the directory.
     pub registered: BrokerEpoch,
-    /// Whether it was in sync only as far as the survivor of a quorum recovery knew (P-37).
+    /// Whether it was in sync only as far as the survivor of a quorum recovery knew (guarantee
+    /// `safe-quorum-recovery`).
     pub is_recovered: bool,
 }

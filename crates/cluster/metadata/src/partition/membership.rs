@@ -12,17 +12,17 @@ use super::replicas::{Replica, Standing};
 pub(super) enum Departure {
     /// Its log is intact.
     Stopped,
-    /// It may have lost data.
+    /// It may have lost data (guarantee `leader-completeness`).
     Unclean,
-    /// It is known to have lost durable records (P-34).
+    /// It is known to have lost durable records (guarantee `stale-disks-detected`).
     Damaged(FlushMode),
-    /// Its log directory has failed (P-25).
+    /// Its log directory has failed (guarantee `disk-failure-isolation`).
     DiskFailed(FlushMode),
-    /// It has no log, which may never have been created (P-11).
+    /// It has no log, which may never have been created (guarantee `acked-records-survive`).
     Missing { compares_logs: bool },
     /// It has no log, and its disks know of no record in it (ADR 63).
     Unwritten,
-    /// Its disk was replaced by an empty one or an older copy.
+    /// Its disk was replaced by an empty one or an older copy (guarantee `stale-disks-detected`).
     Replaced,
 }
 
@@ -71,7 +71,8 @@ pub(super) fn leave(
             }
         }
         // The partition must come online without an operator. So all replicas report their logs, as
-        // after a stale leader, or else the replica stays a member.
+        // after a stale leader (guarantee `leader-completeness`), or else the replica stays a
+        // member.
         Departure::Missing { compares_logs } if is_only_copy => {
             if compares_logs && record.is_complete_on(broker_id) {
                 record.replicas.set_standing(broker_id, Standing::Refilling);
@@ -121,7 +122,7 @@ fn distrust(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) 
 
 /// Adds a former member to the last known ELR if the partition has no live leader or is below its
 /// min ISR. Nothing is committed in that state, so its log may be the longest after a power loss on
-/// all replicas.
+/// all replicas (guarantee `leader-completeness`).
 fn add_to_last_known_elr(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) {
     let is_led = (record.leader()).is_some_and(|leader| cx.electable.brokers.contains(&leader));
     let commits = is_led && record.isr().len() >= cx.rules.min_isr_of(record);

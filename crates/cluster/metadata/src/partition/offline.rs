@@ -107,7 +107,8 @@ pub(super) fn on_report(
                 return None;
             }
             leave(record, broker_id, Departure::Replaced, cx);
-            // The new leader epoch voids the replica's acknowledgements.
+            // The new leader epoch voids the replica's acknowledgements (guarantee
+            // `safe-reassignment`).
             record.leader_epoch = record.leader_epoch.next();
             None
         }
@@ -124,7 +125,8 @@ pub(crate) struct DirectoryChange {
     /// the known ones. They are outdated, unless a recovered quorum has missed their addition.
     unrecorded: Vec<Uuid>,
     has_absent: bool,
-    /// Whether a known directory is back after an absence, or is an older copy.
+    /// Whether a known directory is back after an absence, or is an older copy (guarantee
+    /// `stale-disks-detected`).
     has_outdated: bool,
 }
 
@@ -214,7 +216,7 @@ impl DirectoryChange {
 }
 
 /// Returns whether the partition has had no leader since the metadata went back in time, and will
-/// elect the longest of all its logs (P-37).
+/// elect the longest of all its logs (guarantee `safe-quorum-recovery`).
 fn elects_by_length(record: &PartitionRecord) -> bool {
     record.awaits_all_logs() || record.restore_may_have_ended()
 }

@@ -24,12 +24,13 @@ pub(crate) enum MoveEvent<'a> {
     /// A client starts a reassignment to `target`, or without one cancels the one in progress.
     Requested {
         target: Option<&'a [BrokerId]>,
-        /// Returns whether a replication factor pins the replicas (P-38).
+        /// Returns whether a replication factor pins the replicas (guarantee
+        /// `no-unrequested-deletion`).
         pins: &'a dyn Fn(usize) -> bool,
     },
     /// The same from the balancer.
     Planned(Option<&'a [BrokerId]>),
-    /// An internal topic grows to these replicas (P-38).
+    /// An internal topic grows to these replicas (guarantee `no-unrequested-deletion`).
     Grown(&'a [BrokerId]),
 }
 
@@ -67,7 +68,8 @@ impl PartitionRecord {
 
     /// Returns whether a reassignment needs this demoted replica in the ISR. The leader would leave it
     /// out in favour of replicas that are about to go, and the reassignment would then never complete,
-    /// or end with a single copy (P-24). The balancer finds another broker for one that it is adding.
+    /// or end with a single copy (guarantee `slow-nodes-demoted`). The balancer finds another
+    /// broker for one that it is adding.
     pub fn reassignment_needs(&self, id: BrokerId, is_demoted: impl Fn(BrokerId) -> bool) -> bool {
         if !self.is_reassigning() || self.removing_replicas.contains(&id) {
             return false;
@@ -187,7 +189,8 @@ pub(super) fn complete(record: &mut PartitionRecord, cx: Context<'_>) {
     let added = |id: &BrokerId| in_sync.contains(id);
     let mut least = cx.rules.min_isr(target.len());
     if record.balancing() {
-        // The ISR may not end up smaller than before its last member joined (P-56).
+        // The ISR may not end up smaller than before its last member joined (guarantee
+        // `safe-reassignment`).
         least = least.max(record.isr().len().saturating_sub(1).min(target.len()));
     }
     if in_sync.len() < least || !record.adding_replicas.iter().all(added) {
@@ -218,8 +221,8 @@ pub(super) fn forget_finished_move(record: &mut PartitionRecord) {
 
 /// Starts a move of the balancer, or without a `target` cancels a reassignment. Returns `None` if
 /// there is no leader, or if the replicas that remain would have fewer in-sync ones, other than by a
-/// lower replication factor (P-56). A move never changes the factor that the partition is to have,
-/// and gives up no copy for a target that is below it.
+/// lower replication factor (guarantee `safe-reassignment`). A move never changes the factor that
+/// the partition is to have, and gives up no copy for a target that is below it.
 fn balance(
     record: &mut PartitionRecord,
     target: Option<&[BrokerId]>,

@@ -22,7 +22,7 @@ pub(crate) enum ReplicaEvent<'a> {
     Restarted(&'a Restart<'a>, FoundLog<'a>),
     /// Its broker is ready.
     Unfenced(&'a BrokerRecord),
-    /// All of its broker's log directories have failed (P-25).
+    /// All of its broker's log directories have failed (guarantee `disk-failure-isolation`).
     StorageFailed(FlushMode),
     /// Its broker reports on one of several disks (ADR 47).
     DiskReported {
@@ -31,15 +31,17 @@ pub(crate) enum ReplicaEvent<'a> {
         mode: FlushMode,
     },
     /// Its broker has become more or less fit to lead, by disk space, demotion or maintenance
-    /// (P-23, P-24).
+    /// (guarantees `full-disk-tolerance`, `slow-nodes-demoted`).
     FitnessChanged,
-    /// Its running broker found the log damaged (P-28).
+    /// Its running broker found the log damaged (guarantee `corruption-detected`).
     Damaged,
-    /// As a follower, it found that the leader lacks committed records.
+    /// As a follower, it found that the leader lacks committed records (guarantee
+    /// `safe-truncation`).
     FoundLeaderStale,
-    /// It reports its log end for an election.
+    /// It reports its log end for an election (guarantee `leader-completeness`).
     LogEnd(ReportedLog),
-    /// It challenges the leader, or answers a challenge, with the leader's log.
+    /// It challenges the leader, or answers a challenge, with the leader's log (guarantee
+    /// `safe-truncation`).
     Compared(ComparedLog),
     /// As the leader, it proposes an ISR that the caller has validated (KIP-497).
     ProposedIsr {

@@ -15,7 +15,8 @@ pub(super) enum Standing {
     Eligible,
     /// It may lack committed records.
     Behind,
-    /// It has lost its log or durable records, and has not been in the ISR since (P-36).
+    /// It has lost its log or durable records, and has not been in the ISR since (guarantee
+    /// `safe-rolling-restart`).
     Refilling,
 }
 

@@ -19,7 +19,8 @@ pub(crate) enum DataState {
     Clean,
     /// Some previously stored data may be lost.
     Unclean,
-    /// The previous log directories are missing or were replaced by an older copy.
+    /// The previous log directories are missing or were replaced by an older copy (guarantee
+    /// `stale-disks-detected`).
     Replaced,
 }
 
@@ -125,8 +126,9 @@ pub(super) fn on_restart(
     leave(record, broker_id, departure, cx);
 }
 
-/// Stops relying on a deleted topic's log that a restarted broker may have lost records of.
-/// If the broker runs on another directory, they may come back.
+/// Stops relying on a deleted topic's log that a restarted broker may have lost records of
+/// (guarantee `leader-completeness`). If the broker runs on another directory, they may come back
+/// (guarantee `leader-completeness`).
 pub(super) fn on_restart_while_retained(
     record: &mut PartitionRecord,
     restart: &Restart<'_>,
@@ -151,7 +153,7 @@ pub(super) fn on_restart_while_retained(
 }
 
 /// Trusts no ISR after a quorum recovery: the partition waits for the log ends of all its replicas
-/// (P-37).
+/// (guarantee `safe-quorum-recovery`).
 pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
     doubt_restore(record);
     let members = [record.isr().to_vec(), record.elr().to_vec()].concat();
@@ -188,8 +190,8 @@ pub(super) fn doubt_restore(record: &mut PartitionRecord) {
 }
 
 /// Ends a restore that may have ended before, now that `broker_id` has the point. The longest log will
-/// lead, or an operator must elect if every replica has lost its log (P-37). Returns `None` while a
-/// replica that has kept its log can still report.
+/// lead, or an operator must elect if every replica has lost its log (guarantee
+/// `safe-quorum-recovery`). Returns `None` while a replica that has kept its log can still report.
 pub(super) fn end_doubted_restore(record: &mut PartitionRecord, broker_id: BrokerId) -> Option<()> {
     let lost = record.refilling().to_vec();
     if lost.contains(&broker_id) && lost.len() < record.replicas().len() {

@@ -323,7 +323,8 @@ fn a_broker_whose_node_was_lost_is_fenced_once_its_address_accepts_nothing_for_t
         node_lost,
     };
     let id = BrokerId(1);
-    // An unreachable address causes early fencing only if the node's controller is lost too (C-9).
+    // An unreachable address causes early fencing only if the node's controller is lost too
+    // (guarantee `fast-failover`).
     sessions.probed(id, epoch(5), unknown(false, now), now + ms(200));
     assert!(fences(&sessions.due(now + ms(800))).is_empty());
     sessions.probed(id, epoch(5), unknown(true, now + ms(800)), now + ms(1_000));

@@ -35,7 +35,7 @@ fn assigned(number: u128, assignments: &[(i32, &[i32])]) -> CreateTopic {
 }
 
 #[test]
-fn c10_a_retried_creation_succeeds() {
+fn a_retried_creation_succeeds() {
     let mut world = World::with_brokers(3);
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
     let before = world.state.image().topics.clone();
@@ -46,7 +46,7 @@ fn c10_a_retried_creation_succeeds() {
 }
 
 #[test]
-fn c6_a_retried_creation_does_not_restore_a_deleted_topic() {
+fn a_retried_creation_does_not_restore_a_deleted_topic() {
     let mut world = World::with_brokers(3);
     assert_eq!(create_one(&mut world, named(1, "a")), Ok(()));
     let topics = vec![DeleteTopic {
@@ -228,7 +228,7 @@ fn a_deleted_topic_takes_its_configs_with_it() {
     assert!(matches!(results[3], Err(CommandError::InvalidRequest(_))));
     assert!(matches!(results[4], Err(CommandError::InvalidRequest(_))));
     assert!(world.state.image().configs.is_empty());
-    // A topic recreated under the same name has a new id.
+    // A topic recreated under the same name has a new id (guarantee `epoch-fencing`).
     create_one(&mut world, named(3, "a")).unwrap();
     assert_eq!(
         world.state.image().topic("a").unwrap().topic_id,

@@ -140,7 +140,10 @@ impl Site {
         for (id, old) in before {
             let new = self.world.record(*id);
             let least = old.isr().len().min(new.replicas().len());
-            assert!(new.isr().len() >= least, "P-56: {old:?} to {new:?}");
+            assert!(
+                new.isr().len() >= least,
+                "safe-reassignment: {old:?} to {new:?}"
+            );
         }
     }
 
@@ -324,7 +327,7 @@ fn a_cancelled_drain_ends_its_moves() {
 }
 
 #[test]
-fn p57_a_decommissioned_broker_returns_only_with_a_new_directory() {
+fn a_decommissioned_broker_returns_only_with_a_new_directory() {
     let mut site = Site::new(4, 4);
     site.flag(4, Decommissioning, true);
     site.world.start(4);
@@ -408,7 +411,7 @@ fn maintenance_moves_leaders_forbids_no_election_and_outlasts_the_disk() {
 }
 
 #[test]
-fn p56_an_outdated_or_unsafe_move_is_skipped() {
+fn an_outdated_or_unsafe_move_is_skipped() {
     let mut site = Site::new(4, 1);
     let id = site.world.create_on(2, &[1, 2, 3]);
     let stale = site.world.record(id).partition_epoch();

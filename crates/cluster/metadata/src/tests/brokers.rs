@@ -1,4 +1,5 @@
-//! Tests of broker registration, fencing and shutdown (C-8, R-1).
+//! Tests of broker registration, fencing and shutdown (guarantees `unique-node-identity`,
+//! `epoch-fencing`).
 
 use ottla_types::{BrokerId, LeaderEpoch};
 use uuid::Uuid;
@@ -22,7 +23,7 @@ fn a_process_with_the_same_directory_supersedes_the_former_immediately() {
 }
 
 #[test]
-fn r25_a_copy_never_replaces_a_broker_that_sends_heartbeats() {
+fn a_copy_never_replaces_a_broker_that_sends_heartbeats() {
     let mut world = World::with_brokers(1);
     for is_recovering in [false, true] {
         if is_recovering {
@@ -60,7 +61,7 @@ fn a_process_with_another_directory_or_address_waits_until_the_former_is_fenced(
 }
 
 #[test]
-fn c8_a_registration_that_comes_late_replaces_no_newer_one() {
+fn a_registration_that_comes_late_replaces_no_newer_one() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1]);
     let late = Registration {
@@ -104,7 +105,7 @@ fn a_broker_of_another_cluster_is_rejected() {
 
 /// The controllers lost their disks, and their new quorum has the same cluster id.
 #[test]
-fn s10_a_recreated_quorum_rejects_brokers_of_the_old_one() {
+fn a_recreated_quorum_rejects_brokers_of_the_old_one() {
     let mut world = World::with_brokers(1);
     let forgotten = |formation: u128, world: &mut World| Registration {
         formation_id: Some(Uuid::from_u128(formation)),

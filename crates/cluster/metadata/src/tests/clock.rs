@@ -1,4 +1,5 @@
-//! Tests of the cluster's clock (P-22, P-35). Times are in days from the true time.
+//! Tests of the cluster's clock (guarantee `no-early-expiry`). Times are in days from the true
+//! time.
 
 use ottla_types::{BrokerId, MonotonicMs, WallClockMs};
 
@@ -85,7 +86,7 @@ fn wall(now: MonotonicMs, error: i64) -> WallClockMs {
 }
 
 #[test]
-fn p35_one_wrong_clock_of_three_is_outvoted_even_on_the_controller() {
+fn one_wrong_clock_of_three_is_outvoted_even_on_the_controller() {
     for (node, error) in [(0, 30), (0, -30), (2, 30), (2, -30)] {
         let mut errors = [Some(0); 3];
         errors[node] = Some(error);
@@ -97,7 +98,7 @@ fn p35_one_wrong_clock_of_three_is_outvoted_even_on_the_controller() {
 }
 
 #[test]
-fn p35_of_two_clocks_the_earlier_expires_and_no_timestamp_is_early() {
+fn of_two_clocks_the_earlier_expires_and_no_timestamp_is_early() {
     let mut cluster = Cluster::start(&[Some(0), Some(0)]);
     cluster.restart(1, 30);
     assert_eq!(cluster.errors(), [(0, 0), (0, 30)]);
@@ -109,7 +110,7 @@ fn p35_of_two_clocks_the_earlier_expires_and_no_timestamp_is_early() {
 }
 
 #[test]
-fn p35_a_node_that_starts_alone_expires_nothing() {
+fn a_node_that_starts_alone_expires_nothing() {
     let mut cluster = Cluster::start(&[Some(30), None]);
     assert_eq!(cluster.errors(), [(UNKNOWN, 30)]);
     cluster.restart(1, 0);
@@ -121,7 +122,7 @@ fn p35_a_node_that_starts_alone_expires_nothing() {
 }
 
 #[test]
-fn p22_forward_jumps_expire_nothing_even_if_every_node_jumps() {
+fn forward_jumps_expire_nothing_even_if_every_node_jumps() {
     for count in 1..=3 {
         let mut cluster = Cluster::start(&vec![Some(0); count]);
         assert_eq!(cluster.errors(), vec![(0, 0); count]);
@@ -140,7 +141,7 @@ fn a_period_that_starts_after_a_sleep_is_not_cut_short_by_a_restart() {
 }
 
 #[test]
-fn p22_a_wrong_node_does_not_confirm_a_jump_while_a_third_is_down() {
+fn a_wrong_node_does_not_confirm_a_jump_while_a_third_is_down() {
     let mut cluster = Cluster::start(&[Some(30), Some(0), None]);
     cluster.jump(1, 30);
     assert!(cluster.errors().iter().all(|(expiry, _)| *expiry == 0));

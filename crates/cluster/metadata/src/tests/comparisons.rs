@@ -1,4 +1,4 @@
-//! Tests of the comparison of logs after an outage.
+//! Tests of the comparison of logs after an outage (guarantee `safe-truncation`).
 
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
@@ -47,7 +47,7 @@ fn compare(world: &mut World, broker: i32, id: PartitionId, leader_epoch: Leader
 }
 
 #[test]
-fn r29_a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
+fn a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=3).for_each(|broker| world.start(broker));
     assert_eq!(
@@ -70,7 +70,7 @@ fn r29_a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
 }
 
 #[test]
-fn r29_a_refilled_replica_is_no_witness() {
+fn a_refilled_replica_is_no_witness() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
     restart_without(&mut world, 2, id);
@@ -87,7 +87,7 @@ fn r29_a_refilled_replica_is_no_witness() {
 }
 
 #[test]
-fn r29_a_challenger_wins_unless_the_leaders_log_has_grown() {
+fn a_challenger_wins_unless_the_leaders_log_has_grown() {
     for (final_end, leader) in [(5, 3), (6, 1)] {
         let (mut world, id, led_in) = challenged();
         world.start(2);
@@ -104,7 +104,7 @@ fn r29_a_challenger_wins_unless_the_leaders_log_has_grown() {
 }
 
 #[test]
-fn r29_a_challenge_ends_when_either_broker_stops() {
+fn a_challenge_ends_when_either_broker_stops() {
     let (mut world, id, _) = challenged();
     world.fence(3);
     assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
@@ -116,7 +116,7 @@ fn r29_a_challenge_ends_when_either_broker_stops() {
 }
 
 #[test]
-fn r29_a_reassignment_deletes_no_uncompared_log() {
+fn a_reassignment_deletes_no_uncompared_log() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=2).for_each(|broker| world.start(broker));
     world.set_isr(id, &[1, 2]).unwrap();
@@ -128,7 +128,7 @@ fn r29_a_reassignment_deletes_no_uncompared_log() {
 }
 
 #[test]
-fn p34_all_logs_are_compared_if_the_only_in_sync_replica_has_no_directory() {
+fn all_logs_are_compared_if_the_only_in_sync_replica_has_no_directory() {
     let (mut world, id) = stopped(&[1, 2]);
     restart_without(&mut world, 1, id);
     let record = world.record(id);

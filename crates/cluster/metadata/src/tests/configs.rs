@@ -159,7 +159,7 @@ fn the_controllers_file_allows_unclean_elections_where_no_dynamic_config_says_ot
 }
 
 #[test]
-fn x20_group_configs_are_charged_to_the_tenant_that_enlarged_them() {
+fn group_configs_are_charged_to_the_tenant_that_enlarged_them() {
     let mut world = World::with_brokers(1);
     let group = |number: usize| ConfigResource::Group(format!("{number:032000}"));
     let mut alter = |tenant: &str, number, op| {
@@ -182,7 +182,7 @@ fn x20_group_configs_are_charged_to_the_tenant_that_enlarged_them() {
 }
 
 #[test]
-fn x20_partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
+fn partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
     let mut world = World::with_brokers(1);
     let limit = [("ottla.partitions.max", AlterConfigOp::Set("40".to_owned()))];
     world.alter(ConfigResource::ClusterDefault, &limit).unwrap();
@@ -219,7 +219,7 @@ fn x20_partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
 }
 
 #[test]
-fn x20_one_command_changes_a_bounded_amount_of_lists() {
+fn one_command_changes_a_bounded_amount_of_lists() {
     let mut world = World::with_brokers(1);
     world.create((1..=40).map(new_topic).collect());
     let (base, value) = ("a,".repeat(8_000), "b,".repeat(8_000));

@@ -1,4 +1,4 @@
-//! Tests of what a demotion does to leaderships (P-24).
+//! Tests of what a demotion does to leaderships (guarantee `slow-nodes-demoted`).
 
 use ottla_types::{BrokerId, DemotionCause};
 
@@ -21,7 +21,7 @@ fn demote(world: &mut World, id: i32, cause: Option<DemotionCause>) {
 }
 
 #[test]
-fn p24_a_demoted_broker_leads_only_where_no_other_can() {
+fn a_demoted_broker_leads_only_where_no_other_can() {
     let mut world = at_level_2();
     let (shared, alone) = (world.create_on(1, &[1, 2, 3]), world.create_on(2, &[1]));
     demote(&mut world, 1, Some(DemotionCause::SlowDisk));
@@ -38,7 +38,7 @@ fn p24_a_demoted_broker_leads_only_where_no_other_can() {
 }
 
 #[test]
-fn p66_a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
+fn a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
     let mut world = at_level_2();
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(3);

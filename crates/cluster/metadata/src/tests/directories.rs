@@ -1,4 +1,5 @@
-//! Brokers that run on another log directory for a while, and their readiness (P-36).
+//! Brokers that run on another log directory for a while (guarantee `leader-completeness`), and
+//! their readiness (guarantee `safe-rolling-restart`).
 
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, PartitionId};
 use uuid::Uuid;
@@ -50,7 +51,7 @@ fn stopped() -> (World, PartitionId, [Disk; 3], Disk) {
 }
 
 #[test]
-fn r26_only_a_directory_with_all_committed_records_leads_on_its_return() {
+fn only_a_directory_with_all_committed_records_leads_on_its_return() {
     let (mut world, id, disks, _) = stopped();
     for round in [10, 20] {
         for broker in 1..=3 {
@@ -69,7 +70,7 @@ fn r26_only_a_directory_with_all_committed_records_leads_on_its_return() {
 }
 
 #[test]
-fn r26_an_older_copy_never_passes_for_the_absent_directory() {
+fn an_older_copy_never_passes_for_the_absent_directory() {
     let (mut world, id, disks, mut copy) = stopped();
     let mut real = disks[0];
     for _ in 0..3 {
@@ -87,7 +88,7 @@ fn r26_an_older_copy_never_passes_for_the_absent_directory() {
 }
 
 #[test]
-fn r26_an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
+fn an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
     for unclean in [false, true] {
         let (mut world, id, disks, _) = stopped();
         start(&mut world, 1, empty(10));
@@ -103,7 +104,7 @@ fn r26_an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
 }
 
 #[test]
-fn r26_a_directory_that_returns_without_some_records_is_not_elected() {
+fn a_directory_that_returns_without_some_records_is_not_elected() {
     let changes: [fn(&mut Registration, PartitionId); 3] = [
         |registration, id| _ = registration.damaged.insert(id),
         |registration, _| registration.power_cut = Some(FlushMode::Page),
@@ -126,7 +127,7 @@ fn backlog(world: &World, broker: i32) -> Option<Backlog> {
 }
 
 #[test]
-fn p36_without_a_leader_only_a_broker_that_lost_its_directory_waits() {
+fn without_a_leader_only_a_broker_that_lost_its_directory_waits() {
     let (mut world, id, disks, _) = stopped();
     start(&mut world, 3, disks[2]);
     assert_eq!(backlog(&world, 3), None, "a cold start continues");
@@ -141,7 +142,7 @@ fn p36_without_a_leader_only_a_broker_that_lost_its_directory_waits() {
 }
 
 #[test]
-fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
+fn a_broker_waits_once_and_only_for_what_it_can_fetch() {
     let mut world = World::with_brokers(2);
     let [first, second] = [1, 2].map(|number| world.create_on(number, &[1, 2]));
     world.create_on(3, &[2]);
@@ -169,7 +170,7 @@ fn p36_a_broker_waits_once_and_only_for_what_it_can_fetch() {
 }
 
 #[test]
-fn p36_a_damaged_log_is_a_backlog_while_another_replica_may_have_its_records() {
+fn a_damaged_log_is_a_backlog_while_another_replica_may_have_its_records() {
     let mut world = World::with_brokers(2);
     let [shared, alone] = [world.create_on(1, &[1, 2]), world.create_on(2, &[1])];
     world.fence(2);
@@ -180,7 +181,7 @@ fn p36_a_damaged_log_is_a_backlog_while_another_replica_may_have_its_records() {
 }
 
 #[test]
-fn r26_a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
+fn a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
     let mut world = World::with_brokers(1);
     let disk = start(&mut world, 1, empty(1));
     let id = world.create_on(1, &[1]);
@@ -193,7 +194,7 @@ fn r26_a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
 }
 
 #[test]
-fn r26_a_directory_counts_again_after_a_quorum_recovery() {
+fn a_directory_counts_again_after_a_quorum_recovery() {
     let mut world = World::with_brokers(1);
     let disk = start(&mut world, 1, empty(1));
     let id = world.create_on(1, &[1]);

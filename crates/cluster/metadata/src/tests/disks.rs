@@ -1,4 +1,6 @@
-//! Tests of replicas whose disk failed, is full, or lost unflushed data (P-13, P-23, P-25, R-14).
+//! Tests of replicas whose disk failed, is full, or lost unflushed data (guarantees
+//! `acked-records-survive`, `full-disk-tolerance`, `disk-failure-isolation`,
+//! `leader-completeness`).
 
 use ottla_types::{BrokerId, FlushMode};
 
@@ -198,7 +200,7 @@ fn all_lost_power_at_once() -> (World, ottla_types::PartitionId) {
 }
 
 #[test]
-fn r14_a_replica_that_restarts_before_the_leader_is_fenced_stays_a_candidate() {
+fn a_replica_that_restarts_before_the_leader_is_fenced_stays_a_candidate() {
     let (mut world, id) = all_lost_power_at_once();
     for broker in [2, 3, 1] {
         world.restart_after_power_cut(broker, FlushMode::Ack);
@@ -215,7 +217,7 @@ fn r14_a_replica_that_restarts_before_the_leader_is_fenced_stays_a_candidate() {
 }
 
 #[test]
-fn r14_a_replica_that_left_a_leaderless_partition_stays_a_candidate() {
+fn a_replica_that_left_a_leaderless_partition_stays_a_candidate() {
     // Either the controller fences all brokers before they return, or broker 1 restarts cleanly.
     for fenced in [&[1, 2, 3][..], &[3, 2, 1], &[]] {
         let (mut world, id) = all_lost_power_at_once();
@@ -397,7 +399,7 @@ fn a_topic_that_flushes_before_it_acknowledges_is_left_to_the_operator() {
 }
 
 #[test]
-fn p28_a_damaged_replica_leaves_the_isr_in_a_new_leader_epoch() {
+fn a_damaged_replica_leaves_the_isr_in_a_new_leader_epoch() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let other = world.create_on(2, &[1, 2, 3]);
@@ -426,7 +428,7 @@ fn p28_a_damaged_replica_leaves_the_isr_in_a_new_leader_epoch() {
 }
 
 #[test]
-fn p28_a_damaged_replica_keeps_leading_if_it_is_the_only_copy() {
+fn a_damaged_replica_keeps_leading_if_it_is_the_only_copy() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -445,7 +447,7 @@ fn p28_a_damaged_replica_keeps_leading_if_it_is_the_only_copy() {
 }
 
 #[test]
-fn p28_a_damaged_replica_stays_in_the_isr_while_another_catches_up() {
+fn a_damaged_replica_stays_in_the_isr_while_another_catches_up() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.report_damage(3, id);

@@ -1,5 +1,5 @@
 //! Random command sequences, run alongside a model of each replica's log. The model checks that a
-//! cleanly elected leader has every committed record.
+//! cleanly elected leader has every committed record (guarantee `leader-completeness`).
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ impl Model {
                 assert!(
                     record.recovering()
                         && (asked_unclean || allows_unclean(image, id) || record.possible_loss()),
-                    "R-15: {record:?}"
+                    "leader-completeness: {record:?}"
                 );
                 *disks = Disks::default();
             }
@@ -95,7 +95,7 @@ impl Model {
             let leader_log = disks.logs.entry(leader).or_default().clone();
             assert!(
                 leader_log.starts_with(&disks.committed),
-                "R-5: broker {leader} leads {id} without all of {:?}: it has {leader_log:?}; {record:?}",
+                "leader-completeness: broker {leader} leads {id} without all of {:?}: it has {leader_log:?}; {record:?}",
                 disks.committed
             );
             // ISR members truncate and catch up until they match the leader's log.
@@ -109,7 +109,7 @@ impl Model {
                 .or_insert(incarnation);
             assert_eq!(
                 seen, incarnation,
-                "R-1: two incarnations lead {id} in one epoch"
+                "epoch-fencing: two incarnations lead {id} in one epoch"
             );
         }
     }
@@ -189,7 +189,7 @@ pub(super) fn run(steps: &[Step]) -> World {
         };
         let before = world.state.clone();
         let outcome = world.apply(command.clone());
-        // A second controller must reach the same state (C-2).
+        // A second controller must reach the same state (guarantee `consistent-metadata`).
         assert_eq!(
             twin.apply(world.state.image().index, &command, &world.live)
                 .outcome,

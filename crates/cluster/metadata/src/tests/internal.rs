@@ -1,4 +1,5 @@
-//! The protection of internal topics, and the rise of their replication factor (P-38).
+//! The protection of internal topics, and the rise of their replication factor (guarantee
+//! `no-unrequested-deletion`).
 
 use std::collections::BTreeMap;
 
@@ -79,7 +80,7 @@ fn destroy(world: &mut World) -> Vec<Result<(), CommandError>> {
 }
 
 #[test]
-fn p38_destructive_changes_need_the_override_that_the_error_names() {
+fn destructive_changes_need_the_override_that_the_error_names() {
     let mut world = with_internal_topic(1);
     for result in destroy(&mut world) {
         assert!(
@@ -95,7 +96,7 @@ fn p38_destructive_changes_need_the_override_that_the_error_names() {
 }
 
 #[test]
-fn p38_an_internal_topic_cannot_be_created_with_unsafe_settings() {
+fn an_internal_topic_cannot_be_created_with_unsafe_settings() {
     let mut world = World::with_brokers(1);
     declare(&mut world, 1, None);
     let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact,delete".to_owned())]);
@@ -119,7 +120,7 @@ fn p38_an_internal_topic_cannot_be_created_with_unsafe_settings() {
 }
 
 #[test]
-fn p38_defaults_and_earlier_configs_do_not_apply_to_a_protected_topic() {
+fn defaults_and_earlier_configs_do_not_apply_to_a_protected_topic() {
     let mut world = World::with_brokers(1);
     world.create_on(1, &[1]);
     world.set_topic_config("t1", "cleanup.policy", "delete");
@@ -137,7 +138,7 @@ fn p38_defaults_and_earlier_configs_do_not_apply_to_a_protected_topic() {
 }
 
 #[test]
-fn p38_the_replication_factor_follows_the_cluster_up_to_three() {
+fn the_replication_factor_follows_the_cluster_up_to_three() {
     let (mut world, id) = (with_internal_topic(1), part(1, 0));
     let ordinary = world.create_on(2, &[1]);
     world.start(2);
@@ -152,7 +153,7 @@ fn p38_the_replication_factor_follows_the_cluster_up_to_three() {
 }
 
 #[test]
-fn p38_added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
+fn added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
     let (mut world, id) = (with_internal_topic(1), part(1, 0));
     world.set_topic_config("t1", "min.insync.replicas", "2");
     world.start(2);
@@ -168,7 +169,7 @@ fn p38_added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
 }
 
 #[test]
-fn p38_a_configured_factor_and_an_operators_reassignment_stand() {
+fn a_configured_factor_and_an_operators_reassignment_stand() {
     let (mut world, id) = (with_internal_topic(1), part(1, 0));
     declare(&mut world, 1, Some(1));
     declare(&mut world, 2, None);

@@ -61,7 +61,7 @@ fn cut(world: &World, end: i64) -> MirrorChange {
 }
 
 #[test]
-fn p65_a_promotion_takes_the_last_cut_and_needs_one() {
+fn a_promotion_takes_the_last_cut_and_needs_one() {
     let (mut world, id) = (mirroring(), part(7, 0));
     assert!(!accepts(&mut world, MirrorChange::SetState(FORCED)));
     let (first, stale) = (cut(&world, 10), cut(&world, 11));
@@ -172,7 +172,7 @@ fn a_mirror_goes_with_its_settings_but_not_during_a_promotion() {
 }
 
 #[test]
-fn p65_a_gap_stays_until_it_is_accepted_and_a_quorum_recovery_may_have_lost_one() {
+fn a_gap_stays_until_it_is_accepted_and_a_quorum_recovery_may_have_lost_one() {
     let mut world = mirroring();
     let gaps = |world: &World| Vec::from_iter(world.folded.mirrored[&topic_id(7)].gaps.clone());
     assert!(accepts(

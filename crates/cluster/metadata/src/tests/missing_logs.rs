@@ -1,4 +1,5 @@
-//! Tests of elections after a broker has found its log short or absent at startup (P-34).
+//! Tests of elections after a broker has found its log short or absent at startup (guarantee
+//! `stale-disks-detected`).
 
 use ottla_types::{BrokerId, Level, PartitionId};
 
@@ -25,7 +26,7 @@ pub(super) fn restart_without(world: &mut World, broker: i32, id: PartitionId) {
 }
 
 #[test]
-fn p34_a_replica_without_a_directory_waits_for_an_intact_one() {
+fn a_replica_without_a_directory_waits_for_an_intact_one() {
     let (mut world, id) = stopped();
     restart_without(&mut world, 1, id);
     assert_eq!(world.record(id).leader(), None);
@@ -56,7 +57,7 @@ fn a_log_counts_as_never_written_once_two_replicas_say_so() {
 }
 
 #[test]
-fn p11_a_partition_that_no_broker_has_created_comes_online() {
+fn a_partition_that_no_broker_has_created_comes_online() {
     let (mut world, id) = stopped();
     restart_without(&mut world, 1, id);
     restart_without(&mut world, 2, id);
@@ -68,7 +69,7 @@ fn p11_a_partition_that_no_broker_has_created_comes_online() {
 }
 
 #[test]
-fn p34_all_logs_are_compared_once_every_eligible_replica_is_damaged() {
+fn all_logs_are_compared_once_every_eligible_replica_is_damaged() {
     for (flush_messages, leader) in [("1", None), ("10000", Some(BrokerId(3)))] {
         let (mut world, id) = stopped();
         world.set_topic_config("t1", "flush.messages", flush_messages);

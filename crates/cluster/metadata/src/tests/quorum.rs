@@ -1,4 +1,5 @@
-//! Requested voter changes (C-17), and recoveries from a survivor that lags (C-16, P-37).
+//! Requested voter changes (guarantee `durable-metadata`), and recoveries from a survivor that lags
+//! (guarantee `safe-quorum-recovery`).
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
 use uuid::Uuid;
@@ -55,7 +56,7 @@ fn start_empty(world: &mut World, broker: i32, id: PartitionId) {
 }
 
 #[test]
-fn c16_counters_continue_beyond_the_lost_tail() {
+fn counters_continue_beyond_the_lost_tail() {
     let mut survivor = World::with_brokers(3);
     let id = survivor.create_on(1, &[1, 2, 3]);
     survivor.apply(Command::Activate { id: Uuid::max() });
@@ -74,14 +75,17 @@ fn c16_counters_continue_beyond_the_lost_tail() {
     let (before, after) = (lost.state.image(), survivor.state.image());
     assert!(!after.broker(BrokerId(3)).unwrap().directory_epoch.stale);
     let lost_position = before.history.position(before.index).unwrap();
-    assert!(!after.history.contains(lost_position, after.index), "C-18");
+    assert!(
+        !after.history.contains(lost_position, after.index),
+        "safe-quorum-recovery"
+    );
     assert!(after.next_producer_id > before.next_producer_id);
     assert!(survivor.record(id).leader_epoch() > lost.record(id).leader_epoch());
     assert!(survivor.record(id).partition_epoch() > lost.record(id).partition_epoch());
 }
 
 #[test]
-fn p37_the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
+fn the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
     let (mut world, id) = recovered(&[1, 2]);
     world.start(1);
     report(&mut world, 1, id, Some(0), 50);
@@ -94,12 +98,16 @@ fn p37_the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
         (record.leader(), &record.isr().to_vec()),
         (Some(BrokerId(3)), &ids(&[3]))
     );
-    assert_eq!(record.last_unclean_epoch(), None, "R-23 still applies");
+    assert_eq!(
+        record.last_unclean_epoch(),
+        None,
+        "safe-truncation still applies"
+    );
     assert!(!record.awaits_all_logs());
 }
 
 #[test]
-fn r17_of_equal_logs_one_leads_that_has_applied_the_deletions() {
+fn of_equal_logs_one_leads_that_has_applied_the_deletions() {
     let mut world = World::with_brokers(3);
     super::balancer::finalize(&mut world);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -123,7 +131,7 @@ fn r17_of_equal_logs_one_leads_that_has_applied_the_deletions() {
 }
 
 #[test]
-fn p37_an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
+fn an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
     // Broker 1 has epochs 1 and 2 from offsets 100 and 115 on. The others have 112 records of epoch 0.
     for (committed_elsewhere, leader) in [(112, 2), (100, 1)] {
         let mut world = World::with_brokers(3);
@@ -160,7 +168,7 @@ fn p37_an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records()
 }
 
 #[test]
-fn p37_without_a_replica_that_was_in_sync_only_an_operator_elects() {
+fn without_a_replica_that_was_in_sync_only_an_operator_elects() {
     let (mut world, id) = recovered(&[1, 2]);
     world.start(3);
     report(&mut world, 3, id, Some(0), 5);
@@ -172,7 +180,7 @@ fn p37_without_a_replica_that_was_in_sync_only_an_operator_elects() {
 }
 
 #[test]
-fn c16_a_broker_that_saw_a_recovery_joins_only_its_descendants() {
+fn a_broker_that_saw_a_recovery_joins_only_its_descendants() {
     let old = World::with_brokers(1);
     let [mut ours, mut other] = [old.clone(), old.clone()];
     recover(&mut ours, 1);
@@ -191,7 +199,7 @@ fn c16_a_broker_that_saw_a_recovery_joins_only_its_descendants() {
 }
 
 #[test]
-fn c17_the_last_request_for_a_node_overrides_the_configuration() {
+fn the_last_request_for_a_node_overrides_the_configuration() {
     let mut world = World::with_brokers(0);
     let mut request = |id, add: bool| {
         let (node_id, directory_id) = (BrokerId(id), None);

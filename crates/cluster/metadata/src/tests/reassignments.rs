@@ -1,5 +1,5 @@
-//! Tests of partition reassignment, including failures and cancellation (P-32, R-20, R-21,
-//! KIP-455).
+//! Tests of partition reassignment, including failures and cancellation (guarantee
+//! `safe-reassignment`, KIP-455).
 
 use ottla_types::{BrokerId, PartitionIndex};
 
@@ -130,7 +130,7 @@ fn a_reassignment_waits_for_as_many_in_sync_as_the_target_needs() {
 }
 
 #[test]
-fn r19_a_reassignment_without_a_live_successor_ends_with_the_next_stream() {
+fn a_reassignment_without_a_live_successor_ends_with_the_next_stream() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 2])).unwrap();

@@ -27,7 +27,7 @@ fn commit(id: PartitionId, leader_epoch: LeaderEpoch, version: u64, end: i64) ->
 }
 
 #[test]
-fn p62_only_the_leader_commits_and_only_the_next_version() {
+fn only_the_leader_commits_and_only_the_next_version() {
     let mut world = World::with_brokers(2);
     finalize(&mut world);
     let id = world.create_on(1, &[1, 2]);
@@ -95,7 +95,7 @@ fn downloaded(broker: i32, broker_epoch: BrokerEpoch) -> RemoteCommand {
 }
 
 #[test]
-fn p37_controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
+fn controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
     let (mut world, id) = (restoring(), part(2, 0));
     // Not even that elects the first to report, which may have half of the point.
     world.set_topic_config("t2", "unclean.leader.election.enable", "true");
@@ -113,7 +113,7 @@ fn p37_controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
 }
 
 #[test]
-fn p37_a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore() {
+fn a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore() {
     for emptied in [&[1][..], &[1, 2, 3]] {
         let (mut world, id) = (restoring(), part(2, 0));
         super::quorum::recover(&mut world, 1);
@@ -137,7 +137,7 @@ fn p37_a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_res
 }
 
 #[test]
-fn p63_a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
+fn a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
     let mut world = restoring();
     let (id, stale) = (part(2, 0), world.epoch(2));
     world.restart_unclean(2);

@@ -1,4 +1,5 @@
-//! Tests of one partition's ISR, ELR and elections.
+//! Tests of one partition's ISR, ELR and elections (guarantees `isr-completeness`,
+//! `leader-completeness`).
 
 use ottla_types::{BrokerId, FlushMode, PartitionEpoch};
 use uuid::Uuid;
@@ -39,12 +40,15 @@ fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
         (record.leader(), record.isr().to_vec()),
         (Some(BrokerId(2)), ids(&[2]))
     );
-    assert!(!record.recovering(), "R-15: this was a clean election");
+    assert!(
+        !record.recovering(),
+        "leader-completeness: this was a clean election"
+    );
     assert!(record.last_known_elr().is_empty());
 }
 
 #[test]
-fn r14_damage_at_restart_affects_only_the_damaged_replica() {
+fn damage_at_restart_affects_only_the_damaged_replica() {
     let mut world = World::with_brokers(3);
     let (bad, good) = (
         world.create_on(1, &[1, 2, 3]),
@@ -66,7 +70,8 @@ fn r14_damage_at_restart_affects_only_the_damaged_replica() {
 
 #[test]
 fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
-    // In flush mode `ack`, a power loss on all brokers is followed by a clean election (P-13).
+    // In flush mode `ack`, a power loss on all brokers is followed by a clean election (guarantee
+    // `acked-records-survive`).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     for broker in 1..=3 {
@@ -118,7 +123,8 @@ fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
 
 #[test]
 fn the_only_replica_with_a_new_disk_is_not_elected() {
-    // An empty disk must not silently replace the partition's data (P-14, P-15).
+    // An empty disk must not silently replace the partition's data (guarantee
+    // `leader-completeness`).
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     world.fence(1);
@@ -275,7 +281,7 @@ fn proposing_the_committed_isr_fences_earlier_proposals() {
         Err(AlterPartitionError::InvalidUpdateVersion {
             current: settled.partition_epoch()
         }),
-        "R-12: of the two only one can win"
+        "isr-completeness: of the two only one can win"
     );
 }
 
@@ -413,7 +419,7 @@ fn elections_on_request_answer_as_kafka_does() {
 
 #[test]
 fn an_unclean_restart_leaves_isr_and_elr_before_it_is_in_service_again() {
-    // Followers restart uncleanly while the leader keeps running.
+    // Followers restart uncleanly while the leader keeps running (guarantee `leader-completeness`).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.restart_unclean(3);

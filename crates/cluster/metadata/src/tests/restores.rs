@@ -1,4 +1,5 @@
-//! Controllers that go back in time: brokers notice (C-18), and no id or epoch repeats (C-19).
+//! Controllers that go back in time: brokers notice (guarantee `safe-quorum-recovery`), and no id
+//! or epoch repeats (guarantee `ids-never-reused`).
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,7 @@ fn has_passed(state: &ClusterState, position: Position) -> bool {
 }
 
 #[test]
-fn c18_a_restored_history_lacks_every_later_position_however_far_it_gets() {
+fn a_restored_history_lacks_every_later_position_however_far_it_gets() {
     let mut backup = ClusterState::default();
     activate(&mut backup, 1);
     let barriers = |state: &mut _| (0..3).for_each(|_| apply(state, 0, &Command::Barrier));
@@ -61,7 +62,7 @@ fn c18_a_restored_history_lacks_every_later_position_however_far_it_gets() {
 }
 
 #[test]
-fn c18_the_history_is_bounded_and_survives_a_rebuild_from_records() {
+fn the_history_is_bounded_and_survives_a_rebuild_from_records() {
     let mut state = ClusterState::default();
     activate(&mut state, 0);
     let first = position(&state);
@@ -74,7 +75,7 @@ fn c18_the_history_is_bounded_and_survives_a_rebuild_from_records() {
 }
 
 #[test]
-fn c19_each_restore_of_a_backup_issues_other_producer_ids() {
+fn each_restore_of_a_backup_issues_other_producer_ids() {
     let mut backup = ClusterState::default();
     activate(&mut backup, 1);
     assert_eq!(backup.image().next_producer_id.get(), 0);
@@ -87,7 +88,7 @@ fn c19_each_restore_of_a_backup_issues_other_producer_ids() {
 }
 
 #[test]
-fn c19_leader_epochs_skip_once_a_broker_is_ahead_of_the_metadata() {
+fn leader_epochs_skip_once_a_broker_is_ahead_of_the_metadata() {
     let mut world = World::with_brokers(2);
     let [own, other] = [1, 2].map(|id| world.create_on(id.try_into().unwrap(), &[id]));
     world.fence(1);

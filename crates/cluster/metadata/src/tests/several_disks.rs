@@ -120,7 +120,7 @@ fn adding_or_reordering_directories_takes_nothing_offline() {
 }
 
 #[test]
-fn p37_a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it() {
+fn a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it() {
     for is_late in [false, true] {
         let mut rig = Rig::new();
         let survivor = rig.world.clone();
@@ -137,7 +137,7 @@ fn p37_a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it
 }
 
 #[test]
-fn p61_a_forgotten_old_disk_does_not_stand_in_for_an_absent_one_after_a_recovery() {
+fn a_forgotten_old_disk_does_not_stand_in_for_an_absent_one_after_a_recovery() {
     let mut rig = Rig::new();
     rig.recorded.insert(C, BrokerEpoch::saturating(1));
     recover(&mut rig.world, 1);
@@ -146,7 +146,7 @@ fn p61_a_forgotten_old_disk_does_not_stand_in_for_an_absent_one_after_a_recovery
 }
 
 #[test]
-fn p60_a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
+fn a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
     let mut rig = Rig::new();
     assert!(rig.report(Failed(B), rig.shared));
     assert_eq!(rig.leaders(), [Some(2), Some(1)]);
@@ -162,7 +162,7 @@ fn p60_a_failed_disk_affects_its_replicas_which_are_rebuilt_in_a_new_epoch() {
 }
 
 #[test]
-fn p61_the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly() {
+fn the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly() {
     for fails_first in [false, true] {
         let mut rig = Rig::new();
         let unclean = [(
@@ -191,7 +191,7 @@ fn p61_the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly(
 }
 
 #[test]
-fn p61_a_broker_that_had_several_directories_makes_no_empty_leader_on_another() {
+fn a_broker_that_had_several_directories_makes_no_empty_leader_on_another() {
     for wrong in [B, C] {
         let mut rig = Rig::new();
         let enable = AlterConfigOp::Set("true".to_owned());
@@ -220,7 +220,7 @@ fn a_log_that_was_rescued_onto_a_new_directory_counts() {
 }
 
 #[test]
-fn p61_a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
+fn a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
     let mut rig = Rig::new();
     rig.start(&[A, B, C]);
     rig.report(Failed(B), rig.shared);
@@ -239,7 +239,7 @@ fn p61_a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
 }
 
 #[test]
-fn r22_an_older_copy_of_one_directory_does_not_count() {
+fn an_older_copy_of_one_directory_does_not_count() {
     for is_absent_first in [false, true] {
         let mut rig = Rig::new();
         let old = rig.recorded[&B];
@@ -255,7 +255,7 @@ fn r22_an_older_copy_of_one_directory_does_not_count() {
 }
 
 #[test]
-fn r22_a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
+fn a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
     for is_absent_first in [false, true] {
         let mut rig = Rig::new();
         let old = rig.recorded[&B];
@@ -280,7 +280,7 @@ fn r22_a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
 }
 
 #[test]
-fn r26_an_absent_log_wins_when_it_returns_next_to_its_replacement() {
+fn an_absent_log_wins_when_it_returns_next_to_its_replacement() {
     for between in [&[C][..], &[C, Uuid::max()]] {
         let mut rig = Rig::on(&[A]);
         rig.start(&[C]);
@@ -327,7 +327,7 @@ fn an_operator_can_give_up_the_disk_of_the_last_copy() {
 }
 
 #[test]
-fn p60_a_full_disk_gives_up_only_its_own_leaderships() {
+fn a_full_disk_gives_up_only_its_own_leaderships() {
     let mut rig = Rig::new();
     let other = rig.world.create_on(3, &[1, 2]);
     rig.report(Full, rig.shared);

@@ -1,4 +1,5 @@
-//! Brokers that start from an older copy of their log directory.
+//! Brokers that start from an older copy of their log directory (guarantees `stale-disks-detected`,
+//! `safe-truncation`, `leader-completeness`).
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
@@ -41,7 +42,7 @@ pub(super) fn report(world: &mut World, reporter: i32, id: PartitionId, epoch: L
 }
 
 #[test]
-fn r22_an_older_copy_waits_for_the_healthy_replica() {
+fn an_older_copy_waits_for_the_healthy_replica() {
     let (world, id, old) = stopped("2");
     for recorded in [old, None] {
         let mut world = world.clone();
@@ -54,7 +55,7 @@ fn r22_an_older_copy_waits_for_the_healthy_replica() {
 }
 
 #[test]
-fn r22_crashes_during_registration_are_not_stale() {
+fn crashes_during_registration_are_not_stale() {
     // Each bit says whether one of three starts recorded its epoch before it crashed.
     for written in 0..8 {
         let (mut world, id, _) = stopped("2");
@@ -75,7 +76,7 @@ fn r22_crashes_during_registration_are_not_stale() {
 }
 
 #[test]
-fn r22_a_registration_that_could_not_be_recorded_is_not_expected() {
+fn a_registration_that_could_not_be_recorded_is_not_expected() {
     let (mut world, id, _) = stopped("2");
     let recorded = Some(world.epoch(1));
     register(&mut world, 1, recorded, false);
@@ -85,7 +86,7 @@ fn r22_a_registration_that_could_not_be_recorded_is_not_expected() {
 }
 
 #[test]
-fn r22_of_stale_replicas_only_an_operator_elects_the_longest() {
+fn of_stale_replicas_only_an_operator_elects_the_longest() {
     for flush_messages in ["1", "10000"] {
         let (mut world, id, old) = stopped("2");
         world.set_topic_config("t1", "flush.messages", flush_messages);
@@ -102,7 +103,7 @@ fn r22_of_stale_replicas_only_an_operator_elects_the_longest() {
 }
 
 #[test]
-fn r23_a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
+fn a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
     let (mut world, id, _) = stopped("2");
     restart(&mut world, 1);
     restart(&mut world, 3);
@@ -120,7 +121,7 @@ fn r23_a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
 }
 
 #[test]
-fn r23_an_operator_decides_once_the_stale_leader_could_commit() {
+fn an_operator_decides_once_the_stale_leader_could_commit() {
     let (mut world, id, _) = stopped("2");
     (1..=3).for_each(|broker| restart(&mut world, broker));
     let epoch = world.set_isr(id, &[1, 3]).unwrap().leader_epoch();
@@ -134,7 +135,7 @@ fn r23_an_operator_decides_once_the_stale_leader_could_commit() {
 }
 
 #[test]
-fn r23_a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
+fn a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
     let (mut world, id, _) = stopped("1");
     (1..=3).for_each(|broker| restart(&mut world, broker));
     world.set_topic_config("t1", "unclean.leader.election.enable", "true");
@@ -144,7 +145,7 @@ fn r23_a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
 }
 
 #[test]
-fn r26_the_log_that_contains_all_others_is_elected_once_all_have_reported() {
+fn the_log_that_contains_all_others_is_elected_once_all_have_reported() {
     for diverged in [false, true] {
         let (mut world, id, _) = stopped("1");
         (1..=3).for_each(|broker| restart(&mut world, broker));
@@ -159,12 +160,16 @@ fn r26_the_log_that_contains_all_others_is_elected_once_all_have_reported() {
         let record = world.record(id);
         assert_eq!(record.leader(), (!diverged).then_some(BrokerId(3)));
         assert_eq!(record.possible_loss(), !diverged);
-        assert_eq!(record.last_unclean_epoch(), None, "R-23 still applies");
+        assert_eq!(
+            record.last_unclean_epoch(),
+            None,
+            "safe-truncation still applies"
+        );
     }
 }
 
 #[test]
-fn r22_registering_twice_with_restored_controllers_is_no_older_copy() {
+fn registering_twice_with_restored_controllers_is_no_older_copy() {
     let (mut world, id, _) = stopped("2");
     register(&mut world, 1, BrokerEpoch::new(1_000), true);
     restart(&mut world, 1);

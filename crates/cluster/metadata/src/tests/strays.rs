@@ -1,4 +1,5 @@
-//! Tests of replica removal records and of importing stray logs (S-20).
+//! Tests of replica removal records and of importing stray logs (guarantee
+//! `no-unrequested-deletion`).
 
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;

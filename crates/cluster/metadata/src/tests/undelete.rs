@@ -1,4 +1,4 @@
-//! Retaining, undeleting and purging deleted topics (P-39).
+//! Retaining, undeleting and purging deleted topics (guarantee `complete-undelete`).
 
 use ottla_types::{BrokerId, FlushMode, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
 
@@ -38,7 +38,7 @@ pub(super) fn undelete(world: &mut World, deletion: Deletion, brokers: &[i32]) -
 }
 
 #[test]
-fn p39_only_complete_and_checked_replicas_return_to_the_isr() {
+fn only_complete_and_checked_replicas_return_to_the_isr() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3, 4]);
     world.set_topic_config("t1", "retention.ms", "5");
@@ -73,7 +73,7 @@ fn p39_only_complete_and_checked_replicas_return_to_the_isr() {
 }
 
 #[test]
-fn p39_a_log_that_may_have_lost_records_is_not_undeleted() {
+fn a_log_that_may_have_lost_records_is_not_undeleted() {
     let faults: [fn(&mut World); 3] = [
         |world| world.restart_unclean(1),
         |world| world.restart_damaged(1, part(1, 0)),
@@ -92,7 +92,7 @@ fn p39_a_log_that_may_have_lost_records_is_not_undeleted() {
 }
 
 #[test]
-fn p39_a_check_counts_only_in_its_broker_epoch() {
+fn a_check_counts_only_in_its_broker_epoch() {
     let mut world = World::with_brokers(1);
     world.create_on(1, &[1]);
     let deletion = delete(&mut world, 1);
@@ -103,7 +103,7 @@ fn p39_a_check_counts_only_in_its_broker_epoch() {
 }
 
 #[test]
-fn p39_of_a_purge_and_an_undelete_only_the_first_takes_effect() {
+fn of_a_purge_and_an_undelete_only_the_first_takes_effect() {
     let mut world = World::with_brokers(1);
     world.create_on(1, &[1]);
     let first = delete(&mut world, 1);
@@ -122,7 +122,7 @@ fn p39_of_a_purge_and_an_undelete_only_the_first_takes_effect() {
 }
 
 #[test]
-fn p39_a_taken_name_blocks_the_undelete_and_an_unregistered_broker_does_not() {
+fn a_taken_name_blocks_the_undelete_and_an_unregistered_broker_does_not() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     let deletion = delete(&mut world, 1);
@@ -145,7 +145,7 @@ fn p39_a_taken_name_blocks_the_undelete_and_an_unregistered_broker_does_not() {
 }
 
 #[test]
-fn p39_only_a_producers_first_marker_after_the_deletion_is_kept() {
+fn only_a_producers_first_marker_after_the_deletion_is_kept() {
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     let marker = |commit| MissedMarker {
@@ -220,7 +220,7 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
 }
 
 #[test]
-fn p39_the_delay_of_a_deleted_topic_survives_restarts() {
+fn the_delay_of_a_deleted_topic_survives_restarts() {
     const HOUR: u64 = 3_600_000;
     let passed = |is_confirmed, known_ms, age_ms: u64| {
         let delay = DeleteDelay {
@@ -235,5 +235,5 @@ fn p39_the_delay_of_a_deleted_topic_survives_restarts() {
     assert!(passed(true, HOUR, 25 * HOUR) && passed(false, 24 * HOUR, 0));
     assert!(!passed(true, HOUR, 24 * HOUR), "clocks may differ");
     assert!(!passed(true, 1_000, 25 * HOUR), "the cluster just returned");
-    assert!(!passed(false, HOUR, 25 * HOUR), "P-35");
+    assert!(!passed(false, HOUR, 25 * HOUR), "no-early-expiry");
 }

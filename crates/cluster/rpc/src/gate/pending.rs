@@ -1,4 +1,5 @@
-//! Bounds the unfinished handshakes of a listener without letting them lock out other nodes.
+//! Bounds the unfinished handshakes of a listener without letting them lock out other nodes
+//! (guarantee `bounded-resources`).
 
 use std::{cmp::Reverse, net::IpAddr};
 

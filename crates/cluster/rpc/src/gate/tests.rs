@@ -44,7 +44,7 @@ async fn attempt(gate: &Gate, bytes: &[u8], close: bool) -> Option<(Connection, 
 }
 
 #[tokio::test]
-async fn x12_accept_errors_back_off() {
+async fn accept_errors_back_off() {
     let failing = futures::stream::iter((0..4).map(|_| Err::<(), _>(io::ErrorKind::Other.into())));
     let began = tokio::time::Instant::now();
     assert_eq!(with_backoff(failing).count().await, 0);
@@ -52,7 +52,7 @@ async fn x12_accept_errors_back_off() {
 }
 
 #[tokio::test]
-async fn x6_a_client_without_a_preface_is_disconnected() {
+async fn a_client_without_a_preface_is_disconnected() {
     let gate = gate(SecurityProtocol::Plaintext, 1);
     assert!(attempt(&gate, b"", false).await.is_none());
     assert!(attempt(&gate, &PREFACE[..12], false).await.is_none());
@@ -64,7 +64,7 @@ async fn x6_a_client_without_a_preface_is_disconnected() {
 }
 
 #[tokio::test]
-async fn x10_no_truncated_or_altered_login_is_admitted() {
+async fn no_truncated_or_altered_login_is_admitted() {
     let gate = gate(SecurityProtocol::SaslPlaintext, 1);
     let valid = [PREFACE, LOGIN, PREFACE].concat();
     assert!(attempt(&gate, &valid, true).await.is_some());
@@ -79,7 +79,7 @@ async fn x10_no_truncated_or_altered_login_is_admitted() {
 }
 
 #[tokio::test]
-async fn x7_established_connections_are_limited() {
+async fn established_connections_are_limited() {
     let gate = gate(SecurityProtocol::Plaintext, 1);
     let first = attempt(&gate, PREFACE, false).await.unwrap();
     assert!(attempt(&gate, PREFACE, false).await.is_none());
@@ -88,7 +88,7 @@ async fn x7_established_connections_are_limited() {
 }
 
 #[test]
-fn x7_a_flood_evicts_only_its_own_handshakes() {
+fn a_flood_evicts_only_its_own_handshakes() {
     let mut pending = Pending::default();
     let mut node = pending.register([10, 0, 0, 1].into());
     let mut flood: Vec<_> = (0..PENDING_MAX)

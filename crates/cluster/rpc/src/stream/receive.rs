@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x18_a_message_in_too_many_frames_is_rejected() {
+    async fn a_message_in_too_many_frames_is_rejected() {
         let body = Body::new(Drip(Some(Bytes::from_static(&[0, 1, 0, 0, 0]))));
         let mut messages = Messages::<FollowerMessage>::new(body, 16 << 20);
         let rejection = messages.message().await.unwrap_err();

@@ -73,7 +73,8 @@ impl Directory {
         })
     }
 
-    /// Returns the user's credential. An unknown user gets a decoy that no password matches.
+    /// Returns the user's credential. An unknown user gets a decoy that no password matches
+    /// (guarantee `access-control`).
     pub(super) fn lookup(
         &self,
         cluster: &ScramUsers,
@@ -367,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn x9_a_login_with_an_initial_password_lasts_only_while_that_is_current() {
+    fn a_login_with_an_initial_password_lasts_only_while_that_is_current() {
         for (own, stored, expected) in [
             ("other", Some("initial"), true),
             ("other", Some("changed"), false),

@@ -1,5 +1,5 @@
-//! Rebuilds a TLS configuration when its key store or trust store changes on disk, or
-//! when its settings change.
+//! Rebuilds a TLS configuration when its key store or trust store changes on disk (guarantee
+//! `access-control`), or when its settings change.
 //!
 //! Changed files are detected by content, which also covers the symlink swaps of Kubernetes secrets.
 

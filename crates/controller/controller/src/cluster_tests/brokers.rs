@@ -302,7 +302,7 @@ async fn a_stopping_broker_hands_over_and_may_go() {
 }
 
 /// A broker that died with the active controller refuses connections, so the new controller fences
-/// it before the session timeout (C-9).
+/// it before the session timeout (guarantee `fast-failover`).
 #[tokio::test]
 async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing_address() {
     let mut net = TestQuorum::new(3);
@@ -335,7 +335,7 @@ async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing
 }
 
 /// Models a killed container: its connections close, and its host name stops resolving. The broker
-/// is fenced before the session timeout (C-9).
+/// is fenced before the session timeout (guarantee `fast-failover`).
 #[tokio::test]
 async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_session_is_over() {
     const SESSION: Duration = Duration::from_secs(60);
@@ -369,7 +369,11 @@ async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_se
     .await;
     println!("fenced after {:?}", died.elapsed());
     assert!(died.elapsed() < SESSION / 4);
-    assert_eq!(is_fenced(&image, BrokerId(11)), Some(false), "C-9");
+    assert_eq!(
+        is_fenced(&image, BrokerId(11)),
+        Some(false),
+        "fast-failover"
+    );
     net.stop_all().await;
 }
 

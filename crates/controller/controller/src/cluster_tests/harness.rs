@@ -288,7 +288,7 @@ impl TestQuorum {
     }
 
     /// Waits until the nodes have applied the same entries, and asserts that their states match
-    /// (C-2).
+    /// (guarantee `consistent-metadata`).
     pub(crate) async fn converge(&self, ids: &[i32]) {
         let deadline = Instant::now() + LIMIT;
         loop {

@@ -1,4 +1,5 @@
-//! Recovering a lost quorum from one survivor (C-16), and copies of a running store (C-14).
+//! Recovering a lost quorum from one survivor (guarantee `safe-quorum-recovery`), and copies of a
+//! running store (guarantee `unique-node-identity`).
 
 use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
 
@@ -41,7 +42,7 @@ async fn failure(net: &TestQuorum, id: i32) -> String {
 }
 
 #[tokio::test]
-async fn c16_empty_nodes_that_were_waiting_join_the_recovered_voter() {
+async fn empty_nodes_that_were_waiting_join_the_recovered_voter() {
     let mut net = stopped().await;
     for id in [1, 2] {
         net.wipe(id);
@@ -63,7 +64,7 @@ async fn c16_empty_nodes_that_were_waiting_join_the_recovered_voter() {
 }
 
 #[tokio::test]
-async fn c16_a_working_quorum_and_a_longer_log_are_objections() {
+async fn a_working_quorum_and_a_longer_log_are_objections() {
     let mut net = stopped().await;
     net.start(1).await;
     net.start(2).await;
@@ -81,7 +82,7 @@ async fn c16_a_working_quorum_and_a_longer_log_are_objections() {
 }
 
 #[tokio::test]
-async fn c16_a_rival_quorum_of_former_voters_stops_for_good() {
+async fn a_rival_quorum_of_former_voters_stops_for_good() {
     let mut net = stopped().await;
     inspect(&net, 1).await.recover().unwrap();
     net.start(2).await;
@@ -100,7 +101,7 @@ async fn c16_a_rival_quorum_of_former_voters_stops_for_good() {
 }
 
 #[tokio::test]
-async fn c16_of_two_recovered_survivors_the_second_to_start_stops() {
+async fn of_two_recovered_survivors_the_second_to_start_stops() {
     let mut net = stopped().await;
     for id in [1, 2] {
         inspect(&net, id).await.recover().unwrap();
@@ -118,7 +119,7 @@ async fn c16_of_two_recovered_survivors_the_second_to_start_stops() {
 }
 
 #[tokio::test]
-async fn c14_a_copy_of_a_store_stops_beside_the_original() {
+async fn a_copy_of_a_store_stops_beside_the_original() {
     for (size, lists_itself) in [(3, false), (3, true), (1, true)] {
         let mut net = TestQuorum::new(size);
         net.start_all().await;

@@ -1,4 +1,5 @@
-//! Tests of an active controller that gives up its role while it keeps running (P-66).
+//! Tests of an active controller that gives up its role while it keeps running (guarantee
+//! `majority-stays-writable`).
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use super::harness::{LIMIT, TestQuorum, create_topic, until};
 use crate::QuorumTiming;
 
 #[tokio::test]
-async fn p66_a_leader_with_a_slow_disk_hands_over() {
+async fn a_leader_with_a_slow_disk_hands_over() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;

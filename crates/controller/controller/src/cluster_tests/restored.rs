@@ -1,4 +1,4 @@
-//! Voters that restart from an older copy of their store (C-15).
+//! Voters that restart from an older copy of their store (guarantee `durable-metadata`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Adding and removing voters while the quorum runs (C-17).
+//! Adding and removing voters while the quorum runs (guarantee `durable-metadata`).
 
 use ottla_metadata::{Command, CommandError, Outcome, QuorumCommand};
 use ottla_types::BrokerId;
@@ -27,7 +27,7 @@ async fn add(net: &TestQuorum, id: i32) -> Outcome {
 }
 
 #[tokio::test]
-async fn c17_requests_shrink_the_quorum_to_one_and_grow_it_again() {
+async fn requests_shrink_the_quorum_to_one_and_grow_it_again() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let leader = net.active().await;
@@ -60,7 +60,7 @@ async fn c17_requests_shrink_the_quorum_to_one_and_grow_it_again() {
 }
 
 #[tokio::test]
-async fn c17_a_removal_is_refused_right_after_another_voter_died() {
+async fn a_removal_is_refused_right_after_another_voter_died() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let leader = net.active().await;
@@ -79,7 +79,7 @@ async fn c17_a_removal_is_refused_right_after_another_voter_died() {
 }
 
 #[tokio::test]
-async fn c17_a_voter_added_by_request_needs_no_entry_in_the_other_lists() {
+async fn a_voter_added_by_request_needs_no_entry_in_the_other_lists() {
     let mut net = TestQuorum::new(3);
     net.configure(|config| {
         let own = config.node_id;
@@ -98,7 +98,7 @@ async fn c17_a_voter_added_by_request_needs_no_entry_in_the_other_lists() {
 }
 
 #[tokio::test]
-async fn c17_half_of_the_running_voters_leave_once_the_others_stop_listing_them() {
+async fn half_of_the_running_voters_leave_once_the_others_stop_listing_them() {
     for size in [2, 6] {
         let mut net = TestQuorum::new(size);
         net.start_all().await;

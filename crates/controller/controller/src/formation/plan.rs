@@ -1,6 +1,6 @@
 //! Decides the next change of the raft membership. No I/O.
 //!
-//! # The rule (C-17)
+//! # The rule (guarantee `durable-metadata`)
 //! A node that AddRaftVoter or RemoveRaftVoter has named follows the last such request. Every other
 //! node follows `controller.quorum.voters`: it is added if the active controller lists it, and
 //! removed if it runs and the remaining voters agree on a list without it, or if it is unlisted and
@@ -82,7 +82,8 @@ impl View<'_> {
         }
         // To allow a rolling change of the lists, a voter stays until its replacements vote.
         let is_replaced = staying.len() == wanted.len() && has_majority(&staying, &self.responsive);
-        // A stopped voter gets time to return: it may hold entries that the others have lost (C-15).
+        // A stopped voter gets time to return: it may hold entries that the others have lost
+        // (guarantee `durable-metadata`).
         let is_agreed = self.agreed().is_some();
         let may_go = |key| is_agreed && self.responsive.contains(key) || self.silent.contains(key);
         let due = leaving.iter().filter(|key| {

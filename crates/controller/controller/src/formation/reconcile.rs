@@ -1,6 +1,6 @@
 //! Carries out the membership changes that [`super::plan`] decides, on the active controller.
 //!
-//! # Invariant (C-17)
+//! # Invariant (guarantee `durable-metadata`)
 //! A voter is removed only after a majority of the remaining ones has stored a new entry.
 
 use std::{

@@ -64,7 +64,7 @@ fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
 }
 
 #[test]
-fn p66_timeouts_grow_only_if_the_majority_is_slow() {
+fn timeouts_grow_only_if_the_majority_is_slow() {
     let extension_ms = |round_trips_ms| {
         let (links, now) = pinged(round_trips_ms);
         links.extension(now).as_millis()
@@ -101,7 +101,7 @@ fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expir
 }
 
 #[test]
-fn p66_a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
+fn a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
     let (mut links, now) = pinged([Some(1), None]);
     for (waiting_ms, is_outreached) in [(0, true), (5_000, false)] {
         let to_third = Reading {
@@ -115,7 +115,7 @@ fn p66_a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks()
 }
 
 #[test]
-fn p24_slowness_is_a_handicap_only_beside_faster_voters() {
+fn slowness_is_a_handicap_only_beside_faster_voters() {
     let (mut links, now) = pinged([Some(600), Some(600)]);
     report(&mut links, steady(600), steady(1), [1, 1], now);
     assert_eq!(handicapped(&links, now), [1]);

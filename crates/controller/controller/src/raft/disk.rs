@@ -1,7 +1,7 @@
 //! The thread that owns the controller's store, and the handle to it.
 //!
-//! Jobs run in submission order, so votes, appends and truncations are never reordered (C-5). The
-//! thread is separate from the partition flush threads.
+//! Jobs run in submission order, so votes, appends and truncations are never reordered (guarantee
+//! `durable-metadata`). The thread is separate from the partition flush threads.
 
 use std::{path::Path, sync::Arc, thread};
 

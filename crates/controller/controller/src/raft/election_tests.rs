@@ -101,7 +101,7 @@ async fn a_message_that_outlives_its_leader_does_not_keep_the_lease() {
 }
 
 #[tokio::test]
-async fn p19_a_leader_that_was_wrongly_found_dead_regains_its_lease() {
+async fn a_leader_that_was_wrongly_found_dead_regains_its_lease() {
     let mut net = led_by_1(LIMIT * 10).await;
     let leader = net.handle(1).quorum.me();
     net.handle(2).quorum.end_lease(leader).await;

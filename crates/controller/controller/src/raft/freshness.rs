@@ -4,7 +4,7 @@
 //! Raft assumes that a voter remembers what it acknowledged. A restored voter does not, and could
 //! form a majority with a lagging one. This state machine has no I/O; [`super::probe`] drives it.
 //!
-//! # Invariants (C-15)
+//! # Invariants (guarantee `durable-metadata`)
 //! * A voter supports no candidate, itself included, whose log ends before an entry that any
 //!   controller reported as committed. Among intact voters such a candidate cannot win anyway.
 //! * Each store has a generation counter, which is durable before peers learn of it, so a crash
@@ -89,7 +89,8 @@ impl Freshness {
         }
     }
 
-    /// Applies the requests that override the configured voters (C-17). Call it before any report.
+    /// Applies the requests that override the configured voters (guarantee `durable-metadata`).
+    /// Call it before any report.
     pub(super) fn apply_requests(&mut self, requests: &QuorumRecord) {
         self.unreported = requests.wanted(std::mem::take(&mut self.unreported));
         self.unreported.remove(&self.me.node_id);

@@ -2,7 +2,7 @@
 //!
 //! openraft neither sends nor acknowledges heartbeats while it waits for the store. With fixed
 //! timeouts, every slow commit would therefore look like a lost leader and a lost majority. Only
-//! liveness depends on these timeouts (C-12).
+//! liveness depends on these timeouts (guarantee `durable-metadata`).
 
 use std::time::Duration;
 

@@ -33,7 +33,8 @@ pub(crate) const KEY_SUPERSEDED: &[u8] = b"superseded";
 /// The size of a stored snapshot chunk, which keeps each RocksDB write short.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// The node id and directory id of a store, written when it is created (S-10) or recovered (C-16).
+/// The node id and directory id of a store, written when it is created (guarantee
+/// `unique-node-identity`) or recovered (guarantee `safe-quorum-recovery`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) node_id: BrokerId,

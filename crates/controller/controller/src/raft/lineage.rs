@@ -2,7 +2,7 @@
 //!
 //! A lineage is the id of a quorum's formation followed by the ids of its recoveries, 16 bytes each.
 //!
-//! # Invariants (C-16)
+//! # Invariants (guarantee `safe-quorum-recovery`)
 //! * A raft message from another lineage has no effect.
 //! * A controller that meets a descendant of its own lineage stops, and its store never starts again.
 

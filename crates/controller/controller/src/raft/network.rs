@@ -94,7 +94,7 @@ impl Link {
     }
 
     /// Accepts a vote response only if the voter's report does not show this candidate's log to be
-    /// stale (C-15).
+    /// stale (guarantee `durable-metadata`).
     fn count_vote(
         &self,
         request: &VoteRequest<TypeConfig>,

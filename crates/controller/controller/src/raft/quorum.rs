@@ -218,7 +218,8 @@ impl Quorum {
         self.report_failure(ControllerFailure::Other(reason));
     }
 
-    /// Fails this controller because it runs on a copy of a running controller's store (C-14).
+    /// Fails this controller because it runs on a copy of a running controller's store (guarantee
+    /// `unique-node-identity`).
     pub(super) fn fail_as_copy(&self, reason: String) {
         self.report_failure(ControllerFailure::CopiedStore(reason));
     }
@@ -415,7 +416,8 @@ impl Quorum {
     }
 
     /// Waits until a majority has renewed this leader's lease. A leader that has lost its majority
-    /// appends nothing, because a recovery of the quorum would keep such entries (C-16).
+    /// appends nothing, because a recovery of the quorum would keep such entries (guarantee
+    /// `safe-quorum-recovery`).
     async fn wait_for_lease(&self) -> Result<(), ProposeError> {
         let (mut changes, term) = (self.changes(), self.state().term);
         let deadline = Instant::now() + self.step_down_limit();
@@ -547,7 +549,8 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
-        // A leader restarted from an older copy would reuse log ids of its own term (C-15).
+        // A leader restarted from an older copy would reuse log ids of its own term (guarantee
+        // `durable-metadata`).
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false), // A follower must not lose acknowledged entries.
         ..openraft::Config::default()

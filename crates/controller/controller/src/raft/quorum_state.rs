@@ -175,7 +175,8 @@ mod tests {
 
     use super::*;
 
-    /// A third voter adds fault tolerance only once the membership change has completed (C-14).
+    /// A third voter adds fault tolerance only once the membership change has completed (guarantee
+    /// `unique-node-identity`).
     #[test]
     fn a_new_voter_is_reported_once_the_membership_change_completes() {
         let [old, new] = [&[1, 2][..], &[1, 2, 3]]

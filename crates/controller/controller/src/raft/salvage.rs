@@ -1,7 +1,7 @@
 //! Reads the metadata out of a stopped controller's store, and rewrites that store as the only
 //! voter of a recovered quorum.
 //!
-//! # Invariants (C-16)
+//! # Invariants (guarantee `safe-quorum-recovery`)
 //! * The whole log is applied: the lost majority may have committed entries that this store holds
 //!   as uncommitted.
 //! * The recovered store has a new directory id, so no former voter can address it.

@@ -1,4 +1,5 @@
-//! Records the number of the store's last synced write outside RocksDB's own files (S-26).
+//! Records the number of the store's last synced write outside RocksDB's own files (guarantee
+//! `corruption-detected`).
 //!
 //! RocksDB takes a missing, shortened or damaged last write-ahead log for the end of its data, and
 //! opens without an error on older metadata.

@@ -1,11 +1,12 @@
 //! Handles raft requests from other controllers.
 //!
 //! # Invariants
-//! * A message from another cluster, or addressed to another directory id, has no effect (C-14,
-//!   P-30).
+//! * A message from another cluster, or addressed to another directory id, has no effect (guarantee
+//!   `unique-node-identity`).
 //! * Neither does a message that fails [`super::guards`].
-//! * Neither does a message from another lineage (C-16).
-//! * This node never follows a leader whose log contradicts its own committed entries (C-15).
+//! * Neither does a message from another lineage (guarantee `safe-quorum-recovery`).
+//! * This node never follows a leader whose log contradicts its own committed entries (guarantee
+//!   `durable-metadata`).
 
 use std::{
     path::{Path, PathBuf},
@@ -87,7 +88,7 @@ impl RaftService {
     }
 
     /// Takes in a peer's report, unless the peer runs on a copy of the store of the controller at
-    /// its address: the two would vote twice under one identity (C-14).
+    /// its address: the two would vote twice under one identity (guarantee `unique-node-identity`).
     async fn accept_report(&self, request: &IdentifyRequest) -> Result<(), Status> {
         let from = ReplicaKey::parse(request.node_id, &request.directory_id)?;
         if let Some(address) = self.peers.address(from.node_id)
@@ -114,7 +115,8 @@ impl RaftService {
         ))
     }
 
-    /// Decodes a vote or pre-vote request, and rejects it if this voter must abstain (C-15).
+    /// Decodes a vote or pre-vote request, and rejects it if this voter must abstain (guarantee
+    /// `durable-metadata`).
     async fn open_vote(
         &self,
         message: &RaftMessage,

@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //! * A snapshot becomes current when its header is durable, which implies that its chunks are
-//!   (C-3).
-//! * `purged <= snapshot <= applied` (C-4): see [`super::store`].
+//!   (guarantee `consistent-metadata`).
+//! * `purged <= snapshot <= applied` (guarantee `durable-metadata`): see [`super::store`].
 
 use std::{io, sync::Arc};
 

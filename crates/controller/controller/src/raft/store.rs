@@ -3,12 +3,14 @@
 //! All calls are synchronous and run on the thread of [`super::disk`].
 //!
 //! # Invariants
-//! * A write returns `Ok` only after the WAL is synced (C-5, S-11). The exceptions are snapshot
-//!   chunks, which their header syncs, and the peers' store generations, which are advisory.
+//! * A write returns `Ok` only after the WAL is synced (guarantee `durable-metadata`). The
+//!   exceptions are snapshot chunks, which their header syncs, and the peers' store generations,
+//!   which are advisory.
 //! * Writes are applied in submission order, so an append never overtakes a vote.
 //! * The log is never purged beyond the durable snapshot. An earlier purge request is deferred to
-//!   the batch that makes the snapshot durable (C-3).
-//! * After a failed write, all further writes fail (S-6, S-11).
+//!   the batch that makes the snapshot durable (guarantee `consistent-metadata`).
+//! * After a failed write, all further writes fail (guarantees `disk-failure-isolation`,
+//!   `durable-metadata`).
 
 pub(super) mod level;
 mod recovery;
@@ -51,7 +53,7 @@ pub(crate) enum StoreError {
     Missing(&'static str),
     #[error("the controller's store belongs to node {found}, this is node {expected}")]
     OtherNode { found: BrokerId, expected: BrokerId },
-    /// The store has lost writes that it had acknowledged (S-26).
+    /// The store has lost writes that it had acknowledged (guarantee `corruption-detected`).
     #[error(
         "a file is missing or damaged: {0}. Nothing was changed. Put the file back; or, if most \
          other controllers are running, move the store away to let this one join again; or \
@@ -410,7 +412,8 @@ impl Store {
     }
 }
 
-/// Fails if the store lacks a write that its sequence file records (S-26). Changes no file.
+/// Fails if the store lacks a write that its sequence file records (guarantee
+/// `corruption-detected`). Changes no file.
 fn check_complete(path: &Path) -> Result<(), StoreError> {
     let Some(expected) = SequenceFile::read(path) else {
         return Ok(());
@@ -442,7 +445,8 @@ fn database_options() -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
-    // Stop recovery at the first corrupt WAL record instead of skipping it (S-11).
+    // Stop recovery at the first corrupt WAL record instead of skipping it (guarantee
+    // `durable-metadata`).
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0); // Never reuse WAL files.

@@ -92,7 +92,7 @@ async fn a_gap_in_the_log_is_a_read_error() {
 }
 
 #[tokio::test]
-async fn c4_the_stores_pass_openrafts_suite() {
+async fn the_stores_pass_openrafts_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
@@ -160,7 +160,8 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
     opened.disk.close().await;
 }
 
-/// A local snapshot completes while another is being received from the leader (C-3).
+/// A local snapshot completes while another is being received from the leader (guarantee
+/// `consistent-metadata`).
 #[tokio::test]
 async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
     let directory = tempfile::tempdir().unwrap();
@@ -275,7 +276,7 @@ async fn an_unsupported_level_stops_the_state_machine_and_is_recorded() {
 }
 
 #[tokio::test]
-async fn s27_a_store_without_a_level_file_is_judged_by_its_log() {
+async fn a_store_without_a_level_file_is_judged_by_its_log() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let check_after = async |entry| {
@@ -342,7 +343,7 @@ async fn reads_for_an_append_call_are_bounded_in_bytes() {
 }
 
 #[test]
-fn s26_a_store_that_lost_any_file_is_complete_or_rejected_unchanged() {
+fn a_store_that_lost_any_file_is_complete_or_rejected_unchanged() {
     let files = |path: &std::path::Path| -> BTreeMap<_, _> {
         let paths = path.read_dir().unwrap().map(|file| file.unwrap().path());
         paths

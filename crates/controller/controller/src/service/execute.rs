@@ -28,7 +28,7 @@ impl ControllerService {
     ) -> Result<execute_reply::Result, Status> {
         let decoded = Command::decode(body);
         // Let the state machine reject a registration from another cluster. The broker then gets a
-        // typed error and exits instead of retrying (S-10).
+        // typed error and exits instead of retrying (guarantee `unique-node-identity`).
         let is_checked_on_apply =
             matches!(&decoded, Ok(Command::RegisterBroker(broker)) if broker.cluster_id.is_some());
         if !is_checked_on_apply {

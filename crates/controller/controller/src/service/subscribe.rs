@@ -30,7 +30,8 @@ const UPDATES_MAX: usize = 64;
 type Sender = mpsc::Sender<Result<MetadataUpdate, Status>>;
 
 impl ControllerService {
-    /// Rejects a broker that has seen metadata which this quorum lacks, with `DATA_LOSS` (C-18).
+    /// Rejects a broker that has seen metadata which this quorum lacks, with `DATA_LOSS` (guarantee
+    /// `safe-quorum-recovery`).
     pub(super) async fn check_history(
         &self,
         active: &Active,

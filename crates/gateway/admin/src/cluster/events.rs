@@ -34,7 +34,8 @@ pub(crate) async fn describe(
             && kinds.contains(&event.kind)
             && (request.node < 0 || event.nodes.contains(&request.node))
     });
-    // The limit applies to each kind, severity and principal, so that a flood hides no others.
+    // The limit applies to each kind, severity and principal, so that a flood hides no others
+    // (guarantee `tenant-fairness`).
     let mut counts = BTreeMap::new();
     for event in matching {
         let count = counts

@@ -149,7 +149,8 @@ pub(super) fn check(
     check_not_overruled(cx, resource, key, value)
 }
 
-/// Rejects a new value that would have no effect, because that of some broker is safer (P-47).
+/// Rejects a new value that would have no effect, because that of some broker is safer (guarantee
+/// `described-config-is-enforced`).
 fn check_not_overruled(
     cx: &RequestContext,
     resource: &ConfigResource,

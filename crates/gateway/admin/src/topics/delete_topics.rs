@@ -81,8 +81,8 @@ pub(crate) async fn handle(
     DeleteTopicsResponse::default().with_responses(rows.collect())
 }
 
-/// Returns how long a topic can be undeleted (P-39). The defaults apply to one that is too new for
-/// this broker's metadata.
+/// Returns how long a topic can be undeleted (guarantee `complete-undelete`). The defaults apply to
+/// one that is too new for this broker's metadata.
 fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
     let image = cx.image();
     delete_delay(cx, find(&image, topic).map_or("", |topic| &topic.name))

@@ -17,7 +17,8 @@ use ottla_wire::{
 };
 
 /// Describes the partitions sequentially, to limit the load on the shard threads. Each is listed
-/// once, so the broker's limit on producer state bounds the response.
+/// once, so the broker's limit on producer state bounds the response (guarantee
+/// `bounded-resources`).
 pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeProducersRequest,

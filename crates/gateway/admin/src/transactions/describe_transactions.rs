@@ -18,7 +18,8 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    // Describe a repeated id once, so that a small request cannot cause a huge response.
+    // Describe a repeated id once, so that a small request cannot cause a huge response (guarantee
+    // `bounded-resources`).
     let mut ids = request.transactional_ids;
     ids.retain(first_by(Clone::clone));
     let denied = cx.take_denied(&mut ids, |id| Resource::transactional_id(id));

@@ -1,4 +1,5 @@
-//! Limits the time that a client may take to send one request frame.
+//! Limits the time that a client may take to send one request frame (guarantee
+//! `bounded-resources`).
 //!
 //! A client that trickles bytes must not hold a connection or memory indefinitely. Time during
 //! which the broker is not reading does not count against the client.
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x6_frame_deadline_excludes_pauses_and_scales_with_size() {
+    fn frame_deadline_excludes_pauses_and_scales_with_size() {
         let (start, limit) = (Instant::now(), Duration::from_secs(60));
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut clock = FrameClock::default();

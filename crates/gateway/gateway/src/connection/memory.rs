@@ -1,4 +1,5 @@
-//! The memory of requests and unsent responses, shared fairly between tenants.
+//! The memory of requests and unsent responses, shared fairly between tenants (guarantees
+//! `bounded-resources`, `tenant-fairness`).
 //!
 //! A large frame acquires its whole length once [`FREE_BYTES`] of it have arrived. A complete frame
 //! acquires the rest of what decoding needs. Large frames, large decoded forms and small requests
@@ -298,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x6_a_large_frame_is_not_copied_while_it_comes_in() {
+    fn a_large_frame_is_not_copied_while_it_comes_in() {
         const FRAME_BYTES: usize = 20 << 20;
         let mut memory = ConnectionMemory::new(MemoryBudget::new(Some(2 * FRAME_BYTES)));
         let (mut inbox, mut addresses, tenant) = (BytesMut::new(), Vec::new(), Tenant::named("a"));

@@ -1,4 +1,5 @@
-//! Closes a connection that holds memory without using it while requests wait for memory.
+//! Closes a connection that holds memory without using it while requests wait for memory (guarantee
+//! `tenant-fairness`).
 //!
 //! A connection is judged at the ticks of its timer, by what it has done since an earlier tick at
 //! which its memory was wanted already. One whose memory nobody wants is never closed here.

@@ -68,7 +68,8 @@ pub enum Call<F> {
 }
 
 /// Admits a request asynchronously. It owns the request's memory permit meanwhile, so that
-/// background validation stays charged to the budget even if the connection closes.
+/// background validation stays charged to the budget even if the connection closes (guarantee
+/// `bounded-resources`).
 pub(crate) type Admission<F> =
     Box<dyn FnOnce(MemoryPermit) -> BoxFuture<'static, Admitted<F>> + Send>;
 

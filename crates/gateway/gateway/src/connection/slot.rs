@@ -1,4 +1,5 @@
-//! Limits how many requests of a tenant build a response of unknown size at a time.
+//! Limits how many requests of a tenant build a response of unknown size at a time (guarantee
+//! `tenant-fairness`).
 //!
 //! Such a request holds copies of stored state, which are charged only once the response exists.
 //! So it takes a slot before it begins, and then runs to its end even if its tenant has no memory
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_a_request_with_a_slot_finishes_and_one_without_memory_gets_none() {
+    fn a_request_with_a_slot_finishes_and_one_without_memory_gets_none() {
         let (slots, tenant) = (Budget::new("slots", 1), Tenant::named("a"));
         let runs = |slot: &mut ResponseSlot, memory: Poll<()>| {
             let cx = &mut Context::from_waker(Waker::noop());

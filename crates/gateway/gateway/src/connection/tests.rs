@@ -202,7 +202,7 @@ async fn responses_leave_in_request_order_and_later_requests_are_admitted_meanwh
 }
 
 #[tokio::test]
-async fn x20_a_long_admission_is_dropped_when_its_client_leaves() {
+async fn a_long_admission_is_dropped_when_its_client_leaves() {
     let mut fixture = fixture(settings(), None).await;
     fixture.send(b"a1").await;
     fixture.calls_reach(1).await;
@@ -214,7 +214,7 @@ async fn x20_a_long_admission_is_dropped_when_its_client_leaves() {
 }
 
 #[tokio::test]
-async fn x20_a_client_that_leaves_cancels_its_fetch() {
+async fn a_client_that_leaves_cancels_its_fetch() {
     let settings = ConnectionSettings {
         drain_limit: Duration::from_secs(600),
         ..settings()
@@ -343,7 +343,7 @@ async fn idle_and_stalled_connections_are_closed() {
     assert_eq!(waiting.receive().await, b"w1");
 }
 
-/// a frame has a deadline even if the client keeps sending single bytes.
+/// `bounded-resources`: a frame has a deadline even if the client keeps sending single bytes.
 #[tokio::test]
 async fn a_frame_that_trickles_is_closed_at_its_deadline() {
     let quick = ConnectionSettings {

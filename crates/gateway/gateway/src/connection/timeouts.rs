@@ -1,4 +1,5 @@
-//! Closes a connection that is idle, stalled or late with its login.
+//! Closes a connection that is idle, stalled or late with its login (guarantee
+//! `bounded-resources`).
 
 use std::{
     task::{Context, Poll},

@@ -1,4 +1,4 @@
-//! Shares the network threads between tenants.
+//! Shares the network threads between tenants (guarantee `tenant-fairness`).
 //!
 //! A connection that has used up a time slice waits for a turn before each further one, until its
 //! work fits into a slice again. A tenant has no more turns at a time than there are threads, so

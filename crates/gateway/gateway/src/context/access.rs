@@ -1,7 +1,8 @@
 //! Authorizes a request against the ACLs in this broker's metadata image.
 //!
 //! Handlers check a name before they look it up, so that a denied client cannot learn whether the
-//! resource exists. Without an authorizer, every check succeeds without reading the image.
+//! resource exists (guarantee `access-control`). Without an authorizer, every check succeeds
+//! without reading the image.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 

@@ -1,4 +1,5 @@
-//! The route table, whose syntax makes every API declare its authorization rule.
+//! The route table, whose syntax makes every API declare its authorization rule (guarantee
+//! `access-control`).
 
 use std::any::Any;
 
@@ -63,7 +64,8 @@ impl Route {
     }
 }
 
-/// The served APIs, sorted by key. Any other API or version closes the connection.
+/// The served APIs, sorted by key. Any other API or version closes the connection (guarantee
+/// `malformed-input-rejected`).
 pub(crate) struct Routes(pub(crate) Vec<&'static Route>);
 
 impl Routes {

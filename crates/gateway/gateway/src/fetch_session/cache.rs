@@ -18,7 +18,7 @@ use super::{
 };
 
 /// Maximum partitions per fetch session, so that incremental requests cannot grow it without bound
-///
+/// (guarantee `bounded-resources`).
 const PARTITIONS_MAX: usize = 250_000;
 /// The memory of all fetch sessions.
 const BYTES_MAX: usize = 256 << 20;

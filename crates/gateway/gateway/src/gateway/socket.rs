@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use ottla_config::NetworkConfig;
 
 /// Idle time before TCP keepalive probes start, to detect dead clients before the idle timeout
-///
+/// (guarantee `bounded-resources`).
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// Interval between TCP keepalive probes. Three unanswered probes close the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);

@@ -132,7 +132,8 @@ fn failed(error_code: ErrorCode) -> FetchResponse<File> {
     }
 }
 
-/// Determines the consumer type from the replica id. Fetching as a follower is rejected.
+/// Determines the consumer type from the replica id. Fetching as a follower is rejected (guarantee
+/// `access-control`).
 fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCode> {
     let replica_id = if cx.version() >= 15 {
         request.replica_state.replica_id.0
@@ -154,7 +155,7 @@ fn reader(cx: &RequestContext, request: &FetchRequest) -> Result<Reader, ErrorCo
 }
 
 /// Maximum long-poll time for a large Fetch request, which holds request memory while waiting
-///
+/// (guarantee `bounded-resources`).
 const LARGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 struct Limits {
@@ -294,7 +295,7 @@ async fn read(
 }
 
 /// Long-polls until the deadline, but returns early if its memory is needed, or its session no
-/// longer accounts for it.
+/// longer accounts for it (guarantee `bounded-resources`).
 async fn long_poll(
     cx: &RequestContext,
     context: &FetchContext,

@@ -1,4 +1,5 @@
-//! Chooses the requests that would occupy a network thread for too long.
+//! Chooses the requests that would occupy a network thread for too long (guarantee
+//! `tenant-fairness`).
 
 use bytes::Bytes;
 
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_only_a_description_of_many_resources_is_large() {
+    fn only_a_description_of_many_resources_is_large() {
         let is_large = |resources: u8| {
             let resource = [32, 0, 1, b'g', 255, 255, 255, 255];
             let body = [

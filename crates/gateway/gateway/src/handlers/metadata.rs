@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn x12_duplicate_topics_are_returned_once() {
+    fn duplicate_topics_are_returned_once() {
         let requested = |id, name: &str| {
             MetadataRequestTopic::default()
                 .with_topic_id(Uuid::from_u128(id))

@@ -4,7 +4,8 @@
 //! # Invariants
 //! * All batches are queued before the connection reads its next request, which preserves the
 //!   producer's order. While a stage waits, so does the connection.
-//! * The broker learns of a retriable rejection before the producer's later batches are queued (P-9).
+//! * The broker learns of a retriable rejection before the producer's later batches are queued
+//!   (guarantee `idempotent-writes`).
 //! * A request for which no stage has to wait is queued within [`admit`].
 
 use bytes::BytesMut;
@@ -115,7 +116,7 @@ impl Produce {
     }
 
     /// Completes a stage that [`Produce::advance`] returned. A stage that moves to another thread
-    /// takes the request's memory permit along.
+    /// takes the request's memory permit along (guarantee `bounded-resources`).
     async fn complete(
         mut self,
         cx: &RequestContext,

@@ -110,7 +110,8 @@ async fn exchange(
             .with_share_session_epoch(-1);
         session = update_session(cx, connection, group_id, &close)?;
     }
-    // A long poll holds request memory, so it ends when other requests wait for memory.
+    // A long poll holds request memory, so it ends when other requests wait for memory (guarantee
+    // `bounded-resources`).
     let interrupt = async {
         let reclaiming = cx.shared.budgets.memory.reclaiming(&cx.peer.tenant);
         connection.closing.run_until_cancelled(reclaiming).await;

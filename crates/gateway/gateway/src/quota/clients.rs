@@ -1,4 +1,4 @@
-//! The quota usage of each client, in bounded memory.
+//! The quota usage of each client, in bounded memory (guarantee `bounded-resources`).
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -1,4 +1,4 @@
-//! The rate meters of all clients, in bounded memory.
+//! The rate meters of all clients, in bounded memory (guarantee `bounded-resources`).
 //!
 //! Clients choose their ids freely, so meters are keyed by a hash with a random key. Drained meters
 //! are dropped. While the table is full, the new clients of one user with equal quotas share one meter.
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_many_client_ids_take_bounded_memory_and_throttle_no_other_user() {
+    fn many_client_ids_take_bounded_memory_and_throttle_no_other_user() {
         let (meters, kind) = (Meters::new(), QuotaKind::Produce);
         for client in 0..METERS_MAX + 100 {
             meters.record(

@@ -33,7 +33,7 @@ pub enum Risk {
     NoIdempotence,
     /// Fetches that do not wait for records.
     BusyPolling,
-    /// Transactions that share a producer epoch (P-52).
+    /// Transactions that share a producer epoch (guarantee `transaction-fencing`).
     TransactionVersion1,
 }
 
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_pushed_metrics_leave_memory_for_another_tenant() {
+    fn pushed_metrics_leave_memory_for_another_tenant() {
         let clients = Clients {
             metric_bytes: Budget::new("client_metric_bytes", 4096),
             ..Clients::default()

@@ -1,7 +1,7 @@
 //! Reads the gauges and sums of an OTLP `MetricsData` message (opentelemetry-proto, `metrics.proto`).
 //!
 //! Generated types would turn each empty two-byte message into a struct fifty times as large, so the
-//! fields are visited in place.
+//! fields are visited in place (guarantee `bounded-resources`).
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 

@@ -1,7 +1,8 @@
 //! Decides where a share group's dead letters go (KIP-1191).
 //!
 //! # Invariants
-//! * Where Kafka drops a dead letter because its topic is missing or unsuitable, it waits.
+//! * Where Kafka drops a dead letter because its topic is missing or unsuitable, it waits
+//!   (guarantee `share-group-delivery`).
 //! * Brokers write on behalf of the client that last changed the settings, the owner. Its permissions
 //!   are checked for every batch.
 

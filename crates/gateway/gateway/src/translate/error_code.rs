@@ -1,7 +1,8 @@
 //! Maps domain errors to Kafka error codes.
 //!
 //! The matches are exhaustive, so a new error variant does not compile until it has a code. A write
-//! that may still succeed must never get a code that means definite failure (P-6, P-7).
+//! that may still succeed must never get a code that means definite failure (guarantee
+//! `rejected-means-not-written`).
 //!
 //! Handlers ignore which codes an API version lacks: every response passes through [`for_api`].
 
@@ -423,7 +424,7 @@ mod tests {
     /// A produce that may have been written must get a code that clients treat as an unknown
     /// outcome.
     #[test]
-    fn p7_an_unknown_outcome_is_never_reported_as_a_rejection() {
+    fn an_unknown_outcome_is_never_reported_as_a_rejection() {
         let unknown = [
             (ProduceError::OutcomeUnknown, ErrorCode::NotLeaderOrFollower),
             (ProduceError::TimedOut, ErrorCode::RequestTimedOut),

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn x20_depth_and_case_folding_are_limited() {
+    fn depth_and_case_folding_are_limited() {
         let nested = |depth| compile(&format!("{}a{}", "(".repeat(depth), ")".repeat(depth)));
         assert!(nested(50).unwrap().is_match("a"));
         assert!(nested(70).is_none());

@@ -1,5 +1,5 @@
 //! Writes a server's log lines on a thread of their own, so that a pipe that nobody reads, or a disk
-//! that hangs, blocks no other thread (P-66).
+//! that hangs, blocks no other thread (guarantee `majority-stays-writable`).
 //!
 //! # Invariants
 //! * While the output accepts lines, each is written before its caller goes on. So a client cannot
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn p66_a_pipe_that_nobody_reads_costs_lines_and_blocks_nobody() {
+    fn a_pipe_that_nobody_reads_costs_lines_and_blocks_nobody() {
         let (reader, writer) = io::pipe().unwrap();
         let queue = Queue::start(writer).unwrap();
         let line = |number: usize| format!("{number:01023}\n");

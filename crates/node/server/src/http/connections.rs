@@ -1,8 +1,9 @@
 //! Shares the connections of an HTTP port between tenants, and ends those that stop reading.
 //!
-//! A new connection is always accepted, so that a health check gets through. At the limit it
-//! replaces the least recently active one of the tenant that has the most. Connections with a login
-//! are replaced only while they hold more than three quarters, and the others only otherwise.
+//! A new connection is always accepted, so that a health check gets through (guarantee
+//! `bounded-resources`). At the limit it replaces the least recently active one of the tenant that
+//! has the most. Connections with a login are replaced only while they hold more than three
+//! quarters, and the others only otherwise.
 
 use std::{
     cmp::Reverse,
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_a_flood_of_connections_evicts_neither_a_user_nor_a_health_check() {
+    fn a_flood_of_connections_evicts_neither_a_user_nor_a_health_check() {
         let table = Connections::new("http_connections", 16);
         let admin = [(); 3].map(|()| open(&table, 0, Some("admin")));
         let mut flood = Vec::from_iter((2..100).map(|host| open(&table, host, None)));
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn x6_a_client_that_reads_nothing_is_closed() {
+    fn a_client_that_reads_nothing_is_closed() {
         let connection = open(&Connections::new("http_connections", 1), 0, None);
         let (mut client, server) = tokio::io::duplex(1);
         let mut stream = Watched(server, Arc::clone(&connection));
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn x20_an_unread_page_is_taken_back_when_another_tenant_waits() {
+    fn an_unread_page_is_taken_back_when_another_tenant_waits() {
         let connection = open(&Connections::new("http_connections", 1), 0, None);
         let (budget, other) = (Budget::new("pages", 100), Tenant::named("other"));
         let lease = Arc::new(budget.charge(connection.tenant(), 100));

@@ -87,11 +87,11 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
         gauge "kafka_server_replicamanager_offlinereplicacount" = stats.offline_replicas,
             "Replicas on this broker that are offline after a log failure.";
         gauge "kafka_server_replicamanager_straypartitionscount" = stats.stray_partitions,
-            "Partition directories neither assigned to this broker nor known to be deleted (S-20).";
+            "Partition directories neither assigned to this broker nor known to be deleted (guarantee no-unrequested-deletion).";
         gauge "ottla_broker_possible_loss_strays" = stats.possible_losses,
-            "Strays with records that a leader lacked and that may have been acknowledged (R-29).";
+            "Strays with records that a leader lacked and that may have been acknowledged (guarantee safe-truncation).";
         gauge "ottla_broker_retained_bytes" = stats.retained_bytes,
-            "Size of this broker's logs of deleted topics that can still be undeleted (P-39).";
+            "Size of this broker's logs of deleted topics that can still be undeleted (guarantee complete-undelete).";
         gauge "kafka_server_replicamanager_leadercount" = stats.leader_count,
             "Partitions led by this broker.";
         gauge "kafka_server_replicamanager_partitioncount" = stats.partition_count,
@@ -119,13 +119,13 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             = counters.truncations_below_high_watermark,
             "Truncations below the replica's own high watermark.";
         counter "ottla_broker_truncations_refused_total" = counters.truncations_refused,
-            "Truncations rejected because the leader lacked committed records (R-23).";
+            "Truncations rejected because the leader lacked committed records (guarantee safe-truncation).";
         counter "ottla_broker_forgotten_producer_batches_total" = counters.forgotten_producer_batches,
-            "Batches refused because the partition had dropped their producer's state (P-8).";
+            "Batches refused because the partition had dropped their producer's state (guarantee idempotent-writes).";
         counter "ottla_broker_unverified_batches_total" = counters.unverified_batches,
-            "First batches that may repeat a deleted one, because the partition's producer snapshots were lost (S-3).";
+            "First batches that may repeat a deleted one, because the partition's producer snapshots were lost (guarantee crash-recovery).";
         counter "ottla_broker_stale_directories_total" = counters.stale_directories,
-            "Log directories detected at startup as restored from an older copy (R-22).";
+            "Log directories detected at startup as restored from an older copy (guarantee stale-disks-detected).";
         counter "ottla_broker_replica_subscriptions_refused_total"
             = counters.replica_subscriptions_refused,
             "Follower subscriptions that were rejected or had a diverging log.";
@@ -208,11 +208,11 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,
             "Most offsets that open transactions hold back in a partition led by this broker.";
         gauge "ottla_broker_damaged_replicas" = stats.damaged_replicas,
-            "Replicas on this broker that are damaged and not yet repaired (P-28).";
+            "Replicas on this broker that are damaged and not yet repaired (guarantee corruption-detected).";
         counter "ottla_broker_damaged_replicas_found_total" = counters.damaged_replicas_found,
-            "Replicas found to be damaged while online (P-28).";
+            "Replicas found to be damaged while online (guarantee corruption-detected).";
         counter "ottla_broker_damaged_replicas_healed_total" = counters.damaged_replicas_healed,
-            "Damaged replicas that were re-replicated and rejoined the ISR (P-28).";
+            "Damaged replicas that were re-replicated and rejoined the ISR (guarantee corruption-detected).";
         counter "ottla_cleaner_passes_total" = counters.cleaner_passes,
             "Compaction passes completed.";
         counter "ottla_cleaner_seconds_total" = seconds(counters.cleaner_micros),
@@ -244,9 +244,9 @@ fn clock(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Resul
     let counters = &stats.counters;
     metrics! { encoder;
         gauge "ottla_broker_clock_skew_seconds" = stats.time.skew_ms / 1_000,
-            "How far the wall clock is ahead of the cluster's; negative if it is behind (P-35).";
+            "How far the wall clock is ahead of the cluster's; negative if it is behind (guarantee no-early-expiry).";
         gauge "ottla_broker_clock_expiry_lag_seconds" = stats.time.expiry_lag_ms() / 1_000,
-            "How far the agreed time, by which data expires, trails the current time (P-35).";
+            "How far the agreed time, by which data expires, trails the current time (guarantee no-early-expiry).";
         counter "ottla_broker_clock_jumps_total" = counters.clock_jumps,
             "Wall clock jumps of more than ten minutes.";
     }

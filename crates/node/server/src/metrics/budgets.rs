@@ -1,4 +1,4 @@
-//! Metrics of the resources that tenants share. They name no tenant.
+//! Metrics of the resources that tenants share (guarantee `tenant-fairness`). They name no tenant.
 
 use std::fmt;
 

@@ -40,9 +40,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
         counter "ottla_balancer_rounds_total" = stats.balancer.rounds,
             "Times that this controller's balancer has planned.";
         gauge "ottla_controller_stale_store" = u64::from(stats.stale_store),
-            "1 while this controller's store is an older copy that has not caught up (C-15).";
+            "1 while this controller's store is an older copy that has not caught up (guarantee durable-metadata).";
         counter "ottla_controller_log_reversions_total" = stats.log_reversions,
-            "Responses from voters that lost log entries they had acknowledged (C-15).";
+            "Responses from voters that lost log entries they had acknowledged (guarantee durable-metadata).";
         gauge "kafka_server_raftmetrics_number_of_voters" = stats.voters,
             "Voters in the controller quorum.";
         counter "kafka_controller_controllerstats_leaderelections_total" = stats.leader_elections,
@@ -51,7 +51,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
             = stats.unclean_leader_elections,
             "Partition leaders elected from outside the ISR.";
         counter "ottla_controller_possible_loss_elections_total" = stats.possible_loss_elections,
-            "Elections by longest log after every replica lost power (P-13).";
+            "Elections by longest log after every replica lost power (guarantee acked-records-survive).";
         gauge "kafka_server_raftmetrics_current_epoch" = stats.term,
             "Current Raft term of the controller quorum.";
     }

@@ -12,7 +12,7 @@ use prometheus_client::{collector::Collector, encoding::prometheus_text, registr
 
 use crate::http::Connection;
 
-/// The memory of all pages that are being rendered or sent.
+/// The memory of all pages that are being rendered or sent (guarantee `tenant-fairness`).
 const PAGES_BYTES_MAX: usize = 64 << 20;
 /// The charge for a page until its size is known. It also limits the renderings at one time.
 const RENDERING_BYTES: usize = 16 << 20;

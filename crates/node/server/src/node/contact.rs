@@ -1,4 +1,5 @@
-//! Whether a node's metadata is stale, for `/readyz`, the metrics, the console and the log (P-55).
+//! Whether a node's metadata is stale, for `/readyz`, the metrics, the console and the log
+//! (guarantee `accurate-health`).
 
 use std::time::Duration;
 

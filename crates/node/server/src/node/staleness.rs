@@ -1,4 +1,4 @@
-//! Reports in the log and as events when a node's metadata is stale (P-55).
+//! Reports in the log and as events when a node's metadata is stale (guarantee `accurate-health`).
 
 use std::{sync::Arc, time::Duration};
 

@@ -205,7 +205,8 @@ impl NodeState {
         })
     }
 
-    /// Describes the replicas that a serving broker has yet to catch up on (P-36).
+    /// Describes the replicas that a serving broker has yet to catch up on (guarantee
+    /// `safe-rolling-restart`).
     fn broker_backlog(&self) -> Option<String> {
         let broker = self.broker()?;
         // In this order, the image is no older than the demotion.

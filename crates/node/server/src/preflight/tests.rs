@@ -37,7 +37,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 }
 
 #[tokio::test]
-async fn s27_brokers_and_controllers_refuse_a_cluster_at_level_1() {
+async fn brokers_and_controllers_refuse_a_cluster_at_level_1() {
     let dir = tempfile::tempdir().unwrap();
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();

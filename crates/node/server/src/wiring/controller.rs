@@ -8,7 +8,8 @@ use ottla_controller::{ControllerConfig, QuorumTiming, SnapshotPolicy, Voter};
 /// Static configs that become cluster-wide defaults when the quorum first forms. Eligible leader
 /// replicas (KIP-966) require all controllers to use the same `min.insync.replicas`.
 const FORMATION_KEYS: [&str; 1] = ["min.insync.replicas"];
-/// Static configs of a dedicated controller that apply to all brokers if they are safer (P-47).
+/// Static configs of a dedicated controller that apply to all brokers if they are safer (guarantee
+/// `described-config-is-enforced`).
 const SAFETY_KEYS: [&str; 2] = ["delete.topic.enable", "min.insync.replicas"];
 /// Static configs whose value on the active controller applies to the whole cluster.
 const FILE_KEYS: [&str; 10] = [

@@ -25,7 +25,8 @@ use crate::{
 const RESOLVE_LIMIT: Duration = Duration::from_secs(20);
 /// A probe that gets no response for this long shows that the node is out of reach.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
-/// From this duration on, a fault that expects fencing lasts until that is seen (F-1).
+/// From this duration on, a fault that expects fencing lasts until that is seen (guarantee
+/// `fast-failover`).
 const FENCED_AFTER: Duration = Duration::from_secs(4);
 const FENCING_LIMIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! Checks that a cluster takes writes while one of its nodes has a fault (P-66).
+//! Checks that a cluster takes writes while one of its nodes has a fault (guarantee
+//! `majority-stays-writable`).
 //!
 //! The writes go to a topic of their own and past the proxy, so they say nothing of the application.
 //!
@@ -43,7 +44,8 @@ pub(super) struct ProbeTopic {
     limit: Duration,
 }
 
-/// Returns whether P-66 covers the round, and the round is long enough to check it.
+/// Returns whether `majority-stays-writable` covers the round, and the round is long enough to
+/// check it.
 pub(super) fn applies(round: &Round, health: &Health) -> bool {
     let [fault] = &round.faults[..] else {
         return false;

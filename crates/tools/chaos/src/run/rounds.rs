@@ -22,9 +22,11 @@ use crate::{
     scenario,
 };
 
-/// The time from the end of a round until the cluster must be healthy (F-6).
+/// The time from the end of a round until the cluster must be healthy (guarantee
+/// `recovery-after-faults`).
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
-/// A demoted node returns after a healthy period, which doubles with each relapse (P-24).
+/// A demoted node returns after a healthy period, which doubles with each relapse (guarantee
+/// `slow-nodes-demoted`).
 const HEALTHY_PERIOD_MIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: usize = 6;
 const TRAFFIC_LIMIT: Duration = Duration::from_secs(60);
@@ -247,7 +249,7 @@ impl Engine<'_> {
                 }
                 Err(Unhealthy::Problems(problems)) => {
                     outcome.timeouts.push(format!(
-                        "the cluster did not recover within {} s (F-6): {problems}",
+                        "the cluster did not recover within {} s (guarantee recovery-after-faults): {problems}",
                         limit.as_secs()
                     ));
                     return Ok(None);

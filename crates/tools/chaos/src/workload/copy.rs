@@ -1,4 +1,5 @@
-//! The transactional job that copies each record exactly once (P-53), and aborts some attempts.
+//! The transactional job that copies each record exactly once (guarantee `atomic-transactions`),
+//! and aborts some attempts.
 
 use std::{sync::Arc, time::Duration};
 

@@ -54,7 +54,9 @@ pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
         commit.ok(Line::default())?;
         if began.elapsed() > SLOW_COMMIT {
             let attempt = history.invoke(process, Op::CommitOffset, request)?;
-            attempt.unknown("an earlier attempt may still arrive (P-44)")?;
+            attempt.unknown(
+                "an earlier attempt may still arrive (guarantee committed-offsets-survive)",
+            )?;
         }
         committed = positions;
     }

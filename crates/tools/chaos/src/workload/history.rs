@@ -140,8 +140,7 @@ pub(super) async fn verify(path: PathBuf, outcome: &mut Outcome) -> Result {
         let (rule, subject, count) = (group.rule, &group.subject, group.count);
         let first = group.findings.first().map_or("", |first| &first.summary);
         outcome.failures.push(format!(
-            "{} ({rule}) in {subject}, {count} found; the first: {first}",
-            rule.title()
+            "{rule} in {subject}, {count} found; the first: {first}"
         ));
     }
     let property = Property::new("the workload's records are read once and in order", &[])

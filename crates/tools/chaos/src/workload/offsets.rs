@@ -1,5 +1,6 @@
 //! Polls end offsets and committed offsets: for the verifier, which checks that they never go back
-//! (P-42, P-44), and to learn when the consumers have caught up.
+//! (guarantees `monotonic-offsets`, `committed-offsets-survive`), and to learn when the consumers
+//! have caught up.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

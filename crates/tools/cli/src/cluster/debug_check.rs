@@ -35,20 +35,20 @@ Examples:
   ottla cluster debug-check --patience 2m -o json
 
 Checks, with their ids in docs/reference/reliability.md:
-  R-1   no two brokers name different leaders for one leader epoch
-  R-2   replicas with a batch of equal offset and epoch are equal up to it
-  R-4   every in-sync replica holds what was committed when the check began
-  R-6   no leader's high watermark decreases between two reads
-  R-9   leader epochs rise along each log
-  R-16  sequences of each producer have no gap and no repeat
-  R-17  log start, last stable offset, high watermark and log end are in order
-  R-19  every partition has a leader, and all of its replicas are in sync
-  S-1   no log has an offset gap (compacted topics: no batches overlap)
-  L-1   compacted replicas agree on every record that both have
-  L-2   compacted replicas agree on the latest value of every key
-  L-3   no replica keeps a value without the tombstone that another one has for it
-  P-28  every batch of every replica has a valid checksum
-  C-7   leader, ISR, ELR and replicas are consistent
+  epoch-fencing   no two brokers name different leaders for one leader epoch
+  log-matching   replicas with a batch of equal offset and epoch are equal up to it
+  isr-completeness   every in-sync replica holds what was committed when the check began
+  monotonic-offsets   no leader's high watermark decreases between two reads
+  log-matching   leader epochs rise along each log
+  idempotent-writes  sequences of each producer have no gap and no repeat
+  monotonic-offsets  log start, last stable offset, high watermark and log end are in order
+  recovery-after-faults  every partition has a leader, and all of its replicas are in sync
+  crash-recovery   no log has an offset gap (compacted topics: no batches overlap)
+  compaction-keeps-latest   compacted replicas agree on every record that both have
+  compaction-keeps-latest   compacted replicas agree on the latest value of every key
+  deleted-keys-stay-deleted   no replica keeps a value without the tombstone that another one has for it
+  corruption-detected  every batch of every replica has a valid checksum
+  consistent-metadata   leader, ISR, ELR and replicas are consistent
 
 A failed check is retried, and reported only if it still fails after --patience.
 Acknowledgements to clients, unserved data on disk and controller internals are not checked.

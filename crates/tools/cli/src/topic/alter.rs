@@ -127,7 +127,7 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
 }
 
 /// Returns a warning if `factor` is, or may be, below a `min.insync.replicas` that someone has set.
-/// The factor caps that config (P-1).
+/// The factor caps that config (guarantee `acked-means-replicated`).
 async fn undercut(session: &Session, name: &str, factor: i16) -> Option<String> {
     const SOURCE_DEFAULT: i8 = 5;
     let topic = ConfigResource::Topic(name.to_owned());

@@ -8,7 +8,8 @@ use super::EventName;
 
 /// The version of the format that this crate reads and writes.
 const VERSION: u32 = 1;
-/// The default time within which the cluster must recover after the last fault (F-6).
+/// The default time within which the cluster must recover after the last fault (guarantee
+/// `recovery-after-faults`).
 const HEAL_LIMIT_MS: u64 = 60_000;
 
 /// The plan of a test run: its faults, required events and topic settings.
@@ -28,10 +29,12 @@ pub struct Header {
     /// The settings of topics that are transactional, compacted or subject to retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, TopicSettings>,
-    /// The input topic of each topic that an exactly-once copy job writes (K-24).
+    /// The input topic of each topic that an exactly-once copy job writes (rule
+    /// `not-exactly-once`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, String>,
-    /// Milliseconds after the last fault within which every consumer must have caught up (F-6).
+    /// Milliseconds after the last fault within which every consumer must have caught up (guarantee
+    /// `recovery-after-faults`).
     #[serde(default = "heal_limit_ms", skip_serializing_if = "is_heal_limit_ms")]
     pub heal_limit_ms: u64,
 }

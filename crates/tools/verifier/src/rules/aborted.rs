@@ -1,4 +1,5 @@
-//! K-5: no consumer reads a record that was never sent, or whose send or transaction failed.
+//! `aborted-or-phantom-read`: no consumer reads a record that was never sent, or whose send or
+//! transaction failed.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -24,7 +25,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
             continue;
         };
         let value = history.value_name(group.value);
-        findings.anomaly(RuleId::K5, log.label(), || match failed {
+        findings.anomaly(RuleId::AbortedOrPhantomRead, log.label(), || match failed {
             Some(send) => Finding {
                 summary: format!("{value} was read, and its send failed"),
                 witness: vec![history.send_witness(send), history.entry_witness(read)],

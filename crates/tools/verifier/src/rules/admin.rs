@@ -1,4 +1,4 @@
-//! K-25: the admin operations on each resource are linearizable.
+//! `admin-not-linearizable`: the admin operations on each resource are linearizable.
 //!
 //! The check uses the search of Wing, Gong and Lowe. It reports an unknown result if it exceeds its
 //! step limit.
@@ -32,9 +32,9 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
             .collect();
         match search::order(&calls) {
             Found::Order => {}
-            Found::None => findings.anomaly(RuleId::K25, name, || explain(history, &calls)),
+            Found::None => findings.anomaly(RuleId::AdminNotLinearizable, name, || explain(history, &calls)),
             Found::Unknown => findings.unproven.push(format!(
-                "K-25: whether the {} operations on {name} can be put in order is unknown after {} steps",
+                "admin-not-linearizable: whether the {} operations on {name} can be put in order is unknown after {} steps",
                 calls.len(),
                 search::STEPS_MAX
             )),

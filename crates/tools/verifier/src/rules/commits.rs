@@ -1,5 +1,5 @@
-//! K-20: a fetched group offset is never lower than a previously acknowledged commit, unless a
-//! later commit set it.
+//! `committed-offset-went-back`: a fetched group offset is never lower than a previously
+//! acknowledged commit, unless a later commit set it.
 //!
 //! A commit with an unknown outcome may take effect at any time after its invocation.
 
@@ -100,7 +100,7 @@ fn report(history: &History, higher: &GroupOffset, read: &GroupOffset, findings:
     };
     let group = history.texts.get(read.group);
     let subject = format!("{} of group {group}", history.topics.label(read.partition));
-    findings.anomaly(RuleId::K20, &subject, || Finding {
+    findings.anomaly(RuleId::CommittedOffsetWentBack, &subject, || Finding {
         summary: format!(
             "offset {} was committed, then {found} was read",
             higher.offset

@@ -1,4 +1,5 @@
-//! K-24: the output of a copy job has each input record exactly once and in order (P-53).
+//! `not-exactly-once`: the output of a copy job has each input record exactly once and in order
+//! (guarantee `atomic-transactions`).
 
 use std::collections::HashMap;
 
@@ -20,7 +21,7 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
         ) {
             (Some(inputs), Some(copies)) => compare(history, output, &inputs, &copies, findings),
             _ => findings.unproven.push(format!(
-                "K-24: {input} or {output} has no complete final read"
+                "not-exactly-once: {input} or {output} has no complete final read"
             )),
         }
     }
@@ -50,7 +51,7 @@ fn compare(
 ) {
     let mut report = |subject: &Read, problem: &str, others: &[&Read]| {
         let reads = others.iter().copied().chain([subject]);
-        findings.anomaly(RuleId::K24, output, || Finding {
+        findings.anomaly(RuleId::NotExactlyOnce, output, || Finding {
             summary: format!("{} {problem}", history.value_name(subject.value)),
             witness: reads.map(|read| history.read_witness(read)).collect(),
         });

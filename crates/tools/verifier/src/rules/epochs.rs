@@ -1,4 +1,5 @@
-//! K-23: leader epochs never decrease with offsets, and each offset has exactly one epoch.
+//! `leader-epochs-out-of-order`: leader epochs never decrease with offsets, and each offset has
+//! exactly one epoch.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -25,7 +26,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         let wrong = entry.epoch < before.epoch
             || (entry.offset == before.offset && entry.epoch != before.epoch);
         if wrong {
-            findings.anomaly(RuleId::K23, log.label(), || Finding {
+            findings.anomaly(RuleId::LeaderEpochsOutOfOrder, log.label(), || Finding {
                 summary: format!(
                     "offset {} is of epoch {}, offset {} of epoch {}",
                     before.offset, before.epoch, entry.offset, entry.epoch

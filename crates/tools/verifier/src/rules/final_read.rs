@@ -1,5 +1,5 @@
-//! K-4: the final read contains every record that was acknowledged or read earlier. K-18: it has no
-//! offset gap at its start or end.
+//! `missing-from-final-read`: the final read contains every record that was acknowledged or read
+//! earlier. `offset-gap`: it has no offset gap at its start or end.
 //!
 //! Without a completed final read, unread records are reported but are not anomalies.
 
@@ -85,7 +85,7 @@ fn check_present(
         (None, Some(read)) => ("read", history.read_witness(read)),
         (None, None) => return,
     };
-    findings.anomaly(RuleId::K4, log.label(), || Finding {
+    findings.anomaly(RuleId::MissingFromFinalRead, log.label(), || Finding {
         summary: format!(
             "{} was {reported}, and the final read up to offset {} lacks it",
             history.value_name(group.value),
@@ -106,13 +106,18 @@ fn unread(log: &Log<'_>, findings: &mut Findings) {
         if read || !history.is_ok(history.sends[send as usize].operation) {
             continue;
         }
-        findings.add(Severity::Report, RuleId::K4, log.label(), || Finding {
-            summary: format!(
-                "{} was acknowledged and never read; no final read reached the end",
-                history.value_name(group.value)
-            ),
-            witness: vec![history.send_witness(send)],
-        });
+        findings.add(
+            Severity::Report,
+            RuleId::MissingFromFinalRead,
+            log.label(),
+            || Finding {
+                summary: format!(
+                    "{} was acknowledged and never read; no final read reached the end",
+                    history.value_name(group.value)
+                ),
+                witness: vec![history.send_witness(send)],
+            },
+        );
     }
 }
 
@@ -138,7 +143,7 @@ fn ends(log: &Log<'_>, last: &FinalRead, findings: &mut Findings) {
         if from >= to || known(log, from, to) == to - from {
             continue;
         }
-        findings.anomaly(RuleId::K18, log.label(), || Finding {
+        findings.anomaly(RuleId::OffsetGap, log.label(), || Finding {
             summary: format!("the final read found nothing from offset {from} up to {to}"),
             witness: beside
                 .map(|read| history.read_witness(read))

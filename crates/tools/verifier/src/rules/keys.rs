@@ -1,5 +1,5 @@
-//! Rules for compacted topics. K-27: the final read has the latest value of every key. K-28: the
-//! final read has no live value for a deleted key.
+//! Rules for compacted topics. `latest-value-lost`: the final read has the latest value of every
+//! key. `deleted-key-came-back`: the final read has no live value for a deleted key.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         let (name, offset) = (history.texts.get(name), latest.offset);
         if send.is_tombstone {
             if let Some((old, _)) = read.filter(|(_, send)| !send.is_tombstone) {
-                findings.anomaly(RuleId::K28, log.label(), || Finding {
+                findings.anomaly(RuleId::DeletedKeyCameBack, log.label(), || Finding {
                     summary: format!("key {name:?} was deleted at offset {offset}, and the final read leaves it at {}", history.value_name(old.value)),
                     witness: vec![history.entry_witness(latest), history.entry_witness(old)],
                 });
@@ -91,7 +91,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         }
         let may_be_gone = key.has_unplaced || (settings.trimmed && offset < last.start);
         if !may_be_gone && read.is_none_or(|(entry, _)| entry.offset < offset) {
-            findings.anomaly(RuleId::K27, log.label(), || Finding {
+            findings.anomaly(RuleId::LatestValueLost, log.label(), || Finding {
                 summary: format!(
                     "{} is the latest value of key {name:?}, and the final read lacks it",
                     history.value_name(latest.value)

@@ -1,5 +1,5 @@
-//! K-26: within the recovery limit (F-6) after the last fault, every consumer reads all records
-//! acknowledged before that fault ended.
+//! `lag-remains`: within the recovery limit (guarantee `recovery-after-faults`) after the last
+//! fault, every consumer reads all records acknowledged before that fault ended.
 //!
 //! A manually assigned consumer is checked alone, and a group by its members' combined reads. A
 //! consumer is exempt if it left, was reassigned or seeked, or if its position is unknown.
@@ -214,13 +214,13 @@ fn check_position(
     let label = history.topics.label(partition);
     if history.last_time < window.due_at {
         findings.unproven.push(format!(
-            "K-26: {consumer} had not read {label} up to offset {end} when the history ended, before the limit of {} ms",
+            "lag-remains: {consumer} had not read {label} up to offset {end} when the history ended, before the limit of {} ms",
             history.header.heal_limit_ms
         ));
         return;
     }
     let subject = format!("{label} of {consumer}");
-    findings.anomaly(RuleId::K26, &subject, || Finding {
+    findings.anomaly(RuleId::LagRemains, &subject, || Finding {
         summary: format!(
             "{} ms after the last fault {consumer} is at offset {} and has not read {end}",
             history.header.heal_limit_ms, position.next

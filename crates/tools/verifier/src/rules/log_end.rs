@@ -1,4 +1,4 @@
-//! K-19: the log end offset that ListOffsets returns never decreases.
+//! `log-end-went-back`: the log end offset that ListOffsets returns never decreases.
 
 use std::collections::BTreeMap;
 
@@ -33,15 +33,19 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
             let Some(higher) = highest.filter(|highest| highest.offset > end.offset) else {
                 continue;
             };
-            findings.anomaly(RuleId::K19, history.topics.label(partition), || Finding {
-                summary: format!("the log's end was {}, then {}", higher.offset, end.offset),
-                witness: [higher, end]
-                    .map(|end| {
-                        let description = format!("received log end offset {}", end.offset);
-                        history.witness(end.operation, &description)
-                    })
-                    .into(),
-            });
+            findings.anomaly(
+                RuleId::LogEndWentBack,
+                history.topics.label(partition),
+                || Finding {
+                    summary: format!("the log's end was {}, then {}", higher.offset, end.offset),
+                    witness: [higher, end]
+                        .map(|end| {
+                            let description = format!("received log end offset {}", end.offset);
+                            history.witness(end.operation, &description)
+                        })
+                        .into(),
+                },
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! K-3: an acknowledged record must have been read if any later offset was read.
+//! `lost-write`: an acknowledged record must have been read if any later offset was read.
 
 use crate::{
     finding::{Finding, Findings, RuleId},
@@ -36,7 +36,7 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
         if read || last.offset > furthest.offset || last.offset < deleted_below {
             continue;
         }
-        findings.anomaly(RuleId::K3, log.label(), || Finding {
+        findings.anomaly(RuleId::LostWrite, log.label(), || Finding {
             summary: format!(
                 "{} at offset {} was never read, offset {} was",
                 history.value_name(group.value),

@@ -1,5 +1,5 @@
-//! K-1: each offset holds one value. K-2: each value has one offset. K-22: a value is read at its
-//! acknowledged offset.
+//! `inconsistent-offset`: each offset holds one value. `duplicate-record`: each value has one
+//! offset. `acked-at-other-offset`: a value is read at its acknowledged offset.
 
 use crate::{
     finding::{Finding, Findings, RuleId, Severity},
@@ -26,7 +26,7 @@ fn inconsistent(log: &Log<'_>, findings: &mut Findings) {
         let Some(other) = others.first() else {
             continue;
         };
-        findings.anomaly(RuleId::K1, log.label(), || Finding {
+        findings.anomaly(RuleId::InconsistentOffset, log.label(), || Finding {
             summary: format!(
                 "offset {} holds {} and {}",
                 first.offset,
@@ -53,7 +53,7 @@ fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
         Some(send) if !is_idempotent(history, send) => Severity::Report,
         Some(_) | None => Severity::Anomaly,
     };
-    findings.add(severity, RuleId::K2, log.label(), || Finding {
+    findings.add(severity, RuleId::DuplicateRecord, log.label(), || Finding {
         summary: format!(
             "{} appears at offsets {} and {}",
             history.value_name(group.value),
@@ -82,7 +82,7 @@ fn check_acked_offset(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findi
     if reads.any(|entry| entry.offset == reported.offset) {
         return;
     }
-    findings.anomaly(RuleId::K22, log.label(), || Finding {
+    findings.anomaly(RuleId::AckedAtOtherOffset, log.label(), || Finding {
         summary: format!(
             "{} was acknowledged at offset {} and is read at offset {}",
             history.value_name(group.value),

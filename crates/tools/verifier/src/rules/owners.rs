@@ -1,4 +1,4 @@
-//! K-21: within a group, a partition has at most one owner at a time.
+//! `two-owners`: within a group, a partition has at most one owner at a time.
 //!
 //! A member owns a partition from `assigned` to `revoked`. Without a `revoked` event (the member
 //! lost the partition or crashed), ownership counts only up to its last acknowledged commit.
@@ -162,7 +162,7 @@ fn report(
     let group = history.texts.get(group);
     let subject = format!("{} of group {group}", history.topics.label(partition));
     let name = |tenure: Tenure| history.processes.get(tenure.process);
-    findings.anomaly(RuleId::K21, &subject, || Finding {
+    findings.anomaly(RuleId::TwoOwners, &subject, || Finding {
         summary: format!("{} and {} own it concurrently", name(before), name(after)),
         witness: [before, after]
             .into_iter()

@@ -1,4 +1,5 @@
-//! K-7 to K-10: a consumer neither skips nor repeats records, within a poll or between polls. K-18:
+//! `skip-within-poll`, `rewind-within-poll`, `skip-between-polls`, `rewind-between-polls`: a
+//! consumer neither skips nor repeats records, within a poll or between polls. `offset-gap`:
 //! consecutive reads have no offset gap.
 //!
 //! A subscribed consumer may not observe every rebalance, so violations between its polls are only
@@ -102,9 +103,9 @@ impl Pair<'_> {
     ) {
         let (before, read) = (self.before.offset, self.read.offset);
         let (skip, back) = if within {
-            (RuleId::K7, RuleId::K8)
+            (RuleId::SkipWithinPoll, RuleId::RewindWithinPoll)
         } else {
-            (RuleId::K9, RuleId::K10)
+            (RuleId::SkipBetweenPolls, RuleId::RewindBetweenPolls)
         };
         let severity = if report_only {
             Severity::Report
@@ -131,7 +132,7 @@ impl Pair<'_> {
         let holes = read - before - 1 - known;
         if holes > 0 && !settings.transactional && !settings.compacted {
             let summary = format!("{holes} offsets are missing between {before} and {read}");
-            self.add(RuleId::K18, severity, findings, summary);
+            self.add(RuleId::OffsetGap, severity, findings, summary);
         }
     }
 

@@ -1,5 +1,5 @@
-//! K-12, K-13: a producer's records appear in the log in send order, within one send and across
-//! sends.
+//! `reordered-within-send`, `reordered-sends`: a producer's records appear in the log in send
+//! order, within one send and across sends.
 //!
 //! A non-idempotent producer's retries may be reordered, which is only reported.
 
@@ -30,9 +30,9 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
             continue;
         }
         let rule = if history.sends[earlier as usize].operation == operation {
-            RuleId::K12
+            RuleId::ReorderedWithinSend
         } else {
-            RuleId::K13
+            RuleId::ReorderedSends
         };
         let kept_in_order = is_idempotent(history, earlier) && is_idempotent(history, send);
         let severity = if kept_in_order {

@@ -1,5 +1,6 @@
-//! K-29 to K-31: a share group locks a record for one member at a time, does not deliver it after
-//! it was finished, and finishes every record.
+//! `two-locks`, `finished-record-redelivered`, `record-never-finished`: a share group locks a
+//! record for one member at a time, does not deliver it after it was finished, and finishes every
+//! record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,16 +62,18 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
                 && !settings.trimmed
                 && record.is_none_or(|record| record.finishes.is_empty())
             {
-                findings.anomaly(RuleId::K31, history.topics.label(send.partition), || {
-                    Finding {
+                findings.anomaly(
+                    RuleId::RecordNeverFinished,
+                    history.topics.label(send.partition),
+                    || Finding {
                         summary: format!(
                             "group {} never finished offset {}",
                             history.texts.get(*group),
                             send.offset
                         ),
                         witness: vec![history.send_witness(index)],
-                    }
-                });
+                    },
+                );
             }
         }
     }
@@ -86,7 +89,7 @@ fn conflict(history: &History, record: &Record, index: u32) -> Option<(RuleId, u
             .map(|poll| (*poll, history.operation(*poll)))
     };
     if let Some((poll, _)) = polls().find(|(_, poll)| poll.invoked_at > finish.completed_at) {
-        return Some((RuleId::K30, poll, index));
+        return Some((RuleId::FinishedRecordRedelivered, poll, index));
     }
     // Finishing a finished record can succeed without a lock.
     if record
@@ -99,5 +102,5 @@ fn conflict(history: &History, record: &Record, index: u32) -> Option<(RuleId, u
     let own = polls().filter(|(_, poll)| poll.process == finish.process);
     let locked_at = own.map(|(_, poll)| poll.completed_at).max()?;
     let (poll, _) = polls().find(|(_, poll)| poll.invoked_at > locked_at)?;
-    Some((RuleId::K29, poll, index))
+    Some((RuleId::TwoLocks, poll, index))
 }

@@ -1,8 +1,10 @@
-//! Transaction isolation and atomicity: K-6 and K-16 (reads before the commit), K-11 (interleaved
-//! writes), K-14 and K-15 (Adya's dependency cycles G0 and G1c) and K-17 (torn transactions).
+//! Transaction isolation and atomicity: `read-own-write` and `read-before-commit` (reads before the
+//! commit), `interleaved-transaction` (interleaved writes), `write-cycle` and `read-cycle` (Adya's
+//! dependency cycles G0 and G1c) and `torn-transaction` (torn transactions).
 //!
-//! Kafka lets the writes of concurrent transactions interleave, so K-11 and any cycle that needs a
-//! write-write dependency are only reported (P-51).
+//! Kafka lets the writes of concurrent transactions interleave, so `interleaved-transaction` and
+//! any cycle that needs a write-write dependency are only reported (guarantee
+//! `atomic-transactions`).
 
 mod graph;
 
@@ -68,7 +70,7 @@ impl Observed {
                 check_read_time(log, writer, read, findings);
                 match history.transaction_of.get(&read.operation) {
                     Some(reader) if *reader == writer => {
-                        findings.anomaly(RuleId::K6, log.label(), || Finding {
+                        findings.anomaly(RuleId::ReadOwnWrite, log.label(), || Finding {
                             summary: format!(
                                 "{} was read by the transaction that sent it",
                                 history.value_name(read.value)
@@ -108,13 +110,18 @@ impl Observed {
             if let Some(before) = latest.insert(writer, entry)
                 && super::count_between(&log.offsets, before.offset, entry.offset) > 0
             {
-                findings.add(Severity::Report, RuleId::K11, log.label(), || Finding {
-                    summary: format!(
-                        "other records lie between offsets {} and {} of one transaction",
-                        before.offset, entry.offset
-                    ),
-                    witness: vec![history.entry_witness(before), history.entry_witness(entry)],
-                });
+                findings.add(
+                    Severity::Report,
+                    RuleId::InterleavedTransaction,
+                    log.label(),
+                    || Finding {
+                        summary: format!(
+                            "other records lie between offsets {} and {} of one transaction",
+                            before.offset, entry.offset
+                        ),
+                        witness: vec![history.entry_witness(before), history.entry_witness(entry)],
+                    },
+                );
             }
         }
     }
@@ -133,8 +140,10 @@ impl Observed {
                     history.processes.get(transaction.process)
                 ),
             };
-            findings.anomaly(RuleId::K17, history.topics.label(missing.partition), || {
-                Finding {
+            findings.anomaly(
+                RuleId::TornTransaction,
+                history.topics.label(missing.partition),
+                || Finding {
                     summary: format!(
                         "{} was read, and the final read lacks {} of the same transaction",
                         history.value_name(visible.value),
@@ -145,8 +154,8 @@ impl Observed {
                         history.entry_witness(visible),
                         history.send_witness(*send),
                     ],
-                }
-            });
+                },
+            );
         }
     }
 
@@ -171,7 +180,7 @@ impl Observed {
         for cycle in cycles(&self.write_write) {
             report(
                 Severity::Report,
-                RuleId::K14,
+                RuleId::WriteCycle,
                 "write-write",
                 &cycle,
                 &self.write_write,
@@ -181,7 +190,7 @@ impl Observed {
         for cycle in cycles(&self.write_read) {
             report(
                 Severity::Anomaly,
-                RuleId::K15,
+                RuleId::ReadCycle,
                 "write-read",
                 &cycle,
                 &self.write_read,
@@ -193,7 +202,7 @@ impl Observed {
             if cycle.iter().any(is_new_read) {
                 report(
                     Severity::Report,
-                    RuleId::K15,
+                    RuleId::ReadCycle,
                     "write-read and write-write",
                     &cycle,
                     &all,
@@ -203,7 +212,8 @@ impl Observed {
     }
 }
 
-/// Checks K-16. A read from a transaction that never requested a commit violates K-5 instead.
+/// Checks `read-before-commit`. A read from a transaction that never requested a commit violates
+/// `aborted-or-phantom-read` instead.
 fn check_read_time(log: &Log<'_>, writer: u32, read: &Read, findings: &mut Findings) {
     let history = log.history;
     let Some(commit) = history.transactions[writer as usize].commit else {
@@ -212,7 +222,7 @@ fn check_read_time(log: &Log<'_>, writer: u32, read: &Read, findings: &mut Findi
     if history.operation(read.operation).completed_at >= history.operation(commit).invoked_at {
         return;
     }
-    findings.anomaly(RuleId::K16, log.label(), || Finding {
+    findings.anomaly(RuleId::ReadBeforeCommit, log.label(), || Finding {
         summary: format!(
             "{} was read before its commit was requested",
             history.value_name(read.value)

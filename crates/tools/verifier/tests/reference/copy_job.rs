@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_verifier::RuleId::{self, K5, K6, K15, K16, K17, K24};
+use ottla_verifier::RuleId::{
+    self, AbortedOrPhantomRead, NotExactlyOnce, ReadBeforeCommit, ReadCycle, ReadOwnWrite,
+    TornTransaction,
+};
 use serde_json::{Value, json};
 
 /// How one attempt to copy a batch ends.
@@ -22,12 +25,15 @@ pub(crate) enum Ending {
 
 /// The defective endings, each with the rules that it violates.
 pub(crate) const DEFECTS: &[(Ending, &[RuleId])] = &[
-    (Ending::AbortedButVisible, &[K5, K24]),
-    (Ending::CommittedWithoutOffsets, &[K24]),
-    (Ending::Torn, &[K17, K24]),
-    (Ending::ReadEarly, &[K16]),
-    (Ending::ReadByItself, &[K6, K16]),
-    (Ending::ReadMutually, &[K15, K16]),
+    (
+        Ending::AbortedButVisible,
+        &[AbortedOrPhantomRead, NotExactlyOnce],
+    ),
+    (Ending::CommittedWithoutOffsets, &[NotExactlyOnce]),
+    (Ending::Torn, &[TornTransaction, NotExactlyOnce]),
+    (Ending::ReadEarly, &[ReadBeforeCommit]),
+    (Ending::ReadByItself, &[ReadOwnWrite, ReadBeforeCommit]),
+    (Ending::ReadMutually, &[ReadCycle, ReadBeforeCommit]),
 ];
 
 #[derive(Default)]

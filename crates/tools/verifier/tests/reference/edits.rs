@@ -114,7 +114,7 @@ fn pairs(world: &World) -> Vec<(usize, usize)> {
 fn drop_within(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (line, record) = choose(places(world, 1, 1), pick)?;
     records(world, line).remove(record);
-    Some(&[K4, K7])
+    Some(&[MissingFromFinalRead, SkipWithinPoll])
 }
 
 fn drop_first(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -122,15 +122,15 @@ fn drop_first(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     pairs.retain(|(_, second)| count(world, *second) > 1);
     let (_, second) = choose(pairs, pick)?;
     records(world, second).remove(0);
-    Some(&[K4, K9])
+    Some(&[MissingFromFinalRead, SkipBetweenPolls])
 }
 
 fn drop_acked_everywhere(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    drop_everywhere(world, pick, true).then_some(&[K3, K4, K7])
+    drop_everywhere(world, pick, true).then_some(&[LostWrite, MissingFromFinalRead, SkipWithinPoll])
 }
 
 fn drop_unknown_everywhere(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
-    drop_everywhere(world, pick, false).then_some(&[K18])
+    drop_everywhere(world, pick, false).then_some(&[OffsetGap])
 }
 
 /// Removes a record that both consumers received in the middle of a poll.
@@ -167,20 +167,20 @@ fn repeat_within(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (line, record) = choose(places(world, 0, 0), pick)?;
     let again = records(world, line)[record].clone();
     records(world, line).insert(record, again);
-    Some(&[K8])
+    Some(&[RewindWithinPoll])
 }
 
 fn repeat_in_next(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (first, second) = choose(pairs(world), pick)?;
     let again = records(world, first).last()?.clone();
     records(world, second).insert(0, again);
-    Some(&[K10])
+    Some(&[RewindBetweenPolls])
 }
 
 fn swap_reads(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (line, record) = choose(places(world, 1, 2), pick)?;
     records(world, line).swap(record, record + 1);
-    Some(&[K7, K8])
+    Some(&[SkipWithinPoll, RewindWithinPoll])
 }
 
 fn move_into_next(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -189,19 +189,23 @@ fn move_into_next(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (first, second) = choose(pairs, pick)?;
     let moved = records(world, first).pop()?;
     records(world, second).push(moved);
-    Some(&[K8, K9])
+    Some(&[RewindWithinPoll, SkipBetweenPolls])
 }
 
 fn alter_value(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (line, record) = choose(places(world, 0, 0), pick)?;
     records(world, line)[record].value = Value("nobody sent this".into());
-    Some(&[K1, K4, K5])
+    Some(&[
+        InconsistentOffset,
+        MissingFromFinalRead,
+        AbortedOrPhantomRead,
+    ])
 }
 
 fn alter_epoch(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let (line, record) = choose(places(world, 0, 0), pick)?;
     records(world, line)[record].epoch = Some(1_000);
-    Some(&[K23])
+    Some(&[LeaderEpochsOutOfOrder])
 }
 
 /// Returns the indexes of the send completion lines with the given outcome.
@@ -224,13 +228,13 @@ fn beginning(world: &World, completion: usize) -> usize {
 fn flip_ok(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let line = choose(completions(world, Kind::Ok), pick)?;
     world.lines[line].kind = Kind::Fail;
-    Some(&[K5])
+    Some(&[AbortedOrPhantomRead])
 }
 
 fn flip_fail(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let line = choose(completions(world, Kind::Fail), pick)?;
     world.lines[line].kind = Kind::Ok;
-    Some(&[K4])
+    Some(&[MissingFromFinalRead])
 }
 
 fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -246,9 +250,9 @@ fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     // An acknowledged offset past the log end conflicts with no value, but consumers never reach
     // it.
     Some(if is_read {
-        &[K1, K2, K22]
+        &[InconsistentOffset, DuplicateRecord, AckedAtOtherOffset]
     } else {
-        &[K2, K22, K26]
+        &[DuplicateRecord, AckedAtOtherOffset, LagRemains]
     })
 }
 
@@ -274,7 +278,7 @@ fn swap_sends(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
         let other = std::mem::replace(sends(world, b), taken);
         *sends(world, a) = other;
     }
-    Some(&[K13])
+    Some(&[ReorderedSends])
 }
 
 fn swap_within_send(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -284,7 +288,7 @@ fn swap_within_send(world: &mut World, pick: usize) -> Option<&'static [RuleId]>
     let began = beginning(world, line);
     sends(world, line).swap(0, 1);
     sends(world, began).swap(0, 1);
-    Some(&[K12])
+    Some(&[ReorderedWithinSend])
 }
 
 /// Returns the successful completions of an operation type, each with the highest offset in earlier
@@ -313,7 +317,7 @@ fn alter_end(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let reported = after_higher(world, Op::ListOffsets, Op::ListOffsets, Kind::Ok);
     let (line, highest) = choose(reported, pick)?;
     world.lines[line].partitions.as_mut().unwrap()[0].offset = Some(highest - 1);
-    Some(&[K19])
+    Some(&[LogEndWentBack])
 }
 
 fn alter_committed(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -325,7 +329,7 @@ fn alter_committed(world: &mut World, pick: usize) -> Option<&'static [RuleId]> 
         Some(highest - 1)
     };
     world.lines[line].partitions.as_mut().unwrap()[0].offset = lower;
-    Some(&[K20])
+    Some(&[CommittedOffsetWentBack])
 }
 
 fn swap_owners(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -341,7 +345,11 @@ fn swap_owners(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let gives_up = world.lines[first..]
         .iter()
         .any(|line| line.process == process && line.change == Some(Change::Revoked));
-    if gives_up { Some(&[K21]) } else { Some(&[]) }
+    if gives_up {
+        Some(&[TwoOwners])
+    } else {
+        Some(&[])
+    }
 }
 
 fn flip_create(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -354,7 +362,7 @@ fn flip_create(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let line = choose(rejected.map(|(number, _)| number).collect(), pick)?;
     world.lines[line].kind = Kind::Ok;
     world.lines[line].error = None;
-    Some(&[K25])
+    Some(&[AdminNotLinearizable])
 }
 
 fn drop_last_polls(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
@@ -382,7 +390,7 @@ fn drop_last_polls(world: &mut World, pick: usize) -> Option<&'static [RuleId]> 
     for line in choose(candidates, pick)?.into_iter().rev() {
         world.lines.drain(line - 1..=line); // Remove the poll's invocation and completion.
     }
-    Some(&[K26])
+    Some(&[LagRemains])
 }
 
 /// Gives two acknowledged records the same key, and drops the later one from the final read.
@@ -408,8 +416,8 @@ fn compact_latest(world: &mut World, pick: usize, tombstone: bool) -> Option<&'s
         }
     }
     if tombstone {
-        Some(&[K28])
+        Some(&[DeletedKeyCameBack])
     } else {
-        Some(&[K27])
+        Some(&[LatestValueLost])
     }
 }

@@ -4,7 +4,11 @@ use ottla_verifier::{RuleId, Severity, read_history, verify};
 use serde_json::{Value, json};
 
 /// The rules for which [`history`] can plant a violation.
-pub(crate) const RULES: [RuleId; 3] = [RuleId::K29, RuleId::K30, RuleId::K31];
+pub(crate) const RULES: [RuleId; 3] = [
+    RuleId::TwoLocks,
+    RuleId::FinishedRecordRedelivered,
+    RuleId::RecordNeverFinished,
+];
 
 fn history(defect: Option<RuleId>, victim: u64) -> String {
     let mut lines =
@@ -28,8 +32,8 @@ fn history(defect: Option<RuleId>, victim: u64) -> String {
         let mut steps: Vec<_> = (0..=owner).map(|member| (member, false)).collect();
         steps.extend(match defect.filter(|_| offset == victim) {
             None => vec![(owner, true)],
-            Some(RuleId::K29) => vec![(owner + 1, false), (owner, true)],
-            Some(RuleId::K30) => vec![(owner, true), (0, false)],
+            Some(RuleId::TwoLocks) => vec![(owner + 1, false), (owner, true)],
+            Some(RuleId::FinishedRecordRedelivered) => vec![(owner, true), (0, false)],
             Some(_) => Vec::new(),
         });
         for (member, finishes) in steps {

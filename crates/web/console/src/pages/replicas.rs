@@ -1,5 +1,5 @@
 //! The replication state of partitions, as the metadata image records it. Where the image cannot be
-//! trusted, the state is unknown (P-55).
+//! trusted, the state is unknown (guarantee `accurate-health`).
 
 use ottla_client::BrokerId;
 pub(super) use ottla_client::PartitionStatus as Status;

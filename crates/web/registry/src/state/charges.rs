@@ -1,4 +1,5 @@
-//! Who is charged for the registry's state, which every broker keeps in memory.
+//! Who is charged for the registry's state, which every broker keeps in memory (guarantee
+//! `tenant-fairness`).
 
 use std::{
     collections::HashMap,

@@ -77,7 +77,7 @@ impl Topic {
     }
 
     /// Returns the end of the committed records, in the current epoch.
-    /// The leader confirms its leadership first (P-42).
+    /// The leader confirms its leadership first (guarantee `monotonic-offsets`).
     pub(super) async fn end(&self) -> Result<Position> {
         self.offset(OffsetSpec::Latest).await
     }

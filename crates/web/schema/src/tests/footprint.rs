@@ -49,7 +49,7 @@ fn ordinary_schemas_are_charged_a_small_multiple_of_their_memory() {
 }
 
 #[test]
-fn x20_dense_schemas_are_charged_at_least_their_memory() {
+fn dense_schemas_are_charged_at_least_their_memory() {
     let (nested, long) = (many(200, |_| json!({"": {"": [0]}})), "n".repeat(400));
     let names = many(200, |n| json!(format!("a{n}")));
     let fields = many(
@@ -100,7 +100,7 @@ fn x20_dense_schemas_are_charged_at_least_their_memory() {
 }
 
 #[test]
-fn x20_compiled_patterns_are_charged_and_limited() {
+fn compiled_patterns_are_charged_and_limited() {
     let text: String = (0..500).map(|n| format!("{n:b}é")).collect();
     let pattern = |n| format!(r"^\p{{L}}{{{n}}}x|1[01é]{{12}}y");
     let schema = json!({"allOf": many(3, |n| json!({"not": {"pattern": pattern(n + 1)}}))});

@@ -157,7 +157,7 @@ fn patterns_match_as_in_ecma_262() {
 }
 
 #[test]
-fn x20_validation_can_be_interrupted_within_a_record_and_within_a_string() {
+fn validation_can_be_interrupted_within_a_record_and_within_a_string() {
     let long = "ab".repeat(20_000);
     for (text, payload) in [
         (json!({"items": {"minimum": 0}}), json!(vec![1; 2000])),
@@ -176,7 +176,7 @@ fn x20_validation_can_be_interrupted_within_a_record_and_within_a_string() {
 }
 
 #[test]
-fn x20_what_cannot_be_interrupted_is_limited() {
+fn what_cannot_be_interrupted_is_limited() {
     let schema = schema(r#"{"patternProperties":{"^a{1000}b":false}}"#);
     let name = json!({"c".repeat(100_000): 1}).to_string();
     assert_error(validate(&schema, name.as_bytes()), "name is too long");

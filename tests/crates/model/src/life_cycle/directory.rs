@@ -155,10 +155,14 @@ impl Broker {
             Removal::Delete | Removal::DeleteUnlessNewer(_) => {
                 let has_evidence =
                     matches!(planned_by, Placement::Deleted | Placement::Reassigned(_));
-                ensure(has_evidence, "S-20", "a log is deleted without evidence")?;
+                ensure(
+                    has_evidence,
+                    "no-unrequested-deletion",
+                    "a log is deleted without evidence",
+                )?;
                 ensure(
                     self.directory != Directory::Newer,
-                    "S-20",
+                    "no-unrequested-deletion",
                     "a log is deleted that outlived its deletion",
                 )?;
                 Directory::Absent
@@ -181,11 +185,15 @@ impl Broker {
         let has_log = !matches!(self.directory, Directory::Absent | Directory::Stray);
         ensure(
             known.is_some() || !expected.is_offline,
-            "P-60",
+            "disk-failure-isolation",
             "a log is created for an offline replica",
         )?;
         let is_refused = expected.must_be_complete && known == Some(Retry::WhenNotCountedOn);
-        ensure(!is_refused, "P-39", "an incomplete log is opened again")?;
+        ensure(
+            !is_refused,
+            "complete-undelete",
+            "an incomplete log is opened again",
+        )?;
         let retry = match opening {
             Opening::FailsForNow => Retry::NextTick,
             Opening::FailsForLong => Retry::At(LATE),
@@ -203,7 +211,7 @@ impl Broker {
     fn end_job(&mut self, job: Job, removes: bool, opening: Opening) -> Result<(), Violation> {
         ensure(
             self.slots.hosted(id()).is_none(),
-            "R-18",
+            "epoch-fencing",
             "a job touches the directory of a hosted log",
         )?;
         if let Some(removal) = job.removal.filter(|_| removes) {
@@ -251,7 +259,7 @@ impl Model for Broker {
         let is_hosted = self.slots.hosted(id()).is_some();
         ensure(
             !is_hosted || self.is_assigned(),
-            "R-18",
+            "epoch-fencing",
             "a replica runs although it is not assigned",
         )
     }
@@ -271,7 +279,7 @@ impl Model for Broker {
                 let must_wait = expected.is_offline || (expected.must_be_complete && !has_log);
                 ensure(
                     is_hosted || must_wait,
-                    "R-19",
+                    "recovery-after-faults",
                     "an assigned replica is never opened",
                 )
             }
@@ -282,7 +290,7 @@ impl Model for Broker {
                 let is_left = matches!(self.directory, Directory::InPlace | Directory::Newer);
                 ensure(
                     !is_left && self.slots.get(id()).is_none(),
-                    "R-18",
+                    "epoch-fencing",
                     "a directory is never removed",
                 )
             }

@@ -88,7 +88,7 @@ impl Broker {
             Fit::Truncate { to } => {
                 ensure(
                     to.max(self.start) < self.own_from,
-                    "P-65",
+                    "consistent-mirror",
                     "a cut begins at a record that was not copied",
                 )?;
                 self.start = self.start.min(to);
@@ -97,7 +97,7 @@ impl Broker {
             Fit::RestartAt { offset } => {
                 ensure(
                     offset > self.end,
-                    "P-62",
+                    "upload-before-delete",
                     "a log restarts at offsets that it has used",
                 )?;
                 self.start = offset;
@@ -125,7 +125,7 @@ impl Broker {
                     let before = self.led_in.replace(leader_epoch);
                     ensure(
                         before < Some(leader_epoch),
-                        "R-1",
+                        "epoch-fencing",
                         "a leadership begins twice in one epoch",
                     )?;
                 }
@@ -145,18 +145,26 @@ impl Broker {
         let has_surplus = bounds.cut.is_some_and(|cut| self.has_copied_beyond(cut));
         match self.replica.role() {
             Role::Leader(_) | Role::Follower(_) if has_surplus => Err(Violation::new(
-                "P-65",
+                "consistent-mirror",
                 "a replica has a role and records beyond the cut",
             )),
             Role::Leader(_) => {
                 let continues = led_before.is_some_and(|led| led.next() >= epoch);
                 let is_long_enough =
                     self.end >= bounds.source_start && (continues || self.end >= bounds.bucket_end);
-                ensure(is_long_enough, "P-62", "a leader would use offsets again")
+                ensure(
+                    is_long_enough,
+                    "upload-before-delete",
+                    "a leader would use offsets again",
+                )
             }
             Role::Failed => {
                 let has_cause = had_failed || led_before == Some(epoch);
-                ensure(has_cause, "P-60", "a healthy log is taken offline")
+                ensure(
+                    has_cause,
+                    "disk-failure-isolation",
+                    "a healthy log is taken offline",
+                )
             }
             Role::Follower(_) | Role::Preparing(_) | Role::Unassigned => Ok(()),
         }
@@ -232,14 +240,14 @@ impl Model for Broker {
         }
         ensure(
             self.replica.next_deadline(NOW).is_some(),
-            "R-19",
+            "recovery-after-faults",
             "a waiting replica asks for no tick",
         )?;
         self.take(Step::Tick(Disk::Works))?;
         let has_role = self.replica.leader().is_some() || self.replica.follower().is_some();
         ensure(
             has_role,
-            "R-19",
+            "recovery-after-faults",
             "a replica takes no role although its disk works again",
         )
     }

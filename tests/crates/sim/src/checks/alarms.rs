@@ -1,4 +1,5 @@
-//! Checks that kills, stops and power cuts need no operator and leave no alarm (P-11).
+//! Checks that kills, stops and power cuts need no operator and leave no alarm (guarantee
+//! `acked-records-survive`).
 
 use super::Checker;
 
@@ -6,7 +7,10 @@ impl Checker<'_> {
     /// Reports something that would call an operator, if the run has only crashes.
     pub(crate) fn on_alarm(&mut self, what: &str) {
         if self.params.mix.has_only_crashes() {
-            self.violated("P-11", format!("after crashes alone, {what}"));
+            self.violated(
+                "acked-records-survive",
+                format!("after crashes alone, {what}"),
+            );
         }
     }
 

@@ -1,4 +1,5 @@
-//! Checks which records compaction has removed from a replica and which it has kept (L-2 to L-6).
+//! Checks which records compaction has removed from a replica and which it has kept (guarantees
+//! `compaction-keeps-latest`, `deleted-keys-stay-deleted`, `no-early-expiry`).
 
 pub(crate) mod model;
 
@@ -62,7 +63,7 @@ impl Checker<'_> {
         .is_sorted()
         {
             found.push(Violation::new(
-                "L-5",
+                "compaction-keeps-latest",
                 format!("broker {broker} {id}: {marks:?}, {highest:?}"),
             ));
         }
@@ -80,7 +81,7 @@ impl Checker<'_> {
                 format!("broker {broker} {id} stores {count} records, {marks:?}")
             });
             // A replica that is still catching up lacks the newer records that justify its gaps.
-            // Those are committed, so it cannot be in the ISR.
+            // Those are committed, so it cannot be in the ISR (guarantee `isr-completeness`).
             if touched <= seen.log_end
                 && !highest.lost_replacements
                 && let Some((statement, offset, message)) =
@@ -95,7 +96,7 @@ impl Checker<'_> {
     }
 
     /// Appends the batches fetched from offset `from` to `into`, in their original form if the log
-    /// is compacted. Checks that the fetch skipped no stored record (P-40).
+    /// is compacted. Checks that the fetch skipped no stored record (guarantee `ordered-reads`).
     pub(crate) fn fetched_facts(
         &mut self,
         node: usize,
@@ -105,7 +106,7 @@ impl Checker<'_> {
         into: &mut Vec<BatchFacts>,
     ) -> Result<(), BatchError> {
         if self.is_remote(node, id, from) {
-            let (end, _) = self.check_uploaded("P-40", id, from, bytes);
+            let (end, _) = self.check_uploaded("ordered-reads", id, from, bytes);
             let committed = self.checks.committed.batches(id);
             let position = |offset| committed.partition_point(|batch| batch.next <= offset);
             into.extend(&committed[position(from)..position(end).max(position(from))]);
@@ -125,7 +126,7 @@ impl Checker<'_> {
             let mut due = stored.take_while(|offset| **offset < last.next);
             if let Some(skipped) = due.find(|offset| fetched.binary_search(offset).is_err()) {
                 found.push(Violation::new(
-                    "P-40",
+                    "ordered-reads",
                     format!("{id}: a fetch from {from} skips {skipped}"),
                 ));
             }
@@ -135,7 +136,7 @@ impl Checker<'_> {
     }
 
     /// Describes a replica that is not fully compacted yet. With `max.compaction.lag.ms`, all must
-    /// get there without further writes (L-6).
+    /// get there without further writes (guarantee `compaction-keeps-latest`).
     pub(crate) fn unfinished_compaction(&mut self) -> Option<String> {
         let compaction = self
             .checks
@@ -152,7 +153,7 @@ impl Checker<'_> {
             };
             let offset = compaction.uncleaned(*id, seen, until)?;
             Some(format!(
-                "broker {} {id} keeps the obsolete record at {offset} (L-6)",
+                "broker {} {id} keeps the obsolete record at {offset} (guarantee compaction-keeps-latest)",
                 node + 1
             ))
         });
@@ -165,7 +166,7 @@ impl Checker<'_> {
                     .as_ref()?
                     .uncleaned(id, &whole, Micros::MAX)?;
                 Some(format!(
-                    "the bucket keeps the obsolete record at {offset} of {id} (L-6)"
+                    "the bucket keeps the obsolete record at {offset} of {id} (guarantee compaction-keeps-latest)"
                 ))
             })
         })

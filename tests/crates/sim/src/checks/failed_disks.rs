@@ -1,9 +1,10 @@
-//! Checks that a broker leaves a failed disk alone (S-6).
+//! Checks that a broker leaves a failed disk alone (guarantee `disk-failure-isolation`).
 
 use super::Checker;
 
 impl Checker<'_> {
-    /// Checks that a broker never writes to a disk after it has failed (S-6).
+    /// Checks that a broker never writes to a disk after it has failed (guarantee
+    /// `disk-failure-isolation`).
     ///
     /// In runs with consumer groups, only writes after the broker has detected the failure count: a
     /// coordinator checkpoint may hit the failure first and does not report it.
@@ -29,7 +30,7 @@ impl Checker<'_> {
         });
         if is_written {
             let message = format!("broker {} writes to a disk that has failed", at.id);
-            self.violated("S-6", message);
+            self.violated("disk-failure-isolation", message);
         }
     }
 }

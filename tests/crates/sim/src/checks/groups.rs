@@ -110,7 +110,7 @@ impl Checker<'_> {
     }
 
     /// Checks that each newly active coordinator has loaded all records committed in earlier leader
-    /// epochs (G-6).
+    /// epochs (guarantee `committed-offsets-survive`).
     pub(crate) fn check_coordinators(&mut self, node: usize) {
         let at = &self.nodes[node];
         let Some(groups) = &at.groups else { return };

@@ -1,4 +1,5 @@
-//! Checks that records are committed only by enough replicas, and that the whole ISR has them.
+//! Checks that records are committed only by enough replicas, and that the whole ISR has them
+//! (guarantees `acked-means-replicated`, `isr-completeness`, `leader-completeness`).
 
 use ottla_invariants::Violation;
 use ottla_metadata::PartitionRecord;
@@ -31,12 +32,13 @@ impl Checker<'_> {
             let (from, to, isr) = (before.high_watermark, after.high_watermark, after.isr);
             let broker = node + 1;
             let message = format!("broker {broker} {id} commits {from}..{to} with {isr} in sync");
-            self.violated("R-3", message);
+            self.violated("acked-means-replicated", message);
         }
     }
 
-    /// Checks that the leader and every other ISR member hold all committed records,
-    /// flushed to disk in flush mode `ack`.
+    /// Checks that the leader (guarantee `leader-completeness`) and every other ISR member
+    /// (guarantee `isr-completeness`) hold all committed records, flushed to disk in flush mode
+    /// `ack` (guarantee `acked-means-replicated`).
     pub(crate) fn check_members(&mut self, id: PartitionId) {
         let image = self.controllers.image();
         let Some(record) = image.partition(id) else {
@@ -84,14 +86,18 @@ impl Checker<'_> {
                 let promises = &self.clients.promises;
                 promises.led_from(id, seen.log_start, &mut found);
             }
-            let statement = if leads { "R-5" } else { "R-4" };
+            let statement = if leads {
+                "leader-completeness"
+            } else {
+                "isr-completeness"
+            };
             let floor = seen.verified_up_to;
             self.checks
                 .committed
                 .check_holds(statement, &facts, floor, &mut found);
             if !self.params.page && seen.flushed < end {
                 found.push(Violation::new(
-                    "R-3",
+                    "acked-means-replicated",
                     format!(
                         "broker {} {id} has flushed up to {}, committed is {end}",
                         at.id, seen.flushed
@@ -103,7 +109,8 @@ impl Checker<'_> {
         self.found(found);
     }
 
-    /// Checks that the balancer's removal of a replica leaves enough, and enough in sync (P-56).
+    /// Checks that the balancer's removal of a replica leaves enough, and enough in sync (guarantee
+    /// `safe-reassignment`).
     pub(super) fn check_move(
         &mut self,
         id: PartitionId,
@@ -131,7 +138,10 @@ impl Checker<'_> {
         if after.replicas().len() < self.params.replicas
             || (removed > added && after.isr().len() < after.replicas().len())
         {
-            self.violated("P-56", format!("{id} went from {before:?} to {after:?}"));
+            self.violated(
+                "safe-reassignment",
+                format!("{id} went from {before:?} to {after:?}"),
+            );
         }
     }
 }

@@ -9,7 +9,10 @@ impl Checker<'_> {
     /// Checks the records of one command, and the image that they have made.
     pub(crate) fn check_metadata(&mut self, records: &[Record], before: &Image, after: &Image) {
         if records.iter().any(|record| record.since() > after.level()) {
-            self.violated("S-27", format!("{records:?} have a newer format"));
+            self.violated(
+                "rollback-until-finalized",
+                format!("{records:?} have a newer format"),
+            );
         }
         let mut directories = after
             .brokers
@@ -17,18 +20,18 @@ impl Checker<'_> {
             .flat_map(|broker| &broker.directory_ids);
         if directories.any(|directory| after.decommissioned.contains_key(directory)) {
             self.violated(
-                "P-57",
+                "safe-reassignment",
                 "a decommissioned directory is registered".to_owned(),
             );
         }
         for message in after.violations() {
-            self.violated("C-7", message);
+            self.violated("consistent-metadata", message);
         }
         for message in violations_between(before, after) {
-            let named = ["C-8", "C-11"]
+            let named = ["unique-node-identity", "ids-never-reused"]
                 .into_iter()
                 .find(|id| message.starts_with(*id));
-            self.violated(named.unwrap_or("C-6"), message);
+            self.violated(named.unwrap_or("ids-never-reused"), message);
         }
     }
 
@@ -53,7 +56,7 @@ impl Checker<'_> {
             && !record.possible_loss()
             && !self.checks.losses.may_need_operator.contains(&id)
         {
-            self.violated("R-15", format!("{id} was elected uncleanly"));
+            self.violated("leader-completeness", format!("{id} was elected uncleanly"));
         }
         let Some(old) = old else { return };
         self.check_move(id, old, record);
@@ -99,7 +102,8 @@ impl Checker<'_> {
         }
         if record.replicas() != old.replicas() {
             self.trace.reach("replicas were reassigned");
-            // A replica that has missed an outage keeps its log when it is removed.
+            // A replica that has missed an outage keeps its log when it is removed (guarantee
+            // `safe-truncation`).
             self.checks.losses.may_have_strays |= old
                 .uncompared()
                 .iter()

@@ -1,4 +1,5 @@
-//! Checks the cluster while a lone fault lasts (P-24, P-66), and that demotions end.
+//! Checks the cluster while a lone fault lasts (guarantees `slow-nodes-demoted`,
+//! `majority-stays-writable`), and that demotions end (guarantee `recovery-after-faults`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ const NOISE: Micros = 20 * MS;
 /// link covers 7 s, and a broker that was stopping restarts, perhaps with the active controller.
 const HEALTHY_WITHIN: Micros = 7 * SECOND;
 
-/// The state of the checks of P-24 and P-66.
+/// The state of the checks of `slow-nodes-demoted` and `majority-stays-writable`.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The latencies before the first fault.
@@ -105,7 +106,7 @@ impl Checker<'_> {
         if let Some((id, _)) = silent {
             let record = self.controllers.image().partition(*id);
             let message = format!("{id} has acknowledged no write for 5 s: {record:?}");
-            self.violated("P-66", message);
+            self.violated("majority-stays-writable", message);
         }
     }
 
@@ -133,7 +134,7 @@ impl Checker<'_> {
                 .reach("the latency was checked beside a sick node");
             if mean > 2 * usual + NOISE {
                 let message = format!("writes to {id} take {mean} us after 10 s, not {usual} us");
-                self.violated("P-66", message);
+                self.violated("majority-stays-writable", message);
             }
         }
     }
@@ -153,7 +154,10 @@ impl Checker<'_> {
             let mut suspects = self.checks.progress.suspects.iter().flatten();
             if is_lone && !suspects.any(|node| self.nodes[*node].id == *broker_id) {
                 let message = format!("broker {broker_id} is no worse than the others");
-                self.violated("P-24", format!("{message}: {:?}", new.demotions));
+                self.violated(
+                    "slow-nodes-demoted",
+                    format!("{message}: {:?}", new.demotions),
+                );
             }
         }
         // No follower lags for `replica.lag.time.max.ms` in these runs, and no disk fills up.
@@ -161,7 +165,10 @@ impl Checker<'_> {
             for (id, record) in after.partitions() {
                 let old = before.partition(id).map_or(0, |old| old.isr().len());
                 if record.isr().len() < old.min(self.params.min_isr.max(2)) {
-                    self.violated("P-24", format!("the isr of {id} shrank: {record:?}"));
+                    self.violated(
+                        "slow-nodes-demoted",
+                        format!("the isr of {id} shrank: {record:?}"),
+                    );
                 }
             }
         }
@@ -176,7 +183,7 @@ impl Checker<'_> {
         let (id, demotion) = all.min_by_key(|(_, demotion)| demotion.healthy_period_ms)?;
         let message = format!("broker {id} is still demoted: {demotion:?}");
         if self.now > self.faults.ended_at + HEALTHY_WITHIN + demotion.healthy_period_ms * MS {
-            self.violated("R-19", message.clone());
+            self.violated("recovery-after-faults", message.clone());
         }
         Some(message)
     }

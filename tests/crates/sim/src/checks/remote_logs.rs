@@ -1,4 +1,5 @@
-//! Checks the remote logs against the committed records, and the replicas against them (P-62).
+//! Checks the remote logs against the committed records, and the replicas against them (guarantee
+//! `upload-before-delete`).
 
 mod points;
 
@@ -76,7 +77,10 @@ impl Checker<'_> {
                 .is_none_or(|known| known.0 != log)
                 && let Err(error) = self.check_remote_log(id, log)
             {
-                self.violated("P-62", format!("{log:?} is committed, but {error}"));
+                self.violated(
+                    "upload-before-delete",
+                    format!("{log:?} is committed, but {error}"),
+                );
             }
         }
     }
@@ -88,10 +92,13 @@ impl Checker<'_> {
             promises.deleting(id, start);
         }
         if start > promises.deleted(id) {
-            self.violated("P-2", format!("{id}: nobody deleted up to {start}"));
+            self.violated(
+                "acked-records-survive",
+                format!("{id}: nobody deleted up to {start}"),
+            );
         } else if log.start < before.start {
             let message = format!("{id}: the log start fell from {} to {start}", before.start);
-            self.violated("R-17", message);
+            self.violated("monotonic-offsets", message);
         }
         for (is_reached, point) in [
             (log.start > before.start, "a remote log was trimmed"),
@@ -105,7 +112,10 @@ impl Checker<'_> {
         let mut next = log.start;
         for segment in segments {
             if segment.start > next {
-                self.violated("P-62", format!("{id}: the bucket lacks offset {next}"));
+                self.violated(
+                    "upload-before-delete",
+                    format!("{id}: the bucket lacks offset {next}"),
+                );
             }
             next = segment.end;
             if !known.contains(&names::segment(id, segment.data.id)) {
@@ -114,7 +124,10 @@ impl Checker<'_> {
             }
         }
         if next != log.end {
-            self.violated("P-62", format!("{id}: {log:?} ends at {next}"));
+            self.violated(
+                "upload-before-delete",
+                format!("{id}: {log:?} ends at {next}"),
+            );
         }
         self.checks.remote.logs.insert(id, (log, needed));
         self.check_needed_objects();
@@ -136,7 +149,7 @@ impl Checker<'_> {
             let listed = epochs.iter().rfind(|(_, start)| *start <= offset);
             if is_served && listed.map(|(epoch, _)| *epoch) != header.leader_epoch() {
                 self.violated(
-                    "R-9",
+                    "log-matching",
                     format!("{id}: the manifest has {epochs:?} for {header:?}"),
                 );
             }
@@ -174,7 +187,7 @@ impl Checker<'_> {
         let valid = valid.take_while(|(header, _)| header.next_offset() <= segment.end);
         let bytes = &bytes[..valid.map(|(_, batch)| batch.len()).sum()];
         Ok(self
-            .check_uploaded("P-62", id, segment.start.get(), bytes)
+            .check_uploaded("upload-before-delete", id, segment.start.get(), bytes)
             .1)
     }
 
@@ -224,7 +237,7 @@ impl Checker<'_> {
             || (leads && !log.may_be_outdated && start > log.end.get())
         {
             let message = format!("broker {} {id} starts at {start}, after {log:?}", node + 1);
-            self.violated("P-62", message);
+            self.violated("upload-before-delete", message);
         }
     }
 
@@ -257,9 +270,10 @@ impl Checker<'_> {
             .remote
             .logs
             .values()
-            .map(|known| ("P-62", None, &known.1));
+            .map(|known| ("upload-before-delete", None, &known.1));
         let points = self.checks.remote.points.iter();
-        let mut all = logs.chain(points.map(|(id, needed)| ("P-63", Some(*id), needed)));
+        let mut all =
+            logs.chain(points.map(|(id, needed)| ("consistent-restore", Some(*id), needed)));
         let missing = all.find_map(|(rule, point, needed)| {
             let name = needed
                 .iter()
@@ -322,7 +336,7 @@ impl Checker<'_> {
         whole.stored.offsets.splice(..0, offsets);
         (whole.log_start, whole.batches) =
             (log.start.get(), self.checks.committed.batches(id).to_vec());
-        // The tiers have different marks. These turn L-5 off.
+        // The tiers have different marks. These turn `compaction-keeps-latest` off.
         whole.stored.marks = CleanerMarks {
             purged: Offset::MAX,
             clean: Offset::ZERO,
@@ -331,7 +345,8 @@ impl Checker<'_> {
         Some(whole)
     }
 
-    /// Checks L-2 to L-4 across both tiers of each compacted partition.
+    /// Checks `compaction-keeps-latest`, `deleted-keys-stay-deleted`, `no-early-expiry` across both
+    /// tiers of each compacted partition.
     pub(crate) fn check_tiered_keys(&mut self) -> Option<()> {
         self.checks.compaction.as_ref()?;
         for id in [self.partitions, &self.transactions.output].concat() {

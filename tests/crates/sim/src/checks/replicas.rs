@@ -76,7 +76,7 @@ impl Checker<'_> {
             let seen = refreshed(known, incarnation, &replica, originals);
             if seen.unreadable && !replica.failed {
                 let message = format!("broker {} {} cannot be read", node + 1, replica.id);
-                self.violated("S-7", message);
+                self.violated("full-disk-tolerance", message);
             }
             self.compare(node, replica.id, &before, &seen, has_refilled);
             self.check_local_start(node, replica.id, &seen);
@@ -263,7 +263,8 @@ impl Checker<'_> {
             && !at.degraded
     }
 
-    /// Checks the whole log of every replica, on its own and against all other replicas.
+    /// Checks the whole log of every replica, on its own and against all other replicas (guarantee
+    /// `recovery-after-faults`).
     pub(crate) fn check_all(&mut self) {
         let mut found = Vec::new();
         let current: Vec<_> = self

@@ -1,4 +1,5 @@
-//! Checks what a crash leaves on disk, and what log recovery makes of it (S-1, S-5, S-9, S-22).
+//! Checks what a crash leaves on disk, and what log recovery makes of it (guarantee
+//! `crash-recovery`).
 
 use ottla_invariants::Violation;
 
@@ -10,10 +11,11 @@ use crate::{
 
 impl Checker<'_> {
     /// Checks that a recovered log equals the log before the restart, except for an unflushed tail
-    /// (S-1), and that no truncated batch has returned (S-22).
+    /// (guarantee `crash-recovery`), and that no truncated batch has returned (guarantee
+    /// `crash-recovery`).
     ///
     /// If power failed in the middle of a shard's step, the exact earlier state is unknown. Then
-    /// the committed records must still be present, without gaps (S-9).
+    /// the committed records must still be present, without gaps (guarantee `crash-recovery`).
     pub(crate) fn check_recovery(&mut self, node: usize, damaged: bool) {
         let mut found = Vec::new();
         let at = &self.nodes[node];
@@ -39,9 +41,9 @@ impl Checker<'_> {
             let (broker, id) = (at.id, replica.id);
             if after.unreadable && !replica.failed {
                 let message = format!("broker {broker} {id} recovered an unreadable log");
-                found.push(Violation::new("S-1", message));
+                found.push(Violation::new("crash-recovery", message));
             }
-            // Only injected corruption may remove flushed records (S-2).
+            // Only injected corruption may remove flushed records (guarantee `crash-recovery`).
             let had_corruption = self.is_corrupt(node, id) || at.had_corruption.contains(&id);
             if damaged && had_corruption {
                 continue;
@@ -62,7 +64,14 @@ impl Checker<'_> {
                 committed
             };
             if after.log_end < kept {
-                let (statement, end) = (if exact { "S-1" } else { "S-9" }, after.log_end);
+                let (statement, end) = (
+                    if exact {
+                        "crash-recovery"
+                    } else {
+                        "crash-recovery"
+                    },
+                    after.log_end,
+                );
                 let message =
                     format!("broker {broker} {id} recovered up to {end}, {kept} was on disk");
                 found.push(Violation::new(statement, message));
@@ -72,7 +81,7 @@ impl Checker<'_> {
                 let end = before.log_end;
                 let message =
                     format!("broker {broker} {id} recovered {batch:?} past its end {end}");
-                found.push(Violation::new("S-22", message));
+                found.push(Violation::new("crash-recovery", message));
             }
             let first = before.batches.first().map_or(0, |batch| batch.base);
             let mut old = before.batches.iter().peekable();
@@ -87,7 +96,7 @@ impl Checker<'_> {
                     && *was != batch
                 {
                     found.push(Violation::new(
-                        "S-1",
+                        "crash-recovery",
                         format!("broker {broker} {id} recovered {batch:?}, it was {was:?}"),
                     ));
                     break;
@@ -97,7 +106,7 @@ impl Checker<'_> {
         self.found(found);
     }
 
-    /// Checks that a crashing broker leaves no clean-shutdown marker (S-5).
+    /// Checks that a crashing broker leaves no clean-shutdown marker (guarantee `crash-recovery`).
     pub(crate) fn check_marker(&mut self, node: usize) {
         let has_marker = |disk: &Disk| {
             disk.files
@@ -115,7 +124,10 @@ impl Checker<'_> {
             .any(|disk| working.contains(&disk.path) && has_marker(disk))
         {
             let id = self.nodes[node].id;
-            self.violated("S-5", format!("broker {id} crashed with a clean marker"));
+            self.violated(
+                "crash-recovery",
+                format!("broker {id} crashed with a clean marker"),
+            );
         }
     }
 }

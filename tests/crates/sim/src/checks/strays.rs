@@ -1,4 +1,5 @@
-//! Checks that committed records are set aside instead of destroyed (P-33), and whole logs only with a cause (S-20).
+//! Checks that committed records are set aside instead of destroyed (guarantee
+//! `stale-disks-detected`), and whole logs only with a cause (guarantee `no-unrequested-deletion`).
 
 use std::path::Path;
 
@@ -20,7 +21,7 @@ impl Checker<'_> {
                 .find(|path| stray_kind(path) == Some(StrayKind::WholeLog))
             {
                 let message = format!("broker {} kept {}", node.id, path.display());
-                self.violated("S-20", message);
+                self.violated("no-unrequested-deletion", message);
             }
         }
     }
@@ -70,7 +71,7 @@ impl Checker<'_> {
             let kept = self.stray_batches();
             match expected.iter().find(|batch| !kept.contains(batch)) {
                 Some(batch) => self.violated(
-                    "P-33",
+                    "stale-disks-detected",
                     format!("{id}: a replica had the committed {batch:?}, and destroyed it"),
                 ),
                 None => self

@@ -18,7 +18,8 @@ use crate::{
     params::{MS, Micros, SECOND},
 };
 
-/// How long a transaction may stay open after its timeout in a healthy cluster (F-10).
+/// How long a transaction may stay open after its timeout in a healthy cluster (guarantee
+/// `transactions-time-out`).
 const ABORT_LIMIT: Micros = 15 * SECOND;
 
 impl Checker<'_> {
@@ -83,7 +84,7 @@ impl Checker<'_> {
         let sent = ledger.batches.get(&(id, producer, facts.sequence)).copied();
         let Some(number) = sent.or_else(|| transaction_of_offsets(batch)) else {
             return Err(Violation::new(
-                "P-3",
+                "acked-records-survive",
                 format!("{id}: no client sent {facts:?}"),
             ));
         };
@@ -101,7 +102,7 @@ impl Checker<'_> {
             );
             let Ok(Some(record)) = decoded else {
                 return Err(Violation::new(
-                    "T-1",
+                    "atomic-transactions",
                     format!("a state record decodes to {decoded:?}"),
                 ));
             };
@@ -118,8 +119,9 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Checks a replica's last stable offset (T-8), and its aborted transaction index whenever the
-    /// log was recovered, truncated or compacted, or the replica has taken over as leader (T-7).
+    /// Checks a replica's last stable offset (guarantee `read-committed-isolation`), and its
+    /// aborted transaction index whenever the log was recovered, truncated or compacted, or the
+    /// replica has taken over as leader (guarantee `read-committed-isolation`).
     pub(super) fn check_transactions(
         &mut self,
         node: usize,
@@ -145,7 +147,7 @@ impl Checker<'_> {
         // A follower that is copying a compacted range may not have reached the markers yet.
         if complete_from <= seen.high_watermark && !valid.contains(&last_stable) {
             self.violated(
-                "T-8",
+                "read-committed-isolation",
                 format!(
                     "broker {} {id}: last stable offset {last_stable}, expected {valid:?}",
                     at.id
@@ -157,7 +159,8 @@ impl Checker<'_> {
         Some(())
     }
 
-    /// Checks what a consumer would get from this replica's whole log if the replica led (T-7).
+    /// Checks what a consumer would get from this replica's whole log if the replica led (guarantee
+    /// `read-committed-isolation`).
     pub(crate) fn check_aborted_index(
         &mut self,
         node: usize,
@@ -204,7 +207,7 @@ impl Checker<'_> {
             .find(|(_, txn)| txn.state.is_open())?;
         let message = format!("{open:?} is still open");
         if self.now > *transactions.draining_since.get_or_insert(self.now) + limit {
-            self.violated("P-54", message.clone());
+            self.violated("transactions-time-out", message.clone());
         }
         Some(message)
     }
@@ -236,16 +239,21 @@ pub(crate) fn check_visibility(
                 aborting.retain(|producer| marker.commit || *producer != header.producer_id);
                 continue;
             }
-            ("L-1", "is a control batch without a marker")
+            (
+                "compaction-keeps-latest",
+                "is a control batch without a marker",
+            )
         } else if header.record_count == 0 || header.producer_id < 0 {
             continue;
         } else {
             let is_skipped =
                 header.attributes.is_transactional() && aborting.contains(&header.producer_id);
             match (history.is_committed.get(&header.base_offset), is_skipped) {
-                (None, _) => ("T-8", "belongs to an open transaction"),
-                (Some(false), false) => ("T-7", "was aborted but is delivered"),
-                (Some(true), true) => ("T-7", "was committed but is skipped"),
+                (None, _) => ("read-committed-isolation", "belongs to an open transaction"),
+                (Some(false), false) => {
+                    ("read-committed-isolation", "was aborted but is delivered")
+                }
+                (Some(true), true) => ("read-committed-isolation", "was committed but is skipped"),
                 (Some(_), _) => continue,
             }
         };

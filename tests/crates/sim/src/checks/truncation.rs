@@ -1,4 +1,5 @@
-//! Checks that no replica truncates committed records, or is asked to.
+//! Checks that no replica truncates committed records, or is asked to (guarantee
+//! `safe-truncation`).
 
 use ottla_metadata::Command;
 use ottla_types::PartitionId;
@@ -17,8 +18,8 @@ impl Checker<'_> {
         has_refilled: bool,
     ) {
         if before.log_start == before.log_end {
-            // An empty log was reset, so no records were lost. R-4 still applies if it is in
-            // the ISR.
+            // An empty log was reset, so no records were lost. `isr-completeness` still applies if
+            // it is in the ISR.
             self.trace.reach("an empty replica was reset");
         } else if after.log_end < before.high_watermark && self.is_corrupt(node, id) {
             self.trace.reach("a corrupt replica was reset");
@@ -35,7 +36,7 @@ impl Checker<'_> {
                 "broker {} {id} truncates to {end}, below high watermark {mark}",
                 node + 1
             );
-            self.violated("R-7", message);
+            self.violated("safe-truncation", message);
         }
     }
 
@@ -74,7 +75,7 @@ impl Checker<'_> {
                 .is_none_or(|last| epoch.get() > *last)
         }) {
             self.violated(
-                "R-7",
+                "safe-truncation",
                 format!("a leader asked to truncate committed records: {command:?}"),
             );
         }

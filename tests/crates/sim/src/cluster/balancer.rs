@@ -1,4 +1,5 @@
-//! Drives the production balancer on the active controller, and gives it work (P-56, P-57).
+//! Drives the production balancer on the active controller, and gives it work (guarantee
+//! `safe-reassignment`).
 
 use std::{collections::BTreeMap, sync::mpsc, time::Duration};
 

@@ -58,7 +58,8 @@ impl World {
         }
     }
 
-    /// Deletes the heartbeats of the lost controllers, as the health check asks the operator to (P-64).
+    /// Deletes the heartbeats of the lost controllers, as the health check asks the operator to
+    /// (guarantee `consistent-restore`).
     fn accept_recovered_quorum(&mut self) {
         let image = self.controllers.image();
         if image.quorum.recoveries.is_empty() {

@@ -163,7 +163,7 @@ impl World {
         let behind = broker.handle().image().index < index;
         if !same {
             let message = format!("broker {node} has a diverged image at index {index}");
-            self.violated("C-2", message);
+            self.violated("consistent-metadata", message);
         }
         if behind {
             let pause = if can_send { 0 } else { 30 * MS };
@@ -397,7 +397,7 @@ impl World {
     }
 
     /// Checks that a new controller waits a full session timeout before fencing a broker for missed
-    /// heartbeats (C-9).
+    /// heartbeats (guarantee `fast-failover`).
     fn check_fencing(&mut self, action: Action) {
         let Action::Fence(gone) = action else { return };
         let (reached, silent) = match gone {
@@ -411,7 +411,7 @@ impl World {
         let led = Duration::from_micros(self.now - since);
         if silent && led < Duration::from_micros(self.params.session_timeout) {
             let message = format!("session expired {led:?} after a controller change");
-            self.violated("C-9", message);
+            self.violated("fast-failover", message);
         }
     }
 

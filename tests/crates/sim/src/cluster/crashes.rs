@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Minimum reboot time, longer than a broker session. In flush mode `page` the controller relies on
-/// fencing a broker that lost power before it returns.
+/// fencing a broker that lost power before it returns (guarantee `leader-completeness`).
 const BOOT: Micros = 2_100 * MS;
 
 /// The way a broker process crashes.

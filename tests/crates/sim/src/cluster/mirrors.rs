@@ -216,7 +216,8 @@ impl Handler {
 }
 
 /// Returns `None` if the records cannot be read, or one is `corrupt`. A broker trusts the cached part of
-/// its active segment (P-28), but no page cache hides a bit flip on the disk here.
+/// its active segment (guarantee `corruption-detected`), but no page cache hides a bit flip on the
+/// disk here.
 pub(crate) fn bytes_of(records: FetchedRecords, corrupt: &[Vec<u8>]) -> Option<Bytes> {
     let bytes = match records {
         FetchedRecords::Empty => Bytes::new(),

@@ -1,4 +1,5 @@
-//! Crashes all nodes, and keeps one away. The others must serve without it (P-66).
+//! Crashes all nodes, and keeps one away. The others must serve without it (guarantee
+//! `majority-stays-writable`).
 
 use ottla_metadata::PartitionRecord;
 
@@ -66,7 +67,7 @@ impl World {
             .find(|(_, record)| is_stuck(record));
         if let Some((id, record)) = stuck {
             self.violated(
-                "P-66",
+                "majority-stays-writable",
                 format!("{id} waits for broker {absent}: {record:?}"),
             );
         }

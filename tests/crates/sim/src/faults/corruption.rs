@@ -1,4 +1,5 @@
-//! Injects bit flips into record batches below the recovery point (P-28, S-2).
+//! Injects bit flips into record batches below the recovery point (guarantees
+//! `corruption-detected`, `crash-recovery`).
 //!
 //! The corruption is undone while invariant checks read the log, so only the broker's own reads can
 //! detect it.

@@ -9,7 +9,7 @@ use crate::{
     world::World,
 };
 
-/// The ends of the names of files that a broker can do without (S-3, S-4).
+/// The ends of the names of files that a broker can do without (guarantee `crash-recovery`).
 const DERIVED_FILES: [&str; 6] = [
     ".index",
     ".timeindex",
@@ -67,7 +67,8 @@ impl World {
         Some(())
     }
 
-    /// Asks a broker to move each of its replicas to a random disk, which may cancel a move (S-40).
+    /// Asks a broker to move each of its replicas to a random disk, which may cancel a move
+    /// (guarantee `safe-reassignment`).
     pub(super) fn move_replicas(&mut self, node: usize, rng: &mut Rng) -> Option<()> {
         let at = &self.nodes[node];
         let broker = at.broker.as_ref()?.handle();
@@ -85,7 +86,8 @@ impl World {
     }
 
     /// Returns whether this node's disk may be damaged: no disk is degraded yet, and every
-    /// partition has an ISR member on another node, which has created its log (P-14, P-34).
+    /// partition has an ISR member on another node, which has created its log (guarantees
+    /// `leader-completeness`, `stale-disks-detected`).
     pub(crate) fn may_damage_disk(&self, node: usize) -> bool {
         if self.has_degraded_node() || self.topics.is_importing {
             return false;

@@ -33,7 +33,7 @@ impl World {
     fn remove_other_copies(&mut self, node: usize, id: PartitionId, name: &str) {
         if !self.params.mix.recovers_quorum() {
             let message = format!("the metadata does not show which copy of {id} is current");
-            return self.violated("P-61", message);
+            return self.violated("stale-disks-detected", message);
         }
         self.trace.reach("an operator removed an outdated copy");
         let files = |disk: &Disk| disk.files.paths(&disk.path.join(name));

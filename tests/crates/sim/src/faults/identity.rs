@@ -1,5 +1,6 @@
 //! Mistakes about which process and which directory is a broker: all brokers start without their
-//! volumes, and a copy of a running broker is started.
+//! volumes (guarantee `leader-completeness`), and a copy of a running broker is started (guarantee
+//! `unique-node-identity`).
 
 use std::{collections::BTreeSet, mem::replace};
 
@@ -110,7 +111,10 @@ impl World {
         };
         match self.commit(Command::RegisterBroker(copy)) {
             (_, Outcome::Refused(_)) => self.trace.reach("a copy of a running broker was rejected"),
-            _ => self.violated("R-25", format!("a copy replaced the running broker {id}")),
+            _ => self.violated(
+                "unique-node-identity",
+                format!("a copy replaced the running broker {id}"),
+            ),
         }
     }
 }

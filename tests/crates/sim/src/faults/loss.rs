@@ -1,7 +1,8 @@
 //! Tracks the data loss that flush mode `page` permits.
 //!
-//! Unflushed records are lost if every replica holding them loses power (P-13). The replica with
-//! the longest log is then elected, and the checkers forget all records past its end.
+//! Unflushed records are lost if every replica holding them loses power (guarantee
+//! `acked-records-survive`). The replica with the longest log is then elected (guarantee
+//! `leader-completeness`), and the checkers forget all records past its end.
 
 use ottla_metadata::PartitionRecord;
 use ottla_types::PartitionId;
@@ -70,9 +71,9 @@ impl World {
         });
     }
 
-    /// Applies the exception in R-14: a replica fenced right after a power failure may lose its
-    /// eligibility, because the controller has not yet noticed that the other replicas are down
-    /// too.
+    /// Applies the exception in `leader-completeness`: a replica fenced right after a power failure
+    /// may lose its eligibility, because the controller has not yet noticed that the other replicas
+    /// are down too.
     fn drop_fenced_replicas(&mut self, id: PartitionId, record: &PartitionRecord) {
         let (now, nodes) = (self.now, &self.nodes);
         let before = self.checks.losses.kept.len();
@@ -120,7 +121,7 @@ impl World {
             let message = format!(
                 "broker {elected} leads {id} up to {end}, broker {holder} has up to {kept}"
             );
-            self.violated("R-14", message);
+            self.violated("leader-completeness", message);
         }
         if end < self.checks.committed.end(id) {
             self.trace

@@ -1,5 +1,6 @@
-//! Injects an operator's mistakes on one node: removed log files (P-34), and a wall clock that is
-//! wrong at startup (P-35).
+//! Injects an operator's mistakes on one node: removed log files (guarantee
+//! `stale-disks-detected`), and a wall clock that is wrong at startup (guarantee
+//! `no-early-expiry`).
 
 use std::path::{Path, PathBuf};
 

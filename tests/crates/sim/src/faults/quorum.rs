@@ -1,4 +1,5 @@
-//! Loses the controller majority, and recovers the quorum from a survivor that lags (C-16, P-37).
+//! Loses the controller majority, and recovers the quorum from a survivor that lags (guarantee
+//! `safe-quorum-recovery`).
 //!
 //! The checks forget nothing, so the recovered metadata must reissue no epoch or producer id, and
 //! elect only leaders with all committed records.
@@ -99,7 +100,8 @@ impl World {
         }
     }
 
-    /// Ends a broker that has seen more metadata than the survivor (C-18). Returns whether it did.
+    /// Ends a broker that has seen more metadata than the survivor (guarantee
+    /// `safe-quorum-recovery`). Returns whether it did.
     pub(crate) fn exit_if_ahead(&mut self, node: usize) -> bool {
         let Some(broker) = &self.nodes[node].broker else {
             return false;

@@ -1,5 +1,6 @@
 //! A broker's disks are copied, and later replaced by that copy while the whole cluster is down. The
-//! restored broker returns first, so it would lead if nothing stopped it.
+//! restored broker returns first, so it would lead if nothing stopped it (guarantees
+//! `stale-disks-detected`, `safe-truncation`).
 
 use crate::{
     cluster::crashes::End,

@@ -2,7 +2,8 @@
 //!
 //! That replica may lead and serve clients until another one objects. Each election until the ISR
 //! is full again may therefore take committed batches out of the partition. If any replica still
-//! held such a batch, it must by then be back in the log or in a stray (P-33, P-34).
+//! held such a batch, it must by then be back in the log or in a stray (guarantee
+//! `stale-disks-detected`).
 
 use ottla_invariants::BatchFacts;
 use ottla_metadata::{Command, ElectLeaders, ElectionKind, PartitionRecord};
@@ -146,8 +147,8 @@ impl World {
         let is_up = self.nodes.iter().all(|node| !node.starting)
             && image.live_brokers().count() == image.brokers.len();
         let mix = &self.params.mix;
-        // A recovered quorum waits for every directory that its survivor saw in use (P-37). One that
-        // stood in for an unmounted disk never returns.
+        // A recovered quorum waits for every directory that its survivor saw in use (guarantee
+        // `safe-quorum-recovery`). One that stood in for an unmounted disk never returns.
         let was_recovered = mix.has(FaultKind::RecoverQuorum);
         let all = mix.loses_records() || (was_recovered && mix.has(FaultKind::Unmount));
         // Nor can it tell a broker's first start in a restored cluster from one on a wrong disk.
@@ -170,11 +171,12 @@ impl World {
         let lacks_disk = |broker: &BrokerId| record.is_offline_on(*broker);
         let mut complete = record.isr().iter().chain(record.elr().iter());
         // A disk that failed or was replaced before a log was created looks like one that has lost it
-        // (P-61, R-26).
+        // (guarantees `stale-disks-detected`, `leader-completeness`).
         let is_disk_gone =
             record.replicas().iter().any(lacks_disk) || !record.absent_logs().is_empty();
         let was_never_created = self.checks.committed.end(id) == 0 && is_disk_gone;
-        // An undelete trusts no log that a power loss may have shortened meanwhile (P-39).
+        // An undelete trusts no log that a power loss may have shortened meanwhile (guarantee
+        // `complete-undelete`).
         let may_be_shortened = self.params.mix.loses_unflushed()
             && self.checks.losses.undeleted_offline.get(&id) == Some(&record.leader_epoch())
             && record.last_known_elr().is_empty();

@@ -41,13 +41,15 @@ catalogue! {
     PageMode = "page-mode",
     /// `min.insync.replicas` is 1 instead of 2.
     MinIsrOne = "min-isr-one",
-    /// `min.insync.replicas` was 1 when the cluster formed, and the brokers' files set it (P-47).
+    /// `min.insync.replicas` was 1 when the cluster formed, and the brokers' files set it
+    /// (guarantee `described-config-is-enforced`).
     MinIsrInFile = "min-isr-in-file",
     /// One producer uses acks=1.
     AcksOne = "acks-one",
     /// Some batches have acks=all and no producer id.
     NoIdempotence = "no-idempotence",
-    /// Retention is one hour, so nothing may expire even if clocks jump (P-22).
+    /// Retention is one hour, so nothing may expire even if clocks jump (guarantee
+    /// `no-early-expiry`).
     TimeRetention = "time-retention",
     /// Retention keeps only a few segments.
     SizeRetention = "size-retention",
@@ -83,7 +85,8 @@ catalogue! {
     History = "history",
     /// The controllers run on the nodes of three brokers.
     Combined = "combined",
-    /// The run has one long fault, during which the simulator checks progress (P-66).
+    /// The run has one long fault, during which the simulator checks progress (guarantee
+    /// `majority-stays-writable`).
     LoneFault = "lone-fault",
     /// All topics, the internal ones too, have one replica instead of three.
     OneReplica = "one-replica",
@@ -294,7 +297,8 @@ impl FaultKind {
     ];
 
     /// Returns whether this fault loses durable data in a way that the broker or the controller
-    /// can detect. Surviving it requires `min.insync.replicas` of at least 2 (P-14, R-14).
+    /// can detect. Surviving it requires `min.insync.replicas` of at least 2 (guarantee
+    /// `leader-completeness`).
     pub(super) fn damages_disk(self) -> bool {
         matches!(
             self,
@@ -307,7 +311,8 @@ impl FaultKind {
         )
     }
 
-    /// Returns whether this fault shortens a log so that only another replica may show it.
+    /// Returns whether this fault shortens a log so that only another replica may show it
+    /// (guarantee `safe-truncation`).
     pub(super) fn rewinds_log(self) -> bool {
         matches!(self, FaultKind::LoseLog | FaultKind::RestoreSnapshot)
     }

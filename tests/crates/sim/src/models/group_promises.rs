@@ -87,7 +87,8 @@ pub(crate) struct Assignment<'a> {
 pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     deleted: BTreeSet<TopicId>,
-    /// A deleted topic that may return. Its offsets are hidden, but must be kept (P-39).
+    /// A deleted topic that may return. Its offsets are hidden, but must be kept (guarantee
+    /// `complete-undelete`).
     pub(crate) retained: Option<TopicId>,
 }
 
@@ -97,7 +98,7 @@ impl Groups {
     }
 
     /// Returns a snapshot of the group for a request about to be sent. The request must be rejected
-    /// if its generation is older than the snapshot's (G-2).
+    /// if its generation is older than the snapshot's (guarantee `one-owner-per-partition`).
     #[must_use]
     pub(crate) fn position(&self, group: &str) -> GroupPosition {
         let known = self.groups.get(group);
@@ -131,7 +132,7 @@ impl Groups {
             let same = generation == *last && members == *last_members;
             if generation < *last || (generation == *last && !same) {
                 violations.push(Violation::new(
-                    "G-4",
+                    "one-owner-per-partition",
                     format!(
                         "{group}: generation {generation} of {members:?} is stored after {last} \
                          of {last_members:?}"
@@ -142,8 +143,8 @@ impl Groups {
         known.logged = Some((generation, members));
     }
 
-    /// Checks a successful JoinGroup response (G-4). `at_request` is the [`Groups::position`] from when
-    /// the request was sent.
+    /// Checks a successful JoinGroup response (guarantee `one-owner-per-partition`). `at_request`
+    /// is the [`Groups::position`] from when the request was sent.
     pub(crate) fn joined(
         &mut self,
         group: &str,
@@ -158,7 +159,7 @@ impl Groups {
         }
         let mut report = |message: String| {
             violations.push(Violation::new(
-                "G-4",
+                "one-owner-per-partition",
                 format!("{group}: generation {generation} {message}"),
             ));
         };
@@ -188,7 +189,7 @@ impl Groups {
     }
 
     /// Checks a new assignment. No other member may own the partitions, unless it may have timed
-    /// out (G-3).
+    /// out (guarantee `one-owner-per-partition`).
     pub(crate) fn assigned(
         &mut self,
         group: &str,
@@ -218,7 +219,7 @@ impl Groups {
             let same = before.generation == assignment.generation;
             if other && (same || !before.may_have_timed_out(now_ms)) {
                 violations.push(Violation::new(
-                    "G-3",
+                    "one-owner-per-partition",
                     format!(
                         "{group}-{partition} is given to {} in generation {}, {} has it in {} and \
                          was heard {silent_ms} ms ago",
@@ -236,8 +237,9 @@ impl Groups {
         owners.retain(|_, owner| owner.member != member);
     }
 
-    /// Checks that a successful request did not use a stale generation (G-2). `at_request` is the
-    /// [`Groups::position`] from when the request was sent.
+    /// Checks that a successful request did not use a stale generation (guarantee
+    /// `one-owner-per-partition`). `at_request` is the [`Groups::position`] from when the request
+    /// was sent.
     pub(crate) fn granted(
         &mut self,
         group: &str,
@@ -253,7 +255,7 @@ impl Groups {
         known.alive_ms = known.alive_ms.max(requested_ms);
         if generation < at_request.newest {
             violations.push(Violation::new(
-                "G-2",
+                "one-owner-per-partition",
                 format!(
                     "{group}: {member} succeeded in generation {generation}, after {} began",
                     at_request.newest
@@ -278,7 +280,7 @@ impl Groups {
     }
 
     /// Checks that a new coordinator has applied all records committed before its leader epoch
-    /// (G-6).
+    /// (guarantee `committed-offsets-survive`).
     pub(crate) fn serves(
         partition: &str,
         applied: i64,
@@ -287,7 +289,7 @@ impl Groups {
     ) {
         if applied < committed_before {
             violations.push(Violation::new(
-                "G-6",
+                "committed-offsets-survive",
                 format!("{partition}: coordinator serves at {applied}, below {committed_before}"),
             ));
         }
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn g2_request_in_an_old_generation_must_fail() {
+    fn request_in_an_old_generation_must_fail() {
         let granted = |generation| {
             ids(|g, f| {
                 g.joined("g", GroupPosition::default(), (3, "a"), None, f);
@@ -332,11 +334,11 @@ mod tests {
             })
         };
         assert!(granted(3).is_empty());
-        assert_eq!(granted(2), ["G-2"]);
+        assert_eq!(granted(2), ["one-owner-per-partition"]);
     }
 
     #[test]
-    fn g3_a_partition_has_one_owner() {
+    fn a_partition_has_one_owner() {
         let then = |generation, now_ms, gave_up| {
             ids(|g, f| {
                 g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
@@ -351,12 +353,16 @@ mod tests {
             "the first owner timed out"
         );
         assert!(then(4, 1_050, true).is_empty());
-        assert_eq!(then(4, 1_050, false), ["G-3"]);
-        assert_eq!(then(3, 2_000, false), ["G-3"], "never in one generation");
+        assert_eq!(then(4, 1_050, false), ["one-owner-per-partition"]);
+        assert_eq!(
+            then(3, 2_000, false),
+            ["one-owner-per-partition"],
+            "never in one generation"
+        );
     }
 
     #[test]
-    fn g3_member_that_misses_the_rebalance_timeout_may_be_evicted() {
+    fn member_that_misses_the_rebalance_timeout_may_be_evicted() {
         let then = |now_ms, stable_ms| {
             ids(|g, f| {
                 g.assigned("g", &assignment("a", 3, 1_000), 1_001, f);
@@ -366,12 +372,12 @@ mod tests {
             })
         };
         assert!(then(1_060, 1_000).is_empty());
-        assert_eq!(then(1_059, 1_000), ["G-3"]);
-        assert_eq!(then(1_060, 1_001), ["G-3"]);
+        assert_eq!(then(1_059, 1_000), ["one-owner-per-partition"]);
+        assert_eq!(then(1_060, 1_001), ["one-owner-per-partition"]);
     }
 
     #[test]
-    fn g4_generations_increase_and_are_persisted_before_they_are_returned() {
+    fn generations_increase_and_are_persisted_before_they_are_returned() {
         let reported = |generation, leader: &str| {
             ids(|g, f| {
                 g.joined(
@@ -386,21 +392,24 @@ mod tests {
             })
         };
         assert!(reported(3, "a").is_empty());
-        assert_eq!(reported(3, "b"), ["G-4"]);
-        assert_eq!(reported(2, "a"), ["G-4"]);
-        assert_eq!(reported(4, "a"), ["G-4"]);
+        assert_eq!(reported(3, "b"), ["one-owner-per-partition"]);
+        assert_eq!(reported(2, "a"), ["one-owner-per-partition"]);
+        assert_eq!(reported(4, "a"), ["one-owner-per-partition"]);
         let stored = |generation, members: &[&str]| {
             ids(|g, f| g.logged("g", Some((generation, set(members))), f))
         };
         assert!(stored(3, &["a", "b"]).is_empty());
         assert!(stored(4, &["a"]).is_empty());
-        assert_eq!(stored(3, &["a"]), ["G-4"]);
-        assert_eq!(stored(2, &["a", "b"]), ["G-4"]);
+        assert_eq!(stored(3, &["a"]), ["one-owner-per-partition"]);
+        assert_eq!(stored(2, &["a", "b"]), ["one-owner-per-partition"]);
     }
 
     #[test]
-    fn g6_coordinator_must_load_before_serving() {
+    fn coordinator_must_load_before_serving() {
         assert!(ids(|_, f| Groups::serves("p", 7, 7, f)).is_empty());
-        assert_eq!(ids(|_, f| Groups::serves("p", 6, 7, f)), ["G-6"]);
+        assert_eq!(
+            ids(|_, f| Groups::serves("p", 6, 7, f)),
+            ["committed-offsets-survive"]
+        );
     }
 }

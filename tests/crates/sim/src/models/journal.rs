@@ -348,9 +348,12 @@ mod tests {
     }
 
     #[test]
-    fn d5_the_history_verifier_checks_simulated_clients() {
+    fn the_history_verifier_checks_simulated_clients() {
         assert!(violated_rules(vec![batch(0, 0), batch(2, 2)]).is_empty());
-        assert_eq!(violated_rules(vec![batch(0, 0)]), ["K-4"]);
-        assert!(violated_rules(vec![batch(0, 0), batch(2, 4)]).contains(&"K-1"));
+        assert_eq!(
+            violated_rules(vec![batch(0, 0)]),
+            ["missing-from-final-read"]
+        );
+        assert!(violated_rules(vec![batch(0, 0), batch(2, 4)]).contains(&"inconsistent-offset"));
     }
 }

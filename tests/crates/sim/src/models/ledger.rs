@@ -55,7 +55,8 @@ pub(crate) struct Ledger {
     progress: BTreeMap<String, i64>,
     /// The producer ids and epochs that clients have received.
     granted: BTreeSet<Producer>,
-    /// The markers that the metadata keeps for each partition that was deleted (P-39).
+    /// The markers that the metadata keeps for each partition that was deleted (guarantee
+    /// `complete-undelete`).
     pub(crate) missed: BTreeMap<PartitionId, Vec<MissedMarker>>,
 }
 
@@ -85,7 +86,7 @@ impl Ledger {
         let is_open = record.value.as_ref().is_some_and(|txn| txn.state.is_open());
         if before.is_some_and(|txn| txn.state == TxnState::Ongoing) && !is_open {
             return Err(Violation::new(
-                "T-1",
+                "atomic-transactions",
                 format!("{record:?} ends a transaction without a decision"),
             ));
         }
@@ -112,9 +113,9 @@ impl Ledger {
         let transaction = &self.transactions[span.transaction];
         if transaction.decision != Some(marker.commit) {
             let rule = if transaction.decision.is_none() {
-                "T-1"
+                "atomic-transactions"
             } else {
-                "T-2"
+                "atomic-transactions"
             };
             return Err(Violation::new(
                 rule,
@@ -152,7 +153,7 @@ impl Ledger {
                 let Some(txn) = state.filter(covers) else {
                     let message =
                         format!("{id}: {transaction:?} is open, but its coordinator has {state:?}");
-                    return Err(Violation::new("T-6", message));
+                    return Err(Violation::new("atomic-transactions", message));
                 };
                 decided.extend(
                     txn.state
@@ -181,17 +182,20 @@ impl Ledger {
         self.decided_at.entry(number).or_insert(latest);
         let progress = self.progress.entry(transaction.job.clone()).or_default();
         let (rule, problem) = match transaction.decision.replace(commit) {
-            Some(earlier) if earlier != commit => {
-                ("P-51", "had the opposite outcome before".to_owned())
-            }
+            Some(earlier) if earlier != commit => (
+                "atomic-transactions",
+                "had the opposite outcome before".to_owned(),
+            ),
             Some(_) => return Ok(()),
             None if !commit => return Ok(()),
-            None if !transaction.wants_commit => {
-                ("P-52", "commits without its client's request".to_owned())
-            }
-            None if transaction.input.start != *progress => {
-                ("P-53", format!("commits, but input {progress} is next"))
-            }
+            None if !transaction.wants_commit => (
+                "transaction-fencing",
+                "commits without its client's request".to_owned(),
+            ),
+            None if transaction.input.start != *progress => (
+                "atomic-transactions",
+                format!("commits, but input {progress} is next"),
+            ),
             None => {
                 *progress = transaction.input.end;
                 return Ok(());
@@ -211,7 +215,7 @@ impl Ledger {
         let mut open = open.map(|span| &self.transactions[span.transaction]);
         if let Some(earlier) = open.find(|transaction| transaction.producer < producer) {
             return Err(Violation::new(
-                "T-4",
+                "transaction-fencing",
                 format!("{producer:?} is initialized while {earlier:?} is open"),
             ));
         }
@@ -222,7 +226,7 @@ impl Ledger {
     pub(crate) fn on_granted(&mut self, producer: Producer) -> Result<(), Violation> {
         if producer.epoch.get() == i16::MAX || !self.granted.insert(producer) {
             return Err(Violation::new(
-                "T-5",
+                "transaction-fencing",
                 format!("{producer:?} is reserved or was granted before"),
             ));
         }
@@ -234,7 +238,7 @@ impl Ledger {
         let transaction = &self.transactions[number];
         if transaction.wants_commit && transaction.decision != Some(true) {
             return Err(Violation::new(
-                "P-51",
+                "atomic-transactions",
                 format!("the commit of {transaction:?} was acknowledged"),
             ));
         }

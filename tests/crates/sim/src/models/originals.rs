@@ -39,14 +39,15 @@ pub(crate) struct Highest {
     pub(crate) purged: i64,
     pub(crate) touched: i64,
     /// Whether a power failure in flush mode `page` lost records after compaction had removed their
-    /// predecessors (P-13).
+    /// predecessors (guarantee `acked-records-survive`).
     pub(crate) lost_replacements: bool,
 }
 
 /// The batches of all partitions as first appended, before any compaction.
 #[derive(Default)]
 pub(crate) struct Originals {
-    /// Batches keyed by leader epoch and base offset, which together are unique.
+    /// Batches keyed by leader epoch and base offset, which together are unique (guarantee
+    /// `log-matching`).
     batches: BTreeMap<PartitionId, BTreeMap<(i32, i64), Original>>,
     pub(crate) highest: BTreeMap<PartitionId, Highest>,
     /// Append time to assign to batches seen for the first time.
@@ -56,7 +57,8 @@ pub(crate) struct Originals {
 }
 
 impl Originals {
-    /// Reconstructs the uncompacted form of `bytes`, which were read from offset `from` (L-1).
+    /// Reconstructs the uncompacted form of `bytes`, which were read from offset `from` (guarantee
+    /// `compaction-keeps-latest`).
     ///
     /// Appends the original batches, including fully removed ones, to `restored`, and the offsets
     /// of the surviving records to `offsets`.
@@ -74,7 +76,7 @@ impl Originals {
             let facts = BatchFacts::of(&header);
             let place = (facts.leader_epoch, facts.base);
             // Fill an offset gap only from the next batch's leader epoch. Any other gap violates
-            // S-1.
+            // `crash-recovery`.
             let earlier = known.range((facts.leader_epoch, 0)..place).rev();
             let gap_begins = restored.len();
             restored.extend(
@@ -104,7 +106,8 @@ impl Originals {
                     "{id}: {facts:?} with {records:?} was appended as {:?} with {:?}",
                     original.facts, original.records
                 );
-                self.found.push(Violation::new("L-1", message));
+                self.found
+                    .push(Violation::new("compaction-keeps-latest", message));
             }
             offsets.extend(records.iter().map(|record| record.offset));
             restored.push(original.facts);

@@ -59,7 +59,7 @@ impl Promises {
     }
 
     /// Records that one produce attempt failed with an error that guarantees nothing was written
-    /// (P-6).
+    /// (guarantee `rejected-means-not-written`).
     pub(crate) fn refused(
         &mut self,
         id: PartitionId,
@@ -73,7 +73,7 @@ impl Promises {
         *attempts = attempts.saturating_sub(1);
         if let Some(at) = partition.at.get(&value).filter(|_| *attempts == 0) {
             violations.push(Violation::new(
-                "P-6",
+                "rejected-means-not-written",
                 format!("{id}: {value:?} was definitely rejected but had been read at {at}"),
             ));
         }
@@ -87,8 +87,8 @@ impl Promises {
         outcome.is_none_or(|outcome| *outcome == Outcome::Possible(0))
     }
 
-    /// Records an `acks=all` acknowledgement at `offset` (P-1), and checks that the offset is
-    /// consistent (P-3).
+    /// Records an `acks=all` acknowledgement at `offset` (guarantee `acked-means-replicated`), and
+    /// checks that the offset is consistent (guarantee `acked-records-survive`).
     pub(crate) fn acked(
         &mut self,
         id: PartitionId,
@@ -102,13 +102,13 @@ impl Promises {
             outcome.filter(|outcome| *outcome != Outcome::Acked(offset))
         {
             violations.push(Violation::new(
-                "P-3",
+                "acked-records-survive",
                 format!("{id}: {value:?} acknowledged at {before} and at {offset}"),
             ));
         }
         if let Some(at) = partition.at.get(&value).filter(|at| **at != offset) {
             violations.push(Violation::new(
-                "P-3",
+                "acked-records-survive",
                 format!("{id}: {value:?} acknowledged at {offset}, read at {at}"),
             ));
         }
@@ -129,7 +129,7 @@ impl Promises {
         let at = *partition.at.entry(value).or_insert(batch.base);
         if at != batch.base {
             violations.push(Violation::new(
-                "P-8",
+                "idempotent-writes",
                 format!("{id}: {value:?} is stored at both {at} and {}", batch.base),
             ));
         }
@@ -154,7 +154,7 @@ impl Promises {
         let known = partition.read.insert(batch.base, *batch);
         if let Some(known) = known.filter(|known| known != batch) {
             violations.push(Violation::new(
-                "P-40",
+                "ordered-reads",
                 format!("{id}: offset {} was {known:?} and is {batch:?}", batch.base),
             ));
         }
@@ -164,7 +164,7 @@ impl Promises {
         match partition.outcomes.get(&value) {
             Some(Outcome::Acked(offset)) if *offset != batch.base => {
                 violations.push(Violation::new(
-                    "P-3",
+                    "acked-records-survive",
                     format!(
                         "{id}: {value:?} acknowledged at {offset}, read at {}",
                         batch.base
@@ -172,7 +172,7 @@ impl Promises {
                 ))
             }
             Some(Outcome::Possible(0)) => violations.push(Violation::new(
-                "P-6",
+                "rejected-means-not-written",
                 format!(
                     "{id}: {value:?} was definitely rejected but was read at {}",
                     batch.base
@@ -180,7 +180,7 @@ impl Promises {
             )),
             Some(Outcome::Acked(_) | Outcome::Possible(_)) => {}
             None => violations.push(Violation::new(
-                "P-40",
+                "ordered-reads",
                 format!("{id}: no producer sent {batch:?}"),
             )),
         }
@@ -194,8 +194,8 @@ impl Promises {
             .map_or(0, |partition| partition.end)
     }
 
-    /// Checks an end offset returned to a client (P-42). `before` is [`Promises::end`] from when
-    /// the request was sent.
+    /// Checks an end offset returned to a client (guarantee `monotonic-offsets`). `before` is
+    /// [`Promises::end`] from when the request was sent.
     pub(crate) fn end_offset_returned(
         &mut self,
         id: PartitionId,
@@ -205,7 +205,7 @@ impl Promises {
     ) {
         if end < before {
             violations.push(Violation::new(
-                "P-42",
+                "monotonic-offsets",
                 format!("{id}: the end offset decreased from {before} to {end}"),
             ));
         }
@@ -234,7 +234,7 @@ impl Promises {
     }
 
     /// Checks that a leader's log start offset is not below an acknowledged DeleteRecords offset
-    ///
+    /// (guarantee `monotonic-offsets`).
     pub(crate) fn led_from(
         &self,
         id: PartitionId,
@@ -247,7 +247,7 @@ impl Promises {
             .map_or(0, |partition| partition.deletion_acked);
         if log_start < deletion_acked {
             violations.push(Violation::new(
-                "R-17",
+                "monotonic-offsets",
                 format!("{id}: leader's log starts at {log_start}, below deleted offset {deletion_acked}"),
             ));
         }
@@ -297,7 +297,7 @@ impl Promises {
         if start > partition.deleted {
             let deleted = partition.deleted;
             violations.push(Violation::new(
-                "P-2",
+                "acked-records-survive",
                 format!("{id}: log starts at {start}, but deletion was requested up to {deleted}"),
             ));
         }
@@ -309,7 +309,7 @@ impl Promises {
             let is_stored = stored.get(&offset).is_some_and(|b| value_of(b) == *value);
             if offset >= partition.deleted.max(start) && !is_stored {
                 violations.push(Violation::new(
-                    "P-2",
+                    "acked-records-survive",
                     format!("{id}: {value:?} was acknowledged at {offset} but is missing"),
                 ));
             }
@@ -317,7 +317,7 @@ impl Promises {
         for (offset, seen) in &partition.read {
             if *offset >= start && stored.get(offset) != Some(&seen) {
                 violations.push(Violation::new(
-                    "P-40",
+                    "ordered-reads",
                     format!("{id}: {seen:?} was read but is missing"),
                 ));
             }
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn p2_acknowledged_batches_must_be_in_the_final_log() {
+    fn acknowledged_batches_must_be_in_the_final_log() {
         let end = |batches: Vec<BatchFacts>| {
             ids(|promises, violations| {
                 promises.acked(id(), (9, 0, 0), 0, violations);
@@ -371,11 +371,11 @@ mod tests {
             end(vec![batch(0, 0)]).is_empty(),
             "an unacknowledged batch may be missing"
         );
-        assert_eq!(end(vec![]), ["P-2"]);
+        assert_eq!(end(vec![]), ["acked-records-survive"]);
     }
 
     #[test]
-    fn p6_p8_p40_rejected_duplicated_and_changed_batches_are_detected() {
+    fn rejected_duplicated_and_changed_batches_are_detected() {
         let read = |batches: Vec<BatchFacts>| {
             ids(|promises, violations| {
                 promises.refused(id(), (9, 0, 1), violations);
@@ -385,23 +385,23 @@ mod tests {
             })
         };
         assert!(read(vec![batch(0, 0), batch(0, 0)]).is_empty());
-        assert_eq!(read(vec![batch(0, 0), batch(3, 0)]), ["P-8"]);
-        assert_eq!(read(vec![batch(0, 1)]), ["P-6"]);
-        assert_eq!(read(vec![batch(0, 5)]), ["P-40"]);
+        assert_eq!(read(vec![batch(0, 0), batch(3, 0)]), ["idempotent-writes"]);
+        assert_eq!(read(vec![batch(0, 1)]), ["rejected-means-not-written"]);
+        assert_eq!(read(vec![batch(0, 5)]), ["ordered-reads"]);
         let late = ids(|promises, violations| {
             promises.read(id(), &batch(0, 1), violations);
             promises.refused(id(), (9, 0, 1), violations);
         });
-        assert_eq!(late, ["P-6"]);
+        assert_eq!(late, ["rejected-means-not-written"]);
         let changed = BatchFacts {
             leader_epoch: 2,
             ..batch(0, 0)
         };
-        assert_eq!(read(vec![batch(0, 0), changed]), ["P-40"]);
+        assert_eq!(read(vec![batch(0, 0), changed]), ["ordered-reads"]);
     }
 
     #[test]
-    fn r17_deleted_records_must_not_reappear() {
+    fn deleted_records_must_not_reappear() {
         let led_from = |start| {
             ids(|promises, violations| {
                 promises.deletion_acknowledged(id(), 5);
@@ -409,11 +409,11 @@ mod tests {
             })
         };
         assert!(led_from(5).is_empty());
-        assert_eq!(led_from(4), ["R-17"]);
+        assert_eq!(led_from(4), ["monotonic-offsets"]);
     }
 
     #[test]
-    fn p42_end_offset_never_decreases() {
+    fn end_offset_never_decreases() {
         let outcome = |ends: &[i64]| {
             ids(|promises, violations| {
                 for end in ends {
@@ -423,6 +423,6 @@ mod tests {
             })
         };
         assert!(outcome(&[3, 3, 4]).is_empty());
-        assert_eq!(outcome(&[3, 2]), ["P-42"]);
+        assert_eq!(outcome(&[3, 2]), ["monotonic-offsets"]);
     }
 }

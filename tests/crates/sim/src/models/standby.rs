@@ -1,5 +1,5 @@
 //! A standby controller that applies the same metadata log and periodically restarts from a
-//! snapshot, to check that both are deterministic (C-2, C-3).
+//! snapshot, to check that both are deterministic (guarantee `consistent-metadata`).
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ impl Standby {
         match Command::decode(&entry) {
             Ok(command) if self.state.apply(index, &command, live) == *applied => {}
             read => found.push(Violation::new(
-                "C-2",
+                "consistent-metadata",
                 format!(
                     "entry {index}, read as {read:?}, has different results on two controllers"
                 ),
@@ -63,7 +63,7 @@ impl Standby {
         }
         if self.state != *leader {
             found.push(Violation::new(
-                "C-2",
+                "consistent-metadata",
                 format!("two controllers that applied {index} entries differ"),
             ));
         }
@@ -85,7 +85,7 @@ impl Standby {
         if self.state.encode() != before {
             let (index, tail) = (self.state.image().index, self.tail.len());
             found.push(Violation::new(
-                "C-3",
+                "consistent-metadata",
                 format!("a snapshot and {tail} entries do not give the state at {index}"),
             ));
         }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c2_a_diverged_controller_is_detected() {
+    fn a_diverged_controller_is_detected() {
         let (mut leader, mut standby) = (ClusterState::default(), Standby::default());
         let mut found = Vec::new();
         let live = BTreeSet::new();
@@ -128,6 +128,9 @@ mod tests {
         // Dropping a log entry must be detected at the next restart.
         standby.tail.pop();
         standby.restart(&mut found);
-        assert_eq!(found.last().map(|violation| violation.id), Some("C-3"));
+        assert_eq!(
+            found.last().map(|violation| violation.id),
+            Some("consistent-metadata")
+        );
     }
 }

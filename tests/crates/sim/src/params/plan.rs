@@ -76,7 +76,8 @@ impl Params {
                 FaultKind::Wipe if rng.chance(700) => {
                     kill_the_others(&mut plan, fault.at, fault.lasts, &mut rng)
                 }
-                // A leader that is isolated just long enough to be replaced has to truncate (S-22).
+                // A leader that is isolated just long enough to be replaced has to truncate
+                // (guarantee `crash-recovery`).
                 FaultKind::PowerCutAfterTruncation => plan.push(Fault {
                     kind: FaultKind::Isolate,
                     lasts: rng.between(2_100, 2_600) * MS,
@@ -129,7 +130,8 @@ impl Params {
     }
 }
 
-/// Returns for how long a fault that no session timeout ends must last for a demotion (P-24).
+/// Returns for how long a fault that no session timeout ends must last for a demotion (guarantee
+/// `slow-nodes-demoted`).
 fn time_to_demote(kind: FaultKind) -> Micros {
     match kind {
         FaultKind::SyncStall
@@ -143,7 +145,7 @@ fn time_to_demote(kind: FaultKind) -> Micros {
 }
 
 /// Plans kills of the other brokers while a wiped disk is catching up. The wiped replica must not
-/// be elected.
+/// be elected (guarantee `leader-completeness`).
 fn kill_the_others(plan: &mut Vec<Fault>, wiped: Micros, lasts: Micros, rng: &mut Rng) {
     let mut kill = |at, kind, lasts, rng: &mut Rng| {
         plan.push(Fault {

@@ -158,7 +158,8 @@ async fn check_epochs(sim: &Sim, partition: &TopicPartition, epochs: &Epochs) ->
         {
             let message =
                 format!("{partition}: epoch {epoch} has {own:?}, but is said to end at {found:?}");
-            sim.with(|world| world.violated("R-9", message)).await;
+            sim.with(|world| world.violated("log-matching", message))
+                .await;
         }
     }
     Some(())

@@ -1,4 +1,5 @@
-//! What a `read_committed` consumer and each group may see in any cluster (P-63, P-65). Pure.
+//! What a `read_committed` consumer and each group may see in any cluster (guarantees
+//! `consistent-restore`, `consistent-mirror`). Pure.
 //!
 //! The model knows only the applications' requests and responses. Each record has a serial number,
 //! and each transaction begins with a record that nothing deletes, which shows whether it counts.

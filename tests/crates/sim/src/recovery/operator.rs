@@ -96,7 +96,8 @@ impl<'a> Operator<'a> {
         self.sleep(duration).await;
     }
 
-    /// Repeats `attempt` until it succeeds. If that takes too long, its last error violates R-19.
+    /// Repeats `attempt` until it succeeds. If that takes too long, its last error violates
+    /// `recovery-after-faults`.
     pub(super) async fn wait<T>(
         &self,
         what: &str,
@@ -114,7 +115,7 @@ impl<'a> Operator<'a> {
                 Ok(value) => return Ok(value),
                 Err(state) if self.clusters.now() > deadline => {
                     return Err(Violation::new(
-                        "R-19",
+                        "recovery-after-faults",
                         format!("the operator waits for {what}: {state}"),
                     ));
                 }
@@ -356,7 +357,7 @@ impl<'a> Operator<'a> {
     /// Makes a cluster that has passed its check the active one, and destroys the former.
     pub(super) fn move_to(&mut self, cluster: Rc<Cluster>, view: &View, claim: &Claim) {
         self.model.borrow_mut().continue_from(view, claim);
-        // No cluster may issue a producer id of an earlier one (C-19).
+        // No cluster may issue a producer id of an earlier one (guarantee `ids-never-reused`).
         let given = std::mem::take(&mut self.active.world().clients.producer_ids.given);
         cluster.world().clients.producer_ids.given.extend(given);
         self.active = cluster;
@@ -368,7 +369,7 @@ impl<'a> Operator<'a> {
         self.wait_for_calm(&self.active).await?;
         self.check(
             &self.active,
-            "P-2",
+            "acked-records-survive",
             &Claim {
                 complete_at: Micros::MAX,
                 ..Claim::default()

@@ -1,4 +1,5 @@
-//! The operator mirrors the active cluster, gets past obstacles as the guide says, and promotes the copy (P-65).
+//! The operator mirrors the active cluster, gets past obstacles as the guide says, and promotes the
+//! copy (guarantee `consistent-mirror`).
 
 use std::rc::Rc;
 
@@ -67,7 +68,7 @@ impl Operator<'_> {
             Some(claim) => claim,
             None => self.promote(&standby).await?,
         };
-        let view = self.check(&standby, "P-65", &claim).await?;
+        let view = self.check(&standby, "consistent-mirror", &claim).await?;
         if claim.complete_at == Micros::MAX {
             self.compare_with_source(&view).await?;
         }
@@ -178,7 +179,7 @@ impl Operator<'_> {
         }
         if !self.has(FaultKind::DeleteRecords) && !self.has(FaultKind::RecoverQuorum) {
             return Err(Violation::new(
-                "P-65",
+                "consistent-mirror",
                 "the mirror has lost its cut".to_owned(),
             ));
         }
@@ -227,7 +228,7 @@ impl Operator<'_> {
                     .ok_or_else(|| format!("{:?}", shown(standby)))
             })
             .await
-            .map_err(|late| Violation::new("P-65", late.what))?;
+            .map_err(|late| Violation::new("consistent-mirror", late.what))?;
         }
         Ok(())
     }
@@ -313,7 +314,12 @@ impl Operator<'_> {
                     ..Claim::default()
                 },
             )
-            .map_err(|what| Violation::new("P-65", format!("the mirror has caught up, but {what}")))
+            .map_err(|what| {
+                Violation::new(
+                    "consistent-mirror",
+                    format!("the mirror has caught up, but {what}"),
+                )
+            })
     }
 
     /// Compares the partitions of which the model knows too little.
@@ -330,7 +336,7 @@ impl Operator<'_> {
                 .find(|(offset, serial)| theirs.get(offset) != Some(serial))
             {
                 return Err(Violation::new(
-                    "P-65",
+                    "consistent-mirror",
                     format!("offset {offset} of {partition} differs from the source's"),
                 ));
             }
@@ -372,9 +378,10 @@ impl Operator<'_> {
                     _ => self.has(Feature::Compaction),
                 };
                 if !may_differ {
-                    standby
-                        .world()
-                        .violated("P-65", format!("a good copy is to be deleted: {problem}"));
+                    standby.world().violated(
+                        "consistent-mirror",
+                        format!("a good copy is to be deleted: {problem}"),
+                    );
                 }
                 self.reach("a topic was copied again");
                 self.delete_topic(standby, topic).await;

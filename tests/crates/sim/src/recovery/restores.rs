@@ -1,4 +1,4 @@
-//! The operator restores a cluster or a topic from the bucket (P-63, P-64).
+//! The operator restores a cluster or a topic from the bucket (guarantee `consistent-restore`).
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -60,12 +60,12 @@ impl Operator<'_> {
             .await?;
         if Some(claim.ends[&input]) < healthy_end {
             return Err(Violation::new(
-                "P-63",
+                "consistent-restore",
                 format!("an offline partition has held up {input}"),
             ));
         }
         claim.complete_at = claim.complete_at.max(complete_at);
-        let view = self.check(&cluster, "P-63", &claim).await?;
+        let view = self.check(&cluster, "consistent-restore", &claim).await?;
         self.move_to(cluster, &view, &claim);
         self.reach(Recovery::RestoreCluster.name());
         Ok(())
@@ -93,8 +93,9 @@ impl Operator<'_> {
         // A refusal names the time of the last complete point.
         let last_complete = points(&bucket).into_iter().rfind(|point| point.is_complete);
         let restoration = prepare(None).or_else(|_| prepare(last_complete.map(|point| point.time)));
-        let restoration = restoration
-            .map_err(|error| Violation::new("P-63", format!("the restore fails: {error}")))?;
+        let restoration = restoration.map_err(|error| {
+            Violation::new("consistent-restore", format!("the restore fails: {error}"))
+        })?;
         // The new brokers' retention would delete everything, unless it is held.
         let (point, is_held) = (restoration.restored.point, self.takes_hard_way(500));
         let params = Params {
@@ -170,7 +171,7 @@ impl Operator<'_> {
         self.model
             .borrow()
             .check(&view, &claim)
-            .map_err(|what| Violation::new("P-63", format!("{name}: {what}")))?;
+            .map_err(|what| Violation::new("consistent-restore", format!("{name}: {what}")))?;
         self.reach(Recovery::RestoreTopic.name());
         self.delete_topic(cluster, &name).await;
         Ok(())
@@ -262,14 +263,14 @@ impl Operator<'_> {
             first_segment().is_some_and(|first| first != name)
         })
         .await
-        .map_err(|late| Violation::new("P-63", late.what))?;
+        .map_err(|late| Violation::new("consistent-restore", late.what))?;
         self.wait_for_backup(cluster).await?;
         let newest = points(&bucket)
             .pop()
             .and_then(|id| direct(bucket.get_point(id)).ok());
         let error = newest.and_then(|point| direct(verify(&bucket, &point)).1.pop());
         error.map_or(Ok(()), |error| {
-            Err(Violation::new("P-63", error.to_string()))
+            Err(Violation::new("consistent-restore", error.to_string()))
         })
     }
 }

@@ -82,7 +82,8 @@ pub(crate) struct Backup {
 /// Power failures and rewound logs, and the records they lost.
 #[derive(Default)]
 pub(crate) struct Losses {
-    /// Whether something has happened that may leave a whole log as a stray (S-20).
+    /// Whether something has happened that may leave a whole log as a stray (guarantee
+    /// `no-unrequested-deletion`).
     pub(crate) may_have_strays: bool,
     /// The partitions with a rewound log, until their ISR is full again. Each has the committed
     /// batches that a leader lacked and another replica held.
@@ -93,7 +94,8 @@ pub(crate) struct Losses {
     pub(crate) interrupted_epochs: BTreeSet<(PartitionId, i32)>,
     /// The last leader epoch that began while a partition was rewound.
     pub(crate) suspect_epochs: BTreeMap<PartitionId, i32>,
-    /// Partitions that may have lost their last eligible log, and then wait for an operator (P-15).
+    /// Partitions that may have lost their last eligible log, and then wait for an operator
+    /// (guarantee `leader-completeness`).
     pub(crate) may_need_operator: BTreeSet<PartitionId>,
     /// Whether the final phase, in which one node stays away, has begun.
     pub(crate) has_had_absence: bool,

@@ -75,7 +75,11 @@ async fn fetch(sim: Sim, node: usize, id: PartitionId, offset: i64) -> Option<i6
         return None;
     };
     sim.reach("a fetch waited for the bucket").await;
-    let check =
-        move |world: &mut World| world.checker().check_uploaded("P-40", id, offset, &bytes).0;
+    let check = move |world: &mut World| {
+        world
+            .checker()
+            .check_uploaded("ordered-reads", id, offset, &bytes)
+            .0
+    };
     Some(sim.with(check).await)
 }

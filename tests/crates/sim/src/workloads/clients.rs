@@ -192,7 +192,8 @@ impl World {
     }
 }
 
-/// Returns whether a batch can be in the log in spite of this error (P-6).
+/// Returns whether a batch can be in the log in spite of this error (guarantee
+/// `rejected-means-not-written`).
 pub(crate) fn may_have_appended(error: &ProduceError) -> bool {
     matches!(
         error,

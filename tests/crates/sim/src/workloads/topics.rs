@@ -1,4 +1,4 @@
-//! Creates, deletes and recreates the topic that clients use.
+//! Creates, deletes and recreates the topic that clients use (guarantee `epoch-fencing`).
 
 mod import;
 mod undelete;

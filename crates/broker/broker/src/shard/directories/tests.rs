@@ -76,7 +76,7 @@ fn append(rig: &mut Rig, number: u128, sequence: i32) -> i64 {
 }
 
 #[test]
-fn x20_a_round_changes_no_directory_and_a_small_topic_passes_a_large_one() {
+fn a_round_changes_no_directory_and_a_small_topic_passes_a_large_one() {
     let mut rig = Rig::new(|_| {});
     rig.announce(&topic(1, "a", 100, &on(1)));
     rig.announce(&topic(2, "b", 100, &on(1)));
@@ -116,7 +116,7 @@ fn a_topic_that_is_deleted_during_its_creation_leaves_nothing() {
 }
 
 #[test]
-fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
+fn a_recreated_topic_waits_for_the_removal_of_its_directories() {
     for partitions in [1, MANY] {
         let mut rig = written();
         rig.announce(&purge(1));
@@ -133,7 +133,7 @@ fn r18_a_recreated_topic_waits_for_the_removal_of_its_directories() {
 }
 
 #[test]
-fn r18_a_topic_can_be_recreated_during_its_creation() {
+fn a_topic_can_be_recreated_during_its_creation() {
     let mut rig = Rig::new(|_| {});
     rig.announce(&topic(1, "t", MANY, &on(1)));
     rig.announce(&purge(1));
@@ -152,7 +152,7 @@ fn replicas_that_return_during_their_removal_get_new_logs() {
 }
 
 #[test]
-fn p39_an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
+fn an_undelete_keeps_the_records_whether_or_not_the_removal_has_begun() {
     for is_queued in [false, true] {
         let mut rig = written();
         if is_queued {
@@ -190,7 +190,7 @@ fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
 }
 
 #[test]
-fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
+fn a_purge_leaves_a_log_alone_while_it_is_restored() {
     let mut rig = written();
     rig.announce(&retain(1, "t"));
     rig.settle();
@@ -220,7 +220,7 @@ fn p39_a_purge_leaves_a_log_alone_while_it_is_restored() {
 }
 
 #[test]
-fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
+fn a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
     let mut rig = Rig::new(|_| {});
     rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
     rig.announce(&topic(1, "t", MANY, &on(1)));
@@ -234,7 +234,7 @@ fn p39_a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
 }
 
 #[test]
-fn p39_an_undeleted_partition_without_its_log_is_not_served() {
+fn an_undeleted_partition_without_its_log_is_not_served() {
     let mut rig = Rig::new(|_| {});
     let undeleted = ottla_metadata::StoredPartition {
         undeleted: true,

@@ -356,7 +356,11 @@ pub(crate) async fn read_all(
         };
         for batch in ottla_records::batches(&bytes) {
             let (header, batch) = batch.unwrap();
-            assert_eq!(header.first_offset(), offset, "no gap (P-40)");
+            assert_eq!(
+                header.first_offset(),
+                offset,
+                "no gap (guarantee ordered-reads)"
+            );
             for record in decode_records(batch, 1 << 20).unwrap() {
                 values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
             }

@@ -1,5 +1,6 @@
 //! Two brokers serve one share partition under random failovers and offset resets, with lost,
-//! delayed and repeated syncs and with failed writes. A deposed leader keeps serving.
+//! delayed and repeated syncs and with failed writes. A deposed leader keeps serving (guarantee
+//! `share-group-delivery`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -169,7 +170,7 @@ impl World {
                     .insert(offset, (session, now.plus_ms(RULES.lock_duration_ms)));
                 assert!(
                     held.is_none_or(|(_, until)| until <= now),
-                    "Q-1: {offset} has two locks"
+                    "share-group-delivery: {offset} has two locks"
                 );
                 let ticket = broker.leader.request_sync(id(0));
                 broker
@@ -229,7 +230,9 @@ impl World {
         broker.waiting.retain(|(ticket, waiting)| {
             let result = broker.leader.poll(*ticket);
             match (result, waiting) {
-                (Some(Ok(())), Waiting::Delivery(was_accepted)) => assert!(!was_accepted, "Q-2"),
+                (Some(Ok(())), Waiting::Delivery(was_accepted)) => {
+                    assert!(!was_accepted, "share-group-delivery")
+                }
                 (Some(Ok(())), Waiting::Acceptance(offset, resets)) if *resets == self.resets => {
                     self.accepted.extend([offset])
                 }
@@ -273,7 +276,7 @@ proptest! {
         }
         prop_assert_eq!(world.coordinator.committed[&id(0)].start_offset.get(), LOG_END);
         let expected: BTreeSet<i64> = (0..LOG_END).filter(|at| is_deliverable(*at)).collect();
-        prop_assert_eq!(world.handled, expected, "Q-3");
+        prop_assert_eq!(world.handled, expected, "share-group-delivery");
     }
 }
 

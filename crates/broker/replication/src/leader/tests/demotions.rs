@@ -1,4 +1,4 @@
-//! Tests of when a demoted follower is in the ISR (P-24).
+//! Tests of when a demoted follower is in the ISR (guarantee `slow-nodes-demoted`).
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn demote(f: &mut Fixture, brokers: &[BrokerId], isr: &[BrokerId]) -> Vec<Effect
 }
 
 #[test]
-fn p24_slowness_never_takes_the_isr_below_two_or_below_min_isr() {
+fn slowness_never_takes_the_isr_below_two_or_below_min_isr() {
     let all = [ME, B2, B3];
     for (min_insync_replicas, left) in [(1, Some(vec![ME, B3])), (3, None)] {
         let mut f = Fixture::new(FlushMode::Ack, &all);
@@ -29,7 +29,7 @@ fn p24_slowness_never_takes_the_isr_below_two_or_below_min_isr() {
 }
 
 #[test]
-fn p24_a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
+fn a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B3]);
     demote(&mut f, &[B2], &[ME, B3]);
     assert_eq!(proposed(&f.report(report(B2, 0, 0))), None);
@@ -42,7 +42,7 @@ fn p24_a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
 }
 
 #[test]
-fn p24_a_returning_follower_replaces_a_demoted_one() {
+fn a_returning_follower_replaces_a_demoted_one() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
     assert_eq!(proposed(&demote(&mut f, &[B2], &[ME, B2])), None);
     assert_eq!(proposed(&f.report(report(B3, 0, 0))), Some(vec![ME, B3]));
@@ -63,7 +63,7 @@ fn proposed_under_load(f: &mut Fixture) -> Option<Vec<BrokerId>> {
 }
 
 #[test]
-fn p24_a_needed_follower_joins_although_it_never_comes_close() {
+fn a_needed_follower_joins_although_it_never_comes_close() {
     for (fitness, isr, expected) in [
         (Fitness::Demoted, &[ME][..], Some(vec![ME, B2])),
         (Fitness::Demoted, &[ME, B3], None),

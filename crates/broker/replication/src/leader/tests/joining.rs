@@ -10,7 +10,7 @@ fn nearly_caught_up() -> Fixture {
     assert_eq!(
         proposed(&f.report(report(B3, 8, 8))),
         None,
-        "R-13: below the high watermark"
+        "isr-completeness: below the high watermark"
     );
     f.report(report(B2, 20, 20));
     assert_eq!(

@@ -20,7 +20,7 @@ use crate::nonblocking::may_wait;
 const EVICTIONS_MAX: usize = 4;
 
 /// Any sync of more bytes writes them in steps first. Otherwise all of them would be queued at the
-/// disk together, ahead of every commit.
+/// disk together, ahead of every commit (guarantee `tenant-fairness`).
 const LARGE_SYNC_BYTES: u64 = 40 << 20;
 const WRITE_BACK_STEP_BYTES: u64 = 1 << 20;
 
@@ -242,7 +242,8 @@ impl File for Handle {
             TailRead::InFile(count) => &mut buffer[..count],
         };
         match self.inspect(|file| file.read_at(buffer, position)) {
-            // Another process has removed the file. That is damage, like a bad sector (P-28).
+            // Another process has removed the file. That is damage, like a bad sector (guarantee
+            // `corruption-detected`).
             Err(error) if error.kind() == io::ErrorKind::NotFound && !is_removed(&error) => {
                 Err(Errno::NODATA.into())
             }

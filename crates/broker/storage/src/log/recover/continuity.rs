@@ -1,4 +1,5 @@
-//! Finds where each sealed segment ends, which shows whether records are missing after it (S-24).
+//! Finds where each sealed segment ends, which shows whether records are missing after it
+//! (guarantee `corruption-detected`).
 //!
 //! An intact segment ends exactly where the next one begins. That holds in a compacted log too,
 //! because the cleaner keeps the last batch of every segment, if only as a header.
@@ -67,7 +68,7 @@ impl SegmentRecovery<'_> {
                 return Ok(tail);
             }
         }
-        // The index is only a hint (S-3).
+        // The index is only a hint (guarantee `crash-recovery`).
         let (mut tail, scanned) = scan_from(candidate, 0);
         if let Err(ScanError::Bad { position, error }) = scanned {
             if Some(next_base) > self.open.marks.log_start_offset {

@@ -1,4 +1,5 @@
-//! Quarantines the data that recovery truncates, so that durable data is never silently lost (S-2).
+//! Quarantines the data that recovery truncates, so that durable data is never silently lost
+//! (guarantee `crash-recovery`).
 
 use super::{Candidate, SegmentRecovery};
 use crate::dir_state::check_partition_read;

@@ -1,4 +1,4 @@
-//! The logs of deleted topics that can still be undeleted (P-39).
+//! The logs of deleted topics that can still be undeleted (guarantee `complete-undelete`).
 //!
 //! # Invariants
 //! * A retained log is intact only if its segments have the size that was recorded at the deletion.

@@ -1,4 +1,4 @@
-//! Crashes, full disks, damage and concurrent changes during a pass (S-9).
+//! Crashes, full disks, damage and concurrent changes during a pass (guarantee `crash-recovery`).
 
 use super::*;
 use crate::testing::Faults;
@@ -213,7 +213,7 @@ fn corruption_in_a_merged_segment_is_quarantined_at_a_segment_boundary() {
 }
 
 #[test]
-fn s24_a_missing_segment_is_told_from_the_gaps_of_compaction() {
+fn a_missing_segment_is_told_from_the_gaps_of_compaction() {
     let mut rig = compacted(EAGER);
     for key in 0..120 {
         rig.put(&format!("k{key}=kept"));
@@ -233,7 +233,7 @@ fn s24_a_missing_segment_is_told_from_the_gaps_of_compaction() {
 }
 
 #[test]
-fn p35_a_tombstone_is_kept_from_the_latest_time_until_the_earliest() {
+fn a_tombstone_is_kept_from_the_latest_time_until_the_earliest() {
     let mut rig = compacted(EAGER);
     rig.put("a=1 a b=1");
     for (earliest, latest, is_kept) in [

@@ -43,7 +43,7 @@ fn state(log: &Log) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 #[test]
-fn s40_a_copy_follows_appends_truncation_retention_and_compaction() {
+fn a_copy_follows_appends_truncation_retention_and_compaction() {
     for seed in 0..30 {
         let (mut random, mut rig) = (Seeded(seed), compacted(EAGER));
         let files = MemFiles::new();
@@ -108,7 +108,7 @@ fn s40_a_copy_follows_appends_truncation_retention_and_compaction() {
 }
 
 #[test]
-fn s40_a_crash_at_any_step_leaves_one_complete_log() {
+fn a_crash_at_any_step_leaves_one_complete_log() {
     let mut duplicates = 0;
     for calls in 0.. {
         let mut is_done = false;

@@ -156,7 +156,7 @@ fn a_timestamp_in_the_future_does_not_postpone_the_maximum_lag() {
 }
 
 #[test]
-fn l6_a_future_timestamp_delays_cleaning_only_by_the_minimum_lag() {
+fn a_future_timestamp_delays_cleaning_only_by_the_minimum_lag() {
     let mut rig = compacted(CompactionConfig {
         min_lag_ms: 100,
         max_lag_ms: Some(200),

@@ -206,7 +206,7 @@ impl World {
         self.replicas.insert(at, rig);
     }
 
-    /// Checks T-7 and T-8 on one replica.
+    /// Checks `read-committed-isolation` on one replica.
     fn check(&mut self, at: usize) {
         let high_watermark = self.high_watermark.min(self.end(at));
         let log = &mut self.replicas[at].log;
@@ -254,7 +254,7 @@ impl World {
 }
 
 #[test]
-fn t7_t8_consumers_see_exactly_the_committed_records() {
+fn consumers_see_exactly_the_committed_records() {
     // A seed takes as long as many cases of a property test, whose default is 256.
     let seeds = std::env::var("PROPTEST_CASES").map_or(256, |count| count.parse().unwrap()) / 4;
     let mut refills = 0;

@@ -82,14 +82,14 @@ fn committed_then_aborted() -> TestLog {
 }
 
 #[test]
-fn t8_an_unreplicated_marker_stays_unstable_across_a_restart() {
+fn an_unreplicated_marker_stays_unstable_across_a_restart() {
     let mut rig = committed_then_aborted().restart();
     let stable = [1, 2, 3, 4].map(|at| rig.log.advance_last_stable_offset(offset(at)).get());
     assert_eq!(stable, [0, 2, 2, 4]);
 }
 
 #[test]
-fn t7_the_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
+fn the_index_has_kafkas_format_and_is_rebuilt_only_if_lost() {
     let rig = committed_then_aborted().restart();
     let path = segment_path(&rig.partition_dir(), 0, "txnindex");
     let expected = [

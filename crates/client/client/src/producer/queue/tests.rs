@@ -278,7 +278,7 @@ fn full_window_does_not_schedule_an_early_wakeup() {
 }
 
 #[test]
-fn p8_a_forgotten_producer_resends_only_what_cannot_be_stored() {
+fn a_forgotten_producer_resends_only_what_cannot_be_stored() {
     let now = Instant::now();
     let forgotten = || Outcome::OutOfOrder {
         code: ErrorCode::UnknownProducerId,

@@ -1,4 +1,5 @@
-//! Ranks the replicas of a leaderless partition by their reported log ends.
+//! Ranks the replicas of a leaderless partition by their reported log ends (guarantee
+//! `leader-completeness`).
 
 use std::cmp::Reverse;
 
@@ -26,8 +27,9 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
 }
 
 /// Returns the replicas with the longest log, by last epoch and then end offset. Among equal
-/// logs, those count that have applied the latest DeleteRecords. The result is
-/// empty until the ISR and ELR are empty and every last known ELR member has reported.
+/// logs, those count that have applied the latest DeleteRecords (guarantee `monotonic-offsets`).
+/// The result is empty until the ISR and ELR are empty and every last known ELR member has
+/// reported.
 pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     if !record.complete_replicas().is_empty() {
         return Vec::new();
@@ -61,8 +63,9 @@ fn counted_end(record: &PartitionRecord, log: &ReportedLog) -> LogEnd {
 }
 
 /// Returns the replicas whose log contains the log of every other replica, after a stale leader
-/// left the ISR and ELR empty. The result is empty until all replicas have reported, while
-/// a directory with all committed records may come back, and if the logs have diverged.
+/// left the ISR and ELR empty (guarantee `leader-completeness`). The result is empty until all
+/// replicas have reported, while a directory with all committed records may come back, and if the
+/// logs have diverged.
 pub(super) fn complete_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     let logs = record.reported_logs();
     let has_reported = |broker: &BrokerId| logs.iter().any(|log| log.broker_id == *broker);

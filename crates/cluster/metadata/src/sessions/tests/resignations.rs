@@ -30,7 +30,7 @@ fn hear(sessions: &mut Sessions, id: i32, unanswering: &[i32], now: Instant) {
 }
 
 #[test]
-fn p66_a_controller_that_most_brokers_cannot_reach_resigns_before_it_fences() {
+fn a_controller_that_most_brokers_cannot_reach_resigns_before_it_fences() {
     let now = start();
     let mut sessions = on_node_1(3, None, now);
     let later = now + ms(1_300);
@@ -47,7 +47,7 @@ fn p66_a_controller_that_most_brokers_cannot_reach_resigns_before_it_fences() {
 }
 
 #[test]
-fn p66_so_does_one_whose_port_resets_the_connections() {
+fn so_does_one_whose_port_resets_the_connections() {
     let now = start();
     let mut sessions = on_node_1(3, None, now);
     for id in [2, 3] {
@@ -65,7 +65,7 @@ fn p66_so_does_one_whose_port_resets_the_connections() {
 }
 
 #[test]
-fn p66_so_does_one_that_has_lost_two_brokers_which_others_reach() {
+fn so_does_one_that_has_lost_two_brokers_which_others_reach() {
     let now = start();
     let later = now + ms(1_300);
     let mut sessions = on_node_1(5, None, now);

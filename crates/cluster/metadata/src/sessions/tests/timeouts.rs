@@ -35,7 +35,7 @@ fn timeout((mut sessions, since): (Sessions, Instant)) -> u128 {
 }
 
 #[test]
-fn c9_every_broker_gets_the_full_timeout() {
+fn every_broker_gets_the_full_timeout() {
     assert_eq!(timeout(after_heartbeats()), 2_000);
     let now = start();
     assert_eq!(timeout((one(now), now)), 2_000, "under a new controller");
@@ -54,7 +54,7 @@ fn a_pause_of_the_controller_is_not_the_brokers_silence() {
 }
 
 #[test]
-fn r25_a_broker_is_not_replaced_before_it_has_missed_several_heartbeats() {
+fn a_broker_is_not_replaced_before_it_has_missed_several_heartbeats() {
     let (sessions, now) = after_heartbeats();
     assert!(sessions.is_in_doubt(ID, now, now + ms(1_249)));
     assert!(!sessions.is_in_doubt(ID, now, now + ms(1_250)));

@@ -18,7 +18,7 @@ fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
 }
 
 #[test]
-fn p56_a_new_plan_keeps_the_replica_that_the_last_one_filled() {
+fn a_new_plan_keeps_the_replica_that_the_last_one_filled() {
     let (mut site, id, [filled, _]) = half_grown(4);
     site.flag(filled, Decommissioning, true);
     site.round();
@@ -113,7 +113,7 @@ fn an_outage_of_most_brokers_declares_none_lost_and_restarts_the_delay() {
 }
 
 #[test]
-fn x20_empty_partitions_that_a_tenant_places_move_nothing() {
+fn empty_partitions_that_a_tenant_places_move_nothing() {
     let mut site = Site::new(4, 8);
     site.settle(10 * MINUTE);
     for number in 2..30 {
@@ -132,7 +132,7 @@ fn a_broker_is_not_unregistered_if_its_replicas_have_nowhere_to_go() {
 }
 
 #[test]
-fn p57_a_start_without_its_disk_neither_ends_a_decommission_nor_lets_the_disk_return() {
+fn a_start_without_its_disk_neither_ends_a_decommission_nor_lets_the_disk_return() {
     let mut site = Site::new(4, 4);
     let recorded = Some(site.world.epoch(4));
     site.flag(4, Decommissioning, true);
@@ -189,7 +189,7 @@ fn a_reassignment_to_a_stopped_broker_is_shown_as_blocking_a_drain() {
 }
 
 #[test]
-fn p56_a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
+fn a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
     let mut site = Site::new(3, 1);
     let id = part(1, 0);
     (4..=6).for_each(|id| site.world.start(id));
@@ -235,7 +235,7 @@ fn a_move_that_got_a_new_target_and_is_cancelled_does_not_raise_the_factor() {
 }
 
 #[test]
-fn p56_a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
+fn a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
     for down in [&[3][..], &[2, 3]] {
         let (mut site, id, added) = half_drained(&[1, 2, 3], 7);
         down.iter().for_each(|id| site.world.fence(*id));

@@ -6,7 +6,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn p56_after_any_faults_and_requests_the_cluster_heals(
+    fn after_any_faults_and_requests_the_cluster_heals(
         steps in prop::collection::vec((0..10_u8, 1..=6_i32), 0..40),
     ) {
         let mut site = Site::new(6, 6);

@@ -34,7 +34,7 @@ fn moves_without_a_leader_delay_neither_repair_nor_the_leveling_of_leaders() {
 }
 
 #[test]
-fn x20_a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
+fn a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
     let mut site = Site::new(3, 10);
     site.world.start(4);
     create_owned(&mut site, 2, 100, &[3]);
@@ -73,7 +73,7 @@ fn pile_up(site: &mut Site, replicas: &[i32]) {
 }
 
 #[test]
-fn x20_changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
+fn changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
     let (mut site, status) = exhausted(3, &[1, 2, 3]);
     assert!(status.waiting.unwrap().contains("moves for the day"));
     assert_eq!(status.totals.planned, 1);
@@ -83,7 +83,7 @@ fn x20_changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
 }
 
 #[test]
-fn x20_a_new_broker_or_an_operator_ends_the_limit_on_moves() {
+fn a_new_broker_or_an_operator_ends_the_limit_on_moves() {
     for is_added in [false, true] {
         let (mut site, _) = exhausted(3, &[1]);
         assert_eq!(site.held(1), 2);
@@ -142,7 +142,7 @@ fn a_lost_broker_gets_new_replicas_only_if_the_others_are_too_few() {
 }
 
 #[test]
-fn p56_a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
+fn a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
     let mut site = Site::new(4, 4);
     let (wide, lagging) = (part(2, 0), part(2, 1));
     create_owned(&mut site, 2, 2, &[4, 1, 2, 3]);

@@ -115,7 +115,7 @@ async fn accepted(holder: &Party, chain: &[&Party], trusted: &Party) -> Vec<bool
 }
 
 #[tokio::test]
-async fn x13_a_valid_version_1_certificate_is_accepted() {
+async fn a_valid_version_1_certificate_is_accepted() {
     let (root, old_root) = (
         Party::authority("root", None),
         Party::version_1("old", None),
@@ -134,7 +134,7 @@ async fn x13_a_valid_version_1_certificate_is_accepted() {
 }
 
 #[tokio::test]
-async fn x13_forged_expired_and_foreign_version_1_certificates_are_refused() {
+async fn forged_expired_and_foreign_version_1_certificates_are_refused() {
     let (root, other) = (
         Party::authority("root", None),
         Party::authority("other", None),
@@ -166,7 +166,7 @@ async fn x13_forged_expired_and_foreign_version_1_certificates_are_refused() {
 }
 
 #[tokio::test]
-async fn x13_a_version_1_certificate_needs_its_key_and_a_server_its_name() {
+async fn a_version_1_certificate_needs_its_key_and_a_server_its_name() {
     let root = Party::authority("root", None);
     let [leaf, other] = [HOST, "c.test"].map(|name| Party::version_1(name, Some(&root)));
     assert_eq!(accepted(&other, &[&leaf], &root).await, [false; 4]);
@@ -177,7 +177,7 @@ async fn x13_a_version_1_certificate_needs_its_key_and_a_server_its_name() {
 }
 
 #[tokio::test]
-async fn x13_an_issued_version_1_certificate_is_not_an_authority() {
+async fn an_issued_version_1_certificate_is_not_an_authority() {
     let root = Party::authority("root", None);
     let user = Party::version_1("user", Some(&root));
     for leaf in [

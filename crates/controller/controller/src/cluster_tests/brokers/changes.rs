@@ -1,10 +1,10 @@
-//! Tests of when the controller responds to commands (F-7), and of elections that race with
-//! reconnects.
+//! Tests of when the controller responds to commands (guarantee `consistent-metadata`), and of
+//! elections that race with reconnects.
 
 use super::*;
 
 #[tokio::test]
-async fn f7_an_admin_response_waits_until_brokers_have_the_change() {
+async fn an_admin_response_waits_until_brokers_have_the_change() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
@@ -33,7 +33,7 @@ async fn f7_an_admin_response_waits_until_brokers_have_the_change() {
 }
 
 /// Election candidates are fixed when a command is proposed. A broker that reconnects before the
-/// commit must still be elected afterwards.
+/// commit must still be elected afterwards (guarantee `recovery-after-faults`).
 #[tokio::test]
 async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
     let mut net = TestQuorum::new(1);
@@ -95,7 +95,7 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
 
 /// A machine that loses power closes no connection, so its stream is still open when it comes back.
 #[tokio::test]
-async fn c8_only_a_later_heartbeat_gets_a_registration_rejected() {
+async fn only_a_later_heartbeat_gets_a_registration_rejected() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
@@ -124,7 +124,7 @@ async fn c8_only_a_later_heartbeat_gets_a_registration_rejected() {
 }
 
 #[tokio::test]
-async fn c16_a_shutdown_after_the_majority_is_lost_does_not_reach_the_log() {
+async fn a_shutdown_after_the_majority_is_lost_does_not_reach_the_log() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let broker = Broker::register(&net, 7, "127.0.0.1:1").await;

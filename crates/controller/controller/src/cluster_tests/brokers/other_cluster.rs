@@ -7,7 +7,7 @@ use ottla_types::BrokerId;
 use super::{TestQuorum, registration};
 
 #[tokio::test]
-async fn s10_a_broker_of_another_cluster_gets_inconsistent_cluster_id() {
+async fn a_broker_of_another_cluster_gets_inconsistent_cluster_id() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     net.active().await;

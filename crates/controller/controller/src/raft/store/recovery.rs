@@ -1,4 +1,4 @@
-//! The store's part in a quorum recovery (C-16).
+//! The store's part in a quorum recovery (guarantee `safe-quorum-recovery`).
 
 use std::path::Path;
 

@@ -40,7 +40,8 @@ async fn an_exhausted_budget_pauses_reading_until_a_request_completes() {
     assert_eq!(used(&budget), 0);
 }
 
-/// partially received frames count against the memory budget and cannot deadlock.
+/// `bounded-resources`: partially received frames count against the memory budget and cannot
+/// deadlock.
 #[tokio::test]
 async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_another() {
     const FRAME_BYTES: usize = 900 << 10;
@@ -80,7 +81,7 @@ async fn unfinished_frames_are_bounded_by_the_budget_and_finish_one_after_anothe
     assert_eq!(used(&budget), 0);
 }
 
-/// clients that send large frames slowly do not starve small requests.
+/// `bounded-resources`: clients that send large frames slowly do not starve small requests.
 #[tokio::test]
 async fn slow_large_frames_do_not_starve_small_ones() {
     let budget = MemoryBudget::new(Some(1 << 20));
@@ -102,8 +103,8 @@ async fn slow_large_frames_do_not_starve_small_ones() {
     }
 }
 
-/// the decoded size is charged to the budget, and frames waiting to be decoded cannot
-/// deadlock.
+/// `bounded-resources`: the decoded size is charged to the budget, and frames waiting to be decoded
+/// cannot deadlock.
 #[tokio::test]
 async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     let budget = MemoryBudget::new(Some(4 << 20));
@@ -131,7 +132,8 @@ async fn the_decoded_form_is_charged_and_cannot_block_itself() {
     assert_eq!(used(&budget), 0);
 }
 
-/// a read buffer sized after the previous large frame is charged when it is allocated.
+/// `bounded-resources`: a read buffer sized after the previous large frame is charged when it is
+/// allocated.
 #[tokio::test]
 async fn a_large_first_read_is_charged() {
     let budget = MemoryBudget::new(Some(4 << 20));
@@ -145,7 +147,8 @@ async fn a_large_first_read_is_charged() {
     assert_eq!(used(&budget), 0);
 }
 
-/// long-running large requests never block small ones, and time out if they block large ones.
+/// `bounded-resources`: long-running large requests never block small ones, and time out if they
+/// block large ones.
 #[tokio::test]
 async fn large_long_polls_do_not_starve_other_requests() {
     let budget = MemoryBudget::new(Some(1 << 20));
@@ -175,7 +178,7 @@ async fn large_long_polls_do_not_starve_other_requests() {
     );
 }
 
-/// small long polls complete early when another request is waiting for memory.
+/// `bounded-resources`: small long polls complete early when another request is waiting for memory.
 #[tokio::test]
 async fn small_long_polls_do_not_starve_other_requests() {
     let budget = MemoryBudget::new(Some(4 << 20));
@@ -198,7 +201,7 @@ async fn small_long_polls_do_not_starve_other_requests() {
 }
 
 #[tokio::test]
-async fn x20_requests_behind_an_unread_response_delay_no_other_tenant() {
+async fn requests_behind_an_unread_response_delay_no_other_tenant() {
     let budget = MemoryBudget::new(Some(32 << 20));
     let mut greedy = Vec::new();
     for _ in 0..4 {
@@ -223,7 +226,7 @@ async fn x20_requests_behind_an_unread_response_delay_no_other_tenant() {
 }
 
 #[tokio::test]
-async fn x20_unread_responses_are_charged_and_stop_their_tenant() {
+async fn unread_responses_are_charged_and_stop_their_tenant() {
     let budget = MemoryBudget::new(Some(2 << 20));
     let mut greedy = Vec::new();
     for _ in 0..10 {
@@ -245,7 +248,7 @@ async fn x20_unread_responses_are_charged_and_stop_their_tenant() {
 
 /// The holder parks its request, leaves its frame unfinished, or does not read.
 #[tokio::test]
-async fn x20_memory_that_another_tenant_needs_is_taken_back() {
+async fn memory_that_another_tenant_needs_is_taken_back() {
     const BYTES: usize = 500 << 10;
     let case = async |first: u8, missing: usize, expands: bool| {
         let budget = MemoryBudget::new(Some(2 << 20));
@@ -283,7 +286,7 @@ async fn x20_memory_that_another_tenant_needs_is_taken_back() {
 }
 
 #[tokio::test]
-async fn x20_a_tenant_that_queues_behind_itself_is_not_closed() {
+async fn a_tenant_that_queues_behind_itself_is_not_closed() {
     let budget = MemoryBudget::new(Some(1 << 20));
     let mut fixture = fixture(settings(), Some(Arc::clone(&budget))).await;
     fixture.send(&[b'w'; 200 << 10]).await;
@@ -294,7 +297,7 @@ async fn x20_a_tenant_that_queues_behind_itself_is_not_closed() {
 }
 
 #[tokio::test]
-async fn x20_nothing_is_charged_before_the_login() {
+async fn nothing_is_charged_before_the_login() {
     let budget = MemoryBudget::new(Some(1 << 20));
     let mut stranger = fixture_of(None, settings(), Arc::clone(&budget)).await;
     stranger.send(&[b'w'; 60 << 10]).await;
@@ -303,7 +306,7 @@ async fn x20_nothing_is_charged_before_the_login() {
 }
 
 #[tokio::test]
-async fn x20_busy_connections_leave_the_thread_to_another_tenant() {
+async fn busy_connections_leave_the_thread_to_another_tenant() {
     let (budget, settings) = (MemoryBudget::new(None), settings());
     let mut modest = fixture_of(Some("b"), settings.clone(), Arc::clone(&budget)).await;
     let mut busy = Vec::new();

@@ -243,14 +243,18 @@ fn session_size_is_bounded() {
             .is_ok()
     );
     let grown = sessions.begin(request(id, 2), part(200_000), &[], now);
-    assert_eq!(grown.unwrap_err(), SessionError::NotFound, "X-12");
+    assert_eq!(
+        grown.unwrap_err(),
+        SessionError::NotFound,
+        "bounded-resources"
+    );
     assert_eq!(sessions.len(), 0);
 }
 
-/// the total number of cached partitions is bounded even if every fetch opens a large
-/// session.
+/// `bounded-resources`: the total number of cached partitions is bounded even if every fetch opens
+/// a large session.
 #[tokio::test]
-async fn x12_all_sessions_together_are_bounded() {
+async fn all_sessions_together_are_bounded() {
     let (sessions, now) = (FetchSessions::new(1_000), Instant::now());
     let opened = (0..7).map(|_| open(&sessions, 100_000, now));
     let opened: Vec<i32> = opened.filter(|id| *id != 0).collect();
@@ -266,7 +270,7 @@ async fn x12_all_sessions_together_are_bounded() {
 }
 
 #[test]
-fn x20_a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
+fn a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
     // First the slots run out, then the bytes.
     for (slots, bytes) in [(4, BYTES_MAX), (1_000, 4 * 54_000)] {
         let (sessions, now) = (FetchSessions::new(0), Instant::now());
@@ -282,7 +286,7 @@ fn x20_a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
 }
 
 #[test]
-fn x20_a_session_of_invalid_names_or_many_errors_is_not_kept() {
+fn a_session_of_invalid_names_or_many_errors_is_not_kept() {
     let (sessions, now) = (FetchSessions::new(10), Instant::now());
     let long = PartitionKey {
         topic: TopicKey::Name("t".repeat(NAME_BYTES_MAX + 1).into()),

@@ -25,7 +25,8 @@ pub(super) enum State {
     Valid(ProduceEntry, Option<Box<SchemaCheck>>),
     /// The broker has the batch.
     Queued(PartitionId),
-    /// The batch is named if its producer will send it again, before any later one (P-9).
+    /// The batch is named if its producer will send it again, before any later one (guarantee
+    /// `idempotent-writes`).
     Rejected(Rejection, Option<(PartitionId, BatchHeader)>),
 }
 

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //! * A request gives up its slot to a tenant that has none after a slice of time, also in the
-//!   middle of a record, and resumes with that record.
+//!   middle of a record, and resumes with that record (guarantee `tenant-fairness`).
 //! * Validation stops at the request's deadline, and when its caller is dropped.
 
 #[cfg(test)]
@@ -37,7 +37,8 @@ use crate::{
 
 /// Maximum decompressed size of a batch, which is held in memory while it is checked.
 const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of invalid records reported per request, apart from one for each batch.
+/// Maximum number of invalid records reported per request, apart from one for each batch (guarantee
+/// `bounded-resources`).
 const RECORD_ERRORS_MAX: usize = 1000;
 /// The time on a thread after which a batch is rejected for good.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(5);

@@ -86,7 +86,8 @@ impl Produce {
 }
 
 /// Reports a batch for an unknown topic or partition to the broker. The partition may appear before
-/// the producer's next batch arrives, and that batch must not overtake this one (P-9).
+/// the producer's next batch arrives, and that batch must not overtake this one (guarantee
+/// `idempotent-writes`).
 fn record_unknown(cx: &RequestContext, topic: &TopicKey, index: i32, records: &[u8]) {
     let (Ok(header), Some(partition)) = (BatchHeader::parse(records), PartitionIndex::new(index))
     else {
@@ -144,8 +145,8 @@ impl Topics {
     /// Returns whether the request can be handled without waiting for newer metadata.
     ///
     /// An unknown topic may have just been created; rejecting its first batch and accepting a later
-    /// one would reorder records (P-9). With acks=0 the client never retries, so this broker must
-    /// also lead every partition.
+    /// one would reorder records (guarantee `idempotent-writes`). With acks=0 the client never
+    /// retries, so this broker must also lead every partition.
     fn is_ready(&self, cx: &RequestContext, request: &ProduceRequest) -> bool {
         if request.acks != 0 {
             return self

@@ -1,8 +1,8 @@
 //! Validates the batches of one Produce request in order.
 //!
 //! # Invariant
-//! The limits on decompressed bytes and on reported record errors apply to the whole
-//! request.
+//! The limits on decompressed bytes (guarantee `bounded-resources`) and on reported record errors
+//! (guarantee `bounded-resources`) apply to the whole request.
 
 use std::sync::Arc;
 
@@ -52,7 +52,8 @@ impl Produce {
         self.validate(now, version, DecompressionBudget::inline(), || false)
     }
 
-    /// Validates the remaining batches, whose decompression can take much CPU and memory.
+    /// Validates the remaining batches, whose decompression can take much CPU and memory (guarantee
+    /// `bounded-resources`).
     pub(super) async fn validate_on_thread(
         mut self,
         cx: &RequestContext,
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn x5_only_small_compressed_batches_are_validated_inline() {
+    fn only_small_compressed_batches_are_validated_inline() {
         let settings = &settings_with(&[]);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let zeros = |size| {
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn p8_retriable_rejections_are_recorded() {
+    fn retriable_rejections_are_recorded() {
         let mut corrupt = batch(0, 1);
         let last = corrupt.len() - 1;
         corrupt[last] ^= 1;
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn x12_record_errors_are_limited_per_response() {
+    fn record_errors_are_limited_per_response() {
         let settings = &settings_with(&["log.cleanup.policy=compact"]);
         let entries = validate(settings, (0..3).map(|_| batch(0, 6_000)));
         let reported = entries.iter().map(|entry| match &entry.state {
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn x5_an_abandoned_job_keeps_its_permit() {
+    async fn an_abandoned_job_keeps_its_permit() {
         let (semaphore, tasks) = (Arc::new(tokio::sync::Semaphore::new(2)), TaskTracker::new());
         let (started, start_signal) = tokio::sync::oneshot::channel();
         let (end, ended) = mpsc::channel();

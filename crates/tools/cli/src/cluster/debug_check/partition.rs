@@ -53,14 +53,14 @@ impl PartitionCheck<'_> {
         self.check_placement(&mut checked);
         self.check_leaders(views, &mut checked);
         let Some(leader) = self.description.leader else {
-            checked.violated("R-19", "no leader");
+            checked.violated("recovery-after-faults", "no leader");
             return checked;
         };
         if self.description.isr.len() < self.description.replicas.len() {
             let isr = show_ids(&self.description.isr);
             let replicas = show_ids(&self.description.replicas);
             checked.violated(
-                "R-19",
+                "recovery-after-faults",
                 format!("under-replicated: ISR {isr}, replicas {replicas}"),
             );
         }
@@ -85,7 +85,10 @@ impl PartitionCheck<'_> {
             match found.await {
                 Ok(found) => read.push(found),
                 Err(ReadError::Damaged(reason)) => {
-                    checked.violated("P-28", format!("the replica of broker {broker} {reason}"));
+                    checked.violated(
+                        "corruption-detected",
+                        format!("the replica of broker {broker} {reason}"),
+                    );
                 }
                 Err(ReadError::Failed(error)) => {
                     checked.unchecked.push(format!("broker {broker}: {error}"));
@@ -96,7 +99,8 @@ impl PartitionCheck<'_> {
         checked
     }
 
-    /// Checks that the leader, ISR, ELR and replica list are consistent (C-7).
+    /// Checks that the leader, ISR, ELR and replica list are consistent (guarantee
+    /// `consistent-metadata`).
     fn check_placement(&self, checked: &mut CheckResult) {
         let known = self.description;
         let set = |ids: &[BrokerId]| ids.iter().copied().collect::<BTreeSet<_>>();
@@ -108,7 +112,7 @@ impl PartitionCheck<'_> {
             && isr.is_disjoint(&elr)
             && known.leader.is_none_or(|leader| isr.contains(&leader));
         if !fits {
-            checked.violated("C-7", format!("{known:?}"));
+            checked.violated("consistent-metadata", format!("{known:?}"));
         }
     }
 
@@ -120,7 +124,8 @@ impl PartitionCheck<'_> {
         })
     }
 
-    /// Checks that all brokers report the same leader for a given leader epoch.
+    /// Checks that all brokers report the same leader for a given leader epoch (guarantee
+    /// `epoch-fencing`).
     fn check_leaders(&self, views: &[Metadata], checked: &mut CheckResult) {
         let Some(id) = self.partition_id() else {
             return;
@@ -181,7 +186,7 @@ impl PartitionCheck<'_> {
                 // For a compacted log, check only the log end offset; its records were already
                 // compared.
                 let floor = if self.is_compacted { i64::MAX } else { from };
-                committed.check_holds("R-4", replica, floor, found);
+                committed.check_holds("isr-completeness", replica, floor, found);
             }
         }
         checked.replicas = read.len();
@@ -213,8 +218,9 @@ impl PartitionCheck<'_> {
         read.iter().map(facts).collect()
     }
 
-    /// Checks that no replica's offsets have moved backwards since `checked`. The
-    /// returned violations are valid only if the leader epoch is unchanged afterwards.
+    /// Checks that no replica's offsets have moved backwards since `checked` (guarantee
+    /// `monotonic-offsets`). The returned violations are valid only if the leader epoch is
+    /// unchanged afterwards.
     pub(super) async fn recheck_offsets(
         &self,
         admin: &Admin,

@@ -1,4 +1,4 @@
-//! What one tenant can take from, or learn about, another.
+//! What one tenant can take from, or learn about, another (guarantee `tenant-fairness`).
 
 use std::{convert::Infallible, pin::pin, time::Duration};
 
@@ -60,7 +60,7 @@ fn fill(request: &str, body: &Value) -> Model {
 }
 
 #[test]
-fn x20_stored_state_leaves_room_for_others_and_always_loads() {
+fn stored_state_leaves_room_for_others_and_always_loads() {
     for (request, body) in stores() {
         let mut model = fill(request, &body);
         model
@@ -82,7 +82,7 @@ fn x20_stored_state_leaves_room_for_others_and_always_loads() {
 }
 
 #[test]
-fn x20_stored_state_is_charged_what_it_and_a_copy_allocate() {
+fn stored_state_is_charged_what_it_and_a_copy_allocate() {
     for (request, body) in stores() {
         let (log, mut states) = (fill(request, &body).log, None);
         let held = allocation_counter::measure(|| {
@@ -104,7 +104,7 @@ fn x20_stored_state_is_charged_what_it_and_a_copy_allocate() {
 }
 
 #[test]
-fn x20_a_deletion_moves_no_charge_to_the_deleter() {
+fn a_deletion_moves_no_charge_to_the_deleter() {
     let mut model = Model::default();
     model
         .call_as(
@@ -122,7 +122,7 @@ fn x20_a_deletion_moves_no_charge_to_the_deleter() {
 }
 
 #[test]
-fn x20_inherited_metadata_has_the_same_limit() {
+fn inherited_metadata_has_the_same_limit() {
     let (mut model, half) = (Model::default(), "x".repeat(40 << 10));
     model
         .call("PUT", "/config/a", &json!({"defaultMetadata": {"x": half}}))
@@ -135,7 +135,7 @@ fn x20_inherited_metadata_has_the_same_limit() {
 }
 
 #[test]
-fn x20_the_cache_evicts_from_the_largest_holder() {
+fn the_cache_evicts_from_the_largest_holder() {
     let mut model = Model::default();
     *model.snapshot.cache.lock() = Cache::new(100 << 10);
     let mut parse = |user: &str, n: usize| {
@@ -153,7 +153,7 @@ fn x20_the_cache_evicts_from_the_largest_holder() {
 }
 
 #[tokio::test]
-async fn x20_unfinished_bodies_delay_no_other_tenant_and_time_out() {
+async fn unfinished_bodies_delay_no_other_tenant_and_time_out() {
     let limits = Limits {
         body_timeout: Duration::from_millis(20),
         ..Limits::default()
@@ -181,7 +181,7 @@ async fn x20_unfinished_bodies_delay_no_other_tenant_and_time_out() {
 }
 
 #[test]
-fn x20_unsent_responses_block_only_large_ones_of_their_tenant() {
+fn unsent_responses_block_only_large_ones_of_their_tenant() {
     let large = SMALL_RESPONSE_BYTES + 1;
     let limits = Limits {
         responses: ottla_budget::Budget::new("bytes", 5 * large),
@@ -197,7 +197,7 @@ fn x20_unsent_responses_block_only_large_ones_of_their_tenant() {
 }
 
 #[test]
-fn x20_a_long_handler_gives_its_thread_to_a_tenant_without_one() {
+fn a_long_handler_gives_its_thread_to_a_tenant_without_one() {
     let (limits, seconds) = (Limits::default(), Duration::from_secs);
     for threads in [limits.parsers, limits.readers, limits.writers] {
         let take = |user| threads.try_acquire(&Tenant::named(user), 1).ok();

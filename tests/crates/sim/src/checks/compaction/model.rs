@@ -56,7 +56,8 @@ impl Compaction {
         now: Micros,
     ) -> Option<(&'static str, i64, &str)> {
         let marks = seen.stored.marks;
-        // Monotonic clocks run up to one percent slow, and delete horizons follow them (P-22).
+        // Monotonic clocks run up to one percent slow, and delete horizons follow them (guarantee
+        // `no-early-expiry`).
         let retention =
             (self.params.config.delete_retention_ms * MS).saturating_sub(now / 100 + 2 * MS);
         let mut stored = seen.stored.offsets.iter().rev().peekable();
@@ -74,14 +75,18 @@ impl Compaction {
                     if is_stored {
                         continue;
                     }
-                    return Some(("L-5", offset, "is missing above the touched offset"));
+                    return Some((
+                        "compaction-keeps-latest",
+                        offset,
+                        "is missing above the touched offset",
+                    ));
                 }
                 // The dead letter of a deleted record has no key.
                 if batch.is_aborted || record.key.is_none() {
                     if is_stored && offset < marks.clean.get() {
                         let message =
                             "is aborted or has no key, but is kept below the clean offset";
-                        return Some(("L-5", offset, message));
+                        return Some(("compaction-keeps-latest", offset, message));
                     }
                     continue;
                 }
@@ -89,21 +94,24 @@ impl Compaction {
                 keys.entry(record.key)
                     .or_insert(Latest { offset, is_stored });
                 let (statement, message) = match (is_stored, later) {
-                    (false, None) if !record.is_tombstone => {
-                        ("L-2", "is the latest of its key and is missing")
-                    }
+                    (false, None) if !record.is_tombstone => (
+                        "compaction-keeps-latest",
+                        "is the latest of its key and is missing",
+                    ),
                     (false, None) if !self.clocks_jump && now < batch.appended + retention => {
-                        ("L-4", "is a tombstone that was removed early")
+                        ("no-early-expiry", "is a tombstone that was removed early")
                     }
-                    (false, None) if offset >= marks.purged.get() => {
-                        ("L-5", "is a tombstone missing above the purged offset")
-                    }
+                    (false, None) if offset >= marks.purged.get() => (
+                        "compaction-keeps-latest",
+                        "is a tombstone missing above the purged offset",
+                    ),
                     (true, Some(later)) if !later.is_stored => {
-                        ("L-3", "has outlived its tombstone")
+                        ("deleted-keys-stay-deleted", "has outlived its tombstone")
                     }
-                    (true, Some(later)) if later.offset < marks.clean.get() => {
-                        ("L-5", "is superseded below the clean offset")
-                    }
+                    (true, Some(later)) if later.offset < marks.clean.get() => (
+                        "compaction-keeps-latest",
+                        "is superseded below the clean offset",
+                    ),
                     _ => continue,
                 };
                 return Some((statement, offset, message));

@@ -1,4 +1,4 @@
-//! Checks each restore point when the store receives it (P-63).
+//! Checks each restore point when the store receives it (guarantee `consistent-restore`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,10 @@ impl Checker<'_> {
         let id = names::parse_point(name)?;
         self.objects.store.contents.lock().objects.get(name)?;
         if let Err(error) = self.read_point(id) {
-            self.violated("P-63", format!("{name} is listed, but {error}"));
+            self.violated(
+                "consistent-restore",
+                format!("{name} is listed, but {error}"),
+            );
         }
         Some(())
     }
@@ -35,7 +38,10 @@ impl Checker<'_> {
                     .trace
                     .reach("a restore point had a transaction in progress"),
                 Ok(false) => {}
-                Err(what) => self.violated("P-63", format!("{}: {what}", names::point(id))),
+                Err(what) => self.violated(
+                    "consistent-restore",
+                    format!("{}: {what}", names::point(id)),
+                ),
             }
         } else {
             self.trace.reach("a restore point was incomplete");

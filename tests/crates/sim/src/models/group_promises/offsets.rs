@@ -8,7 +8,8 @@ use super::{GroupPosition, Groups};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored {
     offset: i64,
-    /// The topic id. A recreated topic does not inherit committed offsets.
+    /// The topic id. A recreated topic does not inherit committed offsets (guarantee
+    /// `epoch-fencing`).
     topic: Option<TopicId>,
     /// Ordinals of the first and last commit record for this partition among the group's commit
     /// records.
@@ -21,7 +22,8 @@ pub(super) struct Stored {
 }
 
 impl Groups {
-    /// Returns the minimum offset that an OffsetFetch sent now must return (P-44).
+    /// Returns the minimum offset that an OffsetFetch sent now must return (guarantee
+    /// `committed-offsets-survive`).
     #[must_use]
     pub(crate) fn promised(&self, group: &str, partition: i32) -> Option<i64> {
         let stored = self.groups.get(group)?.offsets.get(&partition)?;
@@ -37,7 +39,8 @@ impl Groups {
         stored.is_some_and(|stored| !self.is_deleted(stored))
     }
 
-    /// Records a topic deletion, which invalidates the topic's committed offsets.
+    /// Records a topic deletion, which invalidates the topic's committed offsets (guarantee
+    /// `epoch-fencing`).
     pub(crate) fn topic_deleted(&mut self, topic: TopicId) {
         self.deleted.insert(topic);
     }
@@ -81,7 +84,7 @@ impl Groups {
     }
 
     /// Checks a persisted offset tombstone. The topic must be deleted, or the group must have been
-    /// empty for the retention period (G-8).
+    /// empty for the retention period (guarantee `no-early-expiry`).
     ///
     /// Offsets that no client has seen are exempt: a timed-out commit may still reach the log just
     /// before the tombstone of its predecessor.
@@ -103,14 +106,15 @@ impl Groups {
         self.group(group).removed.push((partition, stored));
         if stored.removed_early && stored.promised.is_some() {
             violations.push(Violation::new(
-                "G-8",
+                "no-early-expiry",
                 format!("{group}-{partition}: offset removed {idle} ms after the group was active"),
             ));
         }
     }
 
-    /// Checks that an acknowledged offset commit is persisted (G-1), or was at some point after the
-    /// request. `at_request` is the [`Groups::position`] from when the request was sent.
+    /// Checks that an acknowledged offset commit is persisted (guarantee
+    /// `committed-offsets-survive`), or was at some point after the request. `at_request` is the
+    /// [`Groups::position`] from when the request was sent.
     pub(crate) fn committed(
         &mut self,
         group: &str,
@@ -134,19 +138,20 @@ impl Groups {
         if matching.peek().is_none() {
             let stored = known.offsets.get(&partition).map(|stored| stored.offset);
             violations.push(Violation::new(
-                "G-1",
+                "committed-offsets-survive",
                 format!("{group}-{partition}: {offset} was acknowledged, stored is {stored:?}"),
             ));
         } else if matching.all(|(_, removed)| removed.removed_early) {
             violations.push(Violation::new(
-                "G-8",
+                "no-early-expiry",
                 format!("{group}-{partition}: {offset} was acknowledged after it was removed"),
             ));
         }
     }
 
-    /// Checks an OffsetFetch response (P-44). `at_request` and `before` are the results of
-    /// [`Groups::position`] and [`Groups::promised`] from when the request was sent.
+    /// Checks an OffsetFetch response (guarantee `committed-offsets-survive`). `at_request` and
+    /// `before` are the results of [`Groups::position`] and [`Groups::promised`] from when the
+    /// request was sent.
     pub(crate) fn offset_fetched(
         &mut self,
         group: &str,
@@ -163,7 +168,7 @@ impl Groups {
         };
         if offset < before {
             violations.push(Violation::new(
-                "P-44",
+                "committed-offsets-survive",
                 format!("{group}-{partition}: fetched {offset:?}, expected at least {before:?}"),
             ));
         }
@@ -188,9 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn g1_p44_acknowledged_offsets_are_stored_and_found_again() {
+    fn acknowledged_offsets_are_stored_and_found_again() {
         let start = GroupPosition::default();
-        assert_eq!(ids(|g, f| g.committed("g", start, (0, 5), f)), ["G-1"]);
+        assert_eq!(
+            ids(|g, f| g.committed("g", start, (0, 5), f)),
+            ["committed-offsets-survive"]
+        );
         let read = |offset| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
@@ -201,12 +209,12 @@ mod tests {
         };
         assert!(read(Some(5)).is_empty());
         assert!(read(Some(6)).is_empty());
-        assert_eq!(read(Some(4)), ["P-44"]);
-        assert_eq!(read(None), ["P-44"]);
+        assert_eq!(read(Some(4)), ["committed-offsets-survive"]);
+        assert_eq!(read(None), ["committed-offsets-survive"]);
     }
 
     #[test]
-    fn r18_only_a_deleted_topics_offsets_may_disappear() {
+    fn only_a_deleted_topics_offsets_may_disappear() {
         let acknowledged = |offset, is_late: bool| {
             ids(|g, f| {
                 let early = g.position("g");
@@ -218,10 +226,14 @@ mod tests {
             })
         };
         assert!(acknowledged(5, false).is_empty());
-        assert_eq!(acknowledged(6, false), ["G-1"], "never persisted");
+        assert_eq!(
+            acknowledged(6, false),
+            ["committed-offsets-survive"],
+            "never persisted"
+        );
         assert_eq!(
             acknowledged(5, true),
-            ["G-1"],
+            ["committed-offsets-survive"],
             "persisted before the request"
         );
         let offset_fetched = |deleted, next| {
@@ -237,11 +249,14 @@ mod tests {
             })
         };
         assert!(offset_fetched('Q', 'g').is_empty());
-        assert_eq!(offset_fetched('w', 'Q'), ["P-44", "P-44"]);
+        assert_eq!(
+            offset_fetched('w', 'Q'),
+            ["committed-offsets-survive", "committed-offsets-survive"]
+        );
     }
 
     #[test]
-    fn g8_offsets_are_not_removed_too_soon() {
+    fn offsets_are_not_removed_too_soon() {
         let removed = |now_ms, acknowledged| {
             ids(|g, f| {
                 g.offset_logged("g", 0, topic('Q'), 5);
@@ -253,7 +268,7 @@ mod tests {
             })
         };
         assert!(removed(1_500, true).is_empty());
-        assert_eq!(removed(1_499, true), ["G-8"]);
+        assert_eq!(removed(1_499, true), ["no-early-expiry"]);
         assert!(removed(1_499, false).is_empty(), "never acknowledged");
         let acked_late = ids(|g, f| {
             let at_request = g.position("g");
@@ -262,6 +277,6 @@ mod tests {
             g.offset_removed("g", 0, 1_499, 500, f);
             g.committed("g", at_request, (0, 5), f);
         });
-        assert_eq!(acked_late, ["G-8"]);
+        assert_eq!(acked_late, ["no-early-expiry"]);
     }
 }

@@ -1,4 +1,5 @@
-//! Checks that a restore point has each transaction whole or not at all (P-63).
+//! Checks that a restore point has each transaction whole or not at all (guarantee
+//! `consistent-restore`).
 
 use std::collections::BTreeMap;
 

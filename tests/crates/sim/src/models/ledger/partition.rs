@@ -43,7 +43,7 @@ impl PartitionHistory {
                 "{batch:?} of transaction {transaction} joined transaction {}",
                 span.transaction
             );
-            return Err(Violation::new("P-52", message));
+            return Err(Violation::new("transaction-fencing", message));
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl PartitionHistory {
         };
         if marker.coordinator_epoch < *latest {
             let message = format!("{batch:?} with {marker:?} follows coordinator epoch {latest}");
-            return Err(Violation::new("T-3", message));
+            return Err(Violation::new("transaction-fencing", message));
         }
         self.is_committed
             .extend(span.batches.iter().map(|batch| (batch.base, marker.commit)));
@@ -79,10 +79,10 @@ impl PartitionHistory {
         ended.chain(self.open.values().map(|span| (None, span)))
     }
 
-    /// Returns the valid last stable offsets of a replica (T-8). There can be several: the replica
-    /// lacks batches below `log_start`, compaction may have resolved a batch that starts below
-    /// `compacted`, and after a restart it may remember that markers above its checkpointed high
-    /// watermark are committed.
+    /// Returns the valid last stable offsets of a replica (guarantee `read-committed-isolation`).
+    /// There can be several: the replica lacks batches below `log_start`, compaction may have
+    /// resolved a batch that starts below `compacted`, and after a restart it may remember that
+    /// markers above its checkpointed high watermark are committed.
     pub(crate) fn last_stable(
         &self,
         log_start: i64,

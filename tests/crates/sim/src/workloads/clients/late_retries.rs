@@ -1,5 +1,5 @@
 //! Delivers further attempts of acknowledged batches, as a connection can that its producer has
-//! abandoned. No leader may store them again (P-8).
+//! abandoned. No leader may store them again (guarantee `idempotent-writes`).
 
 use ottla_types::PartitionId;
 

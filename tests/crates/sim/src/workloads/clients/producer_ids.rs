@@ -1,4 +1,5 @@
-//! Allocates producer ids from controller-assigned blocks and checks that they are unique (C-11).
+//! Allocates producer ids from controller-assigned blocks and checks that they are unique
+//! (guarantee `ids-never-reused`).
 
 use ottla_metadata::{Command, Outcome};
 
@@ -14,7 +15,10 @@ impl World {
         let ids = &mut self.clients.producer_ids;
         let id = ids.block.next().unwrap_or(-1);
         if !ids.given.insert(id) {
-            self.violated("C-11", format!("producer id {id} was issued twice"));
+            self.violated(
+                "ids-never-reused",
+                format!("producer id {id} was issued twice"),
+            );
         }
         id
     }

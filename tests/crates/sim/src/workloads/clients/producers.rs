@@ -318,7 +318,7 @@ impl World {
                 self.trace.reach("a forgotten producer was refused");
                 if !self.params.may_forget_producers() {
                     self.violated(
-                        "P-8",
+                        "idempotent-writes",
                         format!("{id}: {value:?} was forgotten without a cause"),
                     );
                 }
@@ -329,7 +329,7 @@ impl World {
                 // duplicate.
                 if self.clients.producers[client].all && !self.params.page {
                     self.found(vec![Violation::new(
-                        "P-8",
+                        "idempotent-writes",
                         format!(
                             "{id}: {value:?} is next in sequence but was rejected as out of order"
                         ),
@@ -347,7 +347,10 @@ impl World {
             | ProduceError::NoSpace
             | ProduceError::Throttled
             | ProduceError::ShuttingDown => {}
-            _ => self.violated("P-6", format!("{id}: {value:?}: {error}")),
+            _ => self.violated(
+                "rejected-means-not-written",
+                format!("{id}: {value:?}: {error}"),
+            ),
         }
         let mut found = Vec::new();
         self.clients.promises.refused(id, value, &mut found);

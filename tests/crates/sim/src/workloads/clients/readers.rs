@@ -63,7 +63,8 @@ impl World {
             self.refresh(id);
             return;
         };
-        // Some fetches go to any broker, which may be a follower (P-58).
+        // Some fetches go to any broker, which may be a follower (guarantee
+        // `only-committed-reads`).
         let node = if self.rng.chance(300) {
             self.rng.index(self.nodes.len())
         } else {
@@ -161,7 +162,7 @@ impl World {
                     self.trace.reach("a reader fell behind deleted records");
                 } else {
                     self.found(vec![Violation::new(
-                        "P-40",
+                        "ordered-reads",
                         format!("{id}: {position} is outside {log_start}..={end} for its reader"),
                     )]);
                 }
@@ -179,12 +180,12 @@ impl World {
                 "{id}: corrupt records were served from offset {}",
                 reader.position
             );
-            found.push(Violation::new("P-28", message));
+            found.push(Violation::new("corruption-detected", message));
         }
         if fetched.diverging {
             let (position, epoch) = (reader.position, reader.last_epoch);
             found.push(Violation::new(
-                "P-43",
+                "ordered-reads",
                 format!("{id}: records consumed up to {position} in epoch {epoch:?} were lost"),
             ));
         }
@@ -195,14 +196,14 @@ impl World {
             let first = reader.position.max(fetched.log_start);
             if batch.base > first {
                 found.push(Violation::new(
-                    "P-40",
+                    "ordered-reads",
                     format!("{id}: a gap from {} to {batch:?}", reader.position),
                 ));
             }
             if batch.next > fetched.high_watermark {
                 let high_watermark = fetched.high_watermark;
                 found.push(Violation::new(
-                    "P-41",
+                    "only-committed-reads",
                     format!("{id}: {batch:?} above the high watermark {high_watermark}"),
                 ));
             }
@@ -218,7 +219,8 @@ impl World {
         self.found(found);
     }
 
-    /// Requests the latest offset from a random broker, which may be a deposed leader (P-42).
+    /// Requests the latest offset from a random broker, which may be a deposed leader (guarantee
+    /// `monotonic-offsets`).
     pub(crate) fn list_offsets(&mut self, id: PartitionId) {
         if !self.partitions.contains(&id) {
             return;

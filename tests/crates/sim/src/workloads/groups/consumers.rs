@@ -1,4 +1,5 @@
-//! Simulated members of a KIP-848 consumer group, and the check that no partition has two owners (G-9).
+//! Simulated members of a KIP-848 consumer group, and the check that no partition has two owners
+//! (guarantee `one-owner-per-partition`).
 
 use std::sync::Arc;
 
@@ -144,7 +145,7 @@ impl World {
                 self.trace.reach("a consumer was fenced");
                 if std::mem::take(consumer).lease > now {
                     self.violated(
-                        "G-10",
+                        "groups-stabilize",
                         format!("consumer {slot} was fenced within its session"),
                     );
                 }
@@ -159,11 +160,12 @@ impl World {
             .all(|unit| seen.insert(*unit))
         {
             let message = format!("a partition has two owners: {consumers:?}");
-            self.violated("G-9", message);
+            self.violated("one-owner-per-partition", message);
         }
     }
 
-    /// Describes why the consumer group has not stabilized yet, or returns `None` if it has.
+    /// Describes why the consumer group has not stabilized yet, or returns `None` if it has
+    /// (guarantee `recovery-after-faults`).
     pub(super) fn unsettled_consumers(&self) -> Option<String> {
         let consumers = &self.groups.consumers;
         let epoch = consumers.first()?.epoch;

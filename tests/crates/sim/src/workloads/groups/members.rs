@@ -293,7 +293,8 @@ impl World {
         }
     }
 
-    /// Describes why a consumer group has not stabilized yet, or returns `None` if all have.
+    /// Describes why a consumer group has not stabilized yet, or returns `None` if all have
+    /// (guarantee `recovery-after-faults`).
     pub(crate) fn unsettled_group(&self) -> Option<String> {
         let members = &self.groups.members;
         for member in members {

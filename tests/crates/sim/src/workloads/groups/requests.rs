@@ -135,14 +135,15 @@ impl World {
             if sent_request.waited > limit {
                 let (member, ms) = (&self.groups.members[sent_request.member].name, limit / MS);
                 let message = format!("{member} has waited for a response for more than {ms} ms");
-                self.violated("G-5", message);
+                self.violated("groups-stabilize", message);
                 return;
             }
             self.groups.pending.push(sent_request);
         }
     }
 
-    /// Checks that a coordinator that accepted a heartbeat had not already been replaced (P-29).
+    /// Checks that a coordinator that accepted a heartbeat had not already been replaced (guarantee
+    /// `epoch-fencing`).
     fn check_accepted_heartbeat(&mut self, node: usize, context: &HeartbeatContext) {
         let (Some((id, served)), Some(broker)) = (context.served, &self.nodes[node].broker) else {
             return;
@@ -157,12 +158,12 @@ impl World {
                 "broker {broker} accepts a heartbeat of {group} in epoch {epoch:?} of {id}, {served} \
                  was served before"
             );
-            self.violated("P-29", message);
+            self.violated("epoch-fencing", message);
         }
     }
 
     /// Returns the longest allowed coordinator response time: the rebalance, session and commit
-    /// timeouts plus time to confirm leadership (G-5).
+    /// timeouts plus time to confirm leadership (guarantee `groups-stabilize`).
     fn response_time_limit(&self) -> Micros {
         let params = self.params.groups.as_ref();
         let ms = params.map_or(0, |p| p.session_ms + p.rebalance_ms + p.commit_timeout_ms);

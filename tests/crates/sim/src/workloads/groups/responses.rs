@@ -108,7 +108,8 @@ impl World {
         self.found(found);
     }
 
-    /// Checks that the coordinator was right to accept a request with this generation (G-2).
+    /// Checks that the coordinator was right to accept a request with this generation (guarantee
+    /// `one-owner-per-partition`).
     fn granted(&mut self, member: usize, sent_request: &InFlight) {
         let mut found = Vec::new();
         let at = &self.groups.members[member];
@@ -149,7 +150,7 @@ impl World {
                 // The broker's metadata may not include the topic yet.
                 (Err(GroupError::UnknownTopicOrPartition), _) => {}
                 (result, offset) => found.push(Violation::new(
-                    "G-1",
+                    "committed-offsets-survive",
                     format!(
                         "{}-{partition}: {offset:?} failed with {result:?}",
                         at.group
@@ -223,7 +224,7 @@ impl World {
             }
             _ => {
                 let message = format!("a valid request of {name} was rejected: {error}");
-                self.violated("G-2", message);
+                self.violated("one-owner-per-partition", message);
             }
         }
     }

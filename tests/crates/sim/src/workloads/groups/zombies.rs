@@ -1,5 +1,6 @@
 //! Zombie static members: paused processes that were replaced by another with the same
-//! `group.instance.id`. They resume heartbeating and must be fenced (G-2).
+//! `group.instance.id`. They resume heartbeating and must be fenced (guarantee
+//! `one-owner-per-partition`).
 
 use ottla_coordinator_runtime::groups::{GenerationId, GroupError, HeartbeatRequest};
 use ottla_invariants::Violation;
@@ -56,7 +57,7 @@ impl World {
                 let (name, group, old) = (&at.name, &at.group, &zombie.member_id);
                 let message =
                     format!("{group}: replaced member {old} of instance {name} was not fenced");
-                self.found(vec![Violation::new("G-2", message)]);
+                self.found(vec![Violation::new("one-owner-per-partition", message)]);
             }
             Reply::Heartbeat(
                 Ok(())

@@ -1,4 +1,5 @@
-//! An operator imports the strays of a topic that the controllers have forgotten (S-20).
+//! An operator imports the strays of a topic that the controllers have forgotten (guarantee
+//! `no-unrequested-deletion`).
 //!
 //! The new topic inherits all that was committed and promised under the former topic id.
 

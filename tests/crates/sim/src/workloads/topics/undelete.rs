@@ -1,4 +1,5 @@
-//! An operator deletes a topic while its clients run, and undeletes it (P-39).
+//! An operator deletes a topic while its clients run, and undeletes it (guarantee
+//! `complete-undelete`).
 //!
 //! The checks forget nothing, so the topic must return with its records, offsets and transactions.
 

@@ -48,7 +48,10 @@ impl World {
                     position = next;
                 }
                 if position < self.checks.committed.end(id) {
-                    self.violated("P-54", format!("{id}: a consumer is stuck at {position}"));
+                    self.violated(
+                        "transactions-time-out",
+                        format!("{id}: a consumer is stuck at {position}"),
+                    );
                 }
             }
         }

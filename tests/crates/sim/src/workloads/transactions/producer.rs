@@ -1,7 +1,8 @@
 //! Consume-transform-produce jobs that commit, abort, crash, stall and compete with zombies.
 //!
 //! A job's input is a counter. Each transaction writes one batch per input offset and commits the
-//! next offset to the job's group, from which a restarted producer resumes (P-53).
+//! next offset to the job's group, from which a restarted producer resumes (guarantee
+//! `atomic-transactions`).
 
 use std::collections::BTreeMap;
 
@@ -136,7 +137,8 @@ impl Client {
         }
     }
 
-    /// Sometimes leaves a transaction open, which only its timeout can end (T-9, P-54).
+    /// Sometimes leaves a transaction open, which only its timeout can end (guarantee
+    /// `transactions-time-out`).
     async fn exit(&mut self, position: i64) -> Option<()> {
         if self.rng.chance(300) {
             let number = self.begin(position, position + 1).await?;
@@ -170,7 +172,8 @@ impl Client {
                 self.sim.sleep(self.rng.below(100) * MS).await;
             }
             _ => {
-                // Abort while a write is in flight, which must not reopen the transaction (T-6).
+                // Abort while a write is in flight, which must not reopen the transaction
+                // (guarantee `atomic-transactions`).
                 let (target, batch) = self.next_batch(number).await?;
                 let id = target.partitions[0];
                 let produce = async move |broker: Handler| broker.produce(target, batch).await;
@@ -330,7 +333,8 @@ impl Client {
         Some(())
     }
 
-    /// Fetches the job's stable offset, which must include every commit decided so far (G-7).
+    /// Fetches the job's stable offset, which must include every commit decided so far (guarantee
+    /// `atomic-transactions`).
     async fn fetch_offset(&self) -> Option<i64> {
         let name = self.job.name.clone();
         let request = FetchOffsetsRequest {
@@ -362,12 +366,15 @@ impl Client {
         let valid = before..=self.sim.with(progress).await;
         if !valid.contains(&offset) {
             let message = format!("{} resumes at {offset}, expected {valid:?}", self.job.name);
-            self.sim.with(|world| world.violated("G-7", message)).await;
+            self.sim
+                .with(|world| world.violated("atomic-transactions", message))
+                .await;
         }
         Some(offset)
     }
 
-    /// Stores an initial state for the transactional id whose epoch is soon exhausted (T-5).
+    /// Stores an initial state for the transactional id whose epoch is soon exhausted (guarantee
+    /// `transaction-fencing`).
     async fn start_near_last_epoch(&mut self) -> Option<()> {
         self.sim.sleep(100 * MS).await;
         let (producer_id, now) = self
@@ -432,7 +439,8 @@ impl Client {
         id: PartitionId,
         handle: impl AsyncFnOnce(Handler) -> Result<T, Failure> + Clone + 'static,
     ) -> Option<T> {
-        // In version 1 a late request is indistinguishable from one of the next transaction (P-52).
+        // In version 1 a late request is indistinguishable from one of the next transaction
+        // (guarantee `transaction-fencing`).
         let delivery = if self.is_v2 {
             Delivery::MaybeLate(self.job.params.late_requests)
         } else {

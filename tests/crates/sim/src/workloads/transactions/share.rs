@@ -1,4 +1,5 @@
-//! A share group that consumes the transactions' output with `read_committed`.
+//! A share group that consumes the transactions' output with `read_committed` (guarantee
+//! `share-group-delivery`).
 //!
 //! Its members accept, release, reject and ignore records, and keep calling deposed leaders. The
 //! share partitions, their syncs and the dead-letter copies are production code.
@@ -33,7 +34,8 @@ impl World {
         }
     }
 
-    /// Describes a record that is neither accepted nor a dead letter, and reports Q-3 at the limit.
+    /// Describes a record that is neither accepted nor a dead letter, and reports
+    /// `share-group-delivery` at the limit.
     pub(crate) fn unfinished_share_record(&mut self) -> Option<String> {
         self.params
             .transactions
@@ -52,7 +54,7 @@ impl World {
                 .get_or_insert(self.now)
                 + DRAIN_LIMIT
         {
-            self.violated("Q-3", message.clone());
+            self.violated("share-group-delivery", message.clone());
         }
         Some(message)
     }

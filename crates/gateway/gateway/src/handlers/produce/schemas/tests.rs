@@ -89,7 +89,7 @@ fn take_turn(
 }
 
 #[test]
-fn x20_validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
+fn validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
     for (waiter, yields) in [("modest", true), ("greedy", false)] {
         let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
         let _slot = slots.try_acquire(&Tenant::named("greedy"), 1).unwrap();
@@ -109,7 +109,7 @@ fn x20_validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
 }
 
 #[test]
-fn x20_validation_stops_when_its_client_leaves() {
+fn validation_stops_when_its_client_leaves() {
     let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
     let (mut batch, token) = (batch(&["good", "long", "good"]), abandoned.clone());
     assert!(!take_turn(&mut batch, (&slots, &abandoned), move || token.cancel()));
@@ -117,7 +117,7 @@ fn x20_validation_stops_when_its_client_leaves() {
 }
 
 #[test]
-fn x20_a_batch_that_takes_too_long_is_rejected_for_good() {
+fn a_batch_that_takes_too_long_is_rejected_for_good() {
     let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
     let mut batch = batch(&["long"]);
     assert!(take_turn(&mut batch, (&slots, &abandoned), || {}));

@@ -234,21 +234,25 @@ impl World {
                     .flatten();
                 let checks = [
                     (
-                        "Q-1",
+                        "share-group-delivery",
                         "is locked",
                         earlier.is_some_and(|until| self.now < until.min(expiry)),
                     ),
                     (
-                        "Q-2",
+                        "share-group-delivery",
                         "was accepted",
                         queue.accepted.get(&record).is_some_and(|at| *at < arrived),
                     ),
                     (
-                        "Q-3",
+                        "share-group-delivery",
                         "is over the delivery limit",
                         acquired.delivery_count > DELIVERY_LIMIT,
                     ),
-                    ("T-7", "is not a committed record", !is_visible),
+                    (
+                        "read-committed-isolation",
+                        "is not a committed record",
+                        !is_visible,
+                    ),
                 ];
                 for (rule, problem, _) in checks.into_iter().filter(|check| check.2) {
                     self.violated(
