@@ -37,7 +37,8 @@ impl Admission<'_> {
             let rejection = if self.closing {
                 Some(ProduceError::ShuttingDown)
             } else {
-                (self.check_assignment(entry.id)).or_else(|| self.check_shard(&entry))
+                self.check_assignment(entry.id)
+                    .or_else(|| self.check_shard(&entry))
             };
             if let Some(error) = rejection {
                 self.metrics.failed_produce_requests.inc();
@@ -97,7 +98,10 @@ impl Admission<'_> {
         }
         if let Some(batch) = BatchSequence::new(&entry.header) {
             let is_known = moved != Some(NotServed::UnknownPartition);
-            (self.bypass.router.of(entry.id)).post_rejected(entry.id, batch, is_known);
+            self.bypass
+                .router
+                .of(entry.id)
+                .post_rejected(entry.id, batch, is_known);
         }
         Some(moved.map_or(ProduceError::Throttled, Into::into))
     }

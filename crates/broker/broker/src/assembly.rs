@@ -220,10 +220,12 @@ impl Parts {
                 replica_errors: Arc::clone(&shared.replica_errors),
             };
             let registry = Arc::clone(&shared.registry);
-            let (disks, settings) = (Arc::clone(&self.disks), shared.settings.load_full());
+            let disks = Arc::clone(&self.disks);
+            let settings = shared.settings.load_full();
             Shard::new(number, siblings, member, env, disks, registry, settings)
         };
-        let (groups, mut shards) = (shared.router.groups(), Vec::new());
+        let groups = shared.router.groups();
+        let mut shards = Vec::new();
         for (number, group) in groups.iter().enumerate() {
             let siblings =
                 Siblings::new(number, groups.len(), Arc::clone(group), first_subscription);
@@ -253,7 +255,8 @@ impl Parts {
         let mut tasks = vec![Task::vital_until_done("startup", startup)];
         // Most tasks of a disk end when it fails.
         for disk in self.disks.iter() {
-            let (disk, clock) = (|| Arc::clone(disk), self.shared.clock.clone());
+            let disk = || Arc::clone(disk);
+            let clock = self.shared.clock.clone();
             let failure_watch = disk_faults::watch_failure(shared(), disk());
             let journal = journal::maintain(disk(), clock, is_recovered.clone());
             tasks.extend([

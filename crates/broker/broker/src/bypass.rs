@@ -74,7 +74,10 @@ impl Bypass {
             return false;
         };
         self.router.is_blocked(id)
-            && (self.disks.upgrade()).is_some_and(|disks| disks[disk].space.stalled())
+            && self
+                .disks
+                .upgrade()
+                .is_some_and(|disks| disks[disk].space.stalled())
     }
 
     /// Waits for `future`, unless `give_up` returns an error first.

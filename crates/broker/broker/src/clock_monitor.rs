@@ -29,7 +29,8 @@ pub(crate) struct ClockMonitor {
 impl ClockMonitor {
     /// Logs each change once. Call it periodically.
     pub(crate) fn check(&mut self, shared: &Shared) {
-        let (now, wall) = (shared.clock.now(), shared.clock.wall());
+        let now = shared.clock.now();
+        let wall = shared.clock.wall();
         let offset_ms = wall.0.saturating_sub_unsigned(now.0);
         let before = self.offset_ms.replace(offset_ms).unwrap_or(offset_ms);
         if offset_ms.abs_diff(before) > JUMP_MS {
@@ -38,7 +39,8 @@ impl ClockMonitor {
             warn!(by_ms, "the wall clock jumped");
         }
         let time = shared.link.time();
-        let (skew_ms, lag_ms) = (time.skew_ms, time.expiry_lag_ms());
+        let skew_ms = time.skew_ms;
+        let lag_ms = time.expiry_lag_ms();
         if skew_ms.unsigned_abs().max(lag_ms) <= CLOCK_TOLERANCE_MS {
             self.disagrees_since = None;
             if std::mem::take(&mut self.is_reported) {

@@ -200,7 +200,8 @@ impl<'a> ClusterConfigs<'a> {
             if let Some(theirs) = key.value_in(&levels)
                 && let Some(safer) = key.safer_than(&value, theirs.value.as_deref()?)
             {
-                (value, source) = (safer, Some(theirs.source));
+                value = safer;
+                source = Some(theirs.source);
             }
         }
         Some(Imposed {
@@ -251,7 +252,8 @@ impl Imposed {
             .as_ref()
             .is_some_and(|shown| is_same(shown, &self.value));
         if !is_shown && entry.source != ConfigSource::DynamicTopic {
-            (entry.value, entry.source) = (Some(self.value.clone()), self.source);
+            entry.value = Some(self.value.clone());
+            entry.source = self.source;
             let synonym = ConfigSynonym {
                 name: self.broker_key.to_owned(),
                 value: entry.value.clone(),

@@ -126,7 +126,8 @@ impl BrokerConfig {
             .expect("valid overrides")
             .config;
         server.log_dirs = vec![log_dir.clone()];
-        (server.node_id, server.log_dir) = (node_id, log_dir);
+        server.node_id = node_id;
+        server.log_dir = log_dir;
         BrokerConfig {
             declared_configs: BTreeMap::new(),
             ..BrokerConfig::new(server)

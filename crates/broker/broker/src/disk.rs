@@ -106,7 +106,8 @@ pub(crate) struct DiskPools {
 impl DiskPools {
     /// Returns pools for a driven broker, whose caller runs the probes along with the flushes.
     pub(crate) fn driven(flush: Arc<WorkerPool>, io: &Arc<WorkerPool>) -> DiskPools {
-        let (probe, io) = (Arc::clone(&flush), Arc::clone(io));
+        let probe = Arc::clone(&flush);
+        let io = Arc::clone(io);
         DiskPools {
             journal: Arc::clone(&flush),
             deferred: Arc::clone(&flush),
@@ -200,11 +201,16 @@ impl Disk {
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(self.reserves.produce_bytes.saturating_mul(2));
         !self.space.is_blocked(Writer::Producer)
-            && (self.space.measured.lock()).is_none_or(|space| space.usable_bytes >= needed)
+            && self
+                .space
+                .measured
+                .lock()
+                .is_none_or(|space| space.usable_bytes >= needed)
     }
 
     pub(crate) fn count_in(&self, sum: &mut MetricsSnapshot) {
-        let (log_dir, journal) = (&self.log_dir, self.log_dir.journal_stats());
+        let log_dir = &self.log_dir;
+        let journal = self.log_dir.journal_stats();
         sum.offline_log_directories += usize::from(log_dir.failed());
         sum.stray_partitions += log_dir.stray_count();
         sum.possible_losses += log_dir.stray_count_of(StrayKind::PossibleLoss);

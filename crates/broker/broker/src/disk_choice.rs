@@ -92,7 +92,8 @@ impl DiskChoice {
                     .flatten()
                     .max()
                     .map_or(0, |most_free| most_free / 4 * 3);
-                (weights.iter_mut())
+                weights
+                    .iter_mut()
                     .for_each(|weight| *weight = weight.filter(|free| *free >= least));
             }
             take_turn(&mut self.credits.lock(), &weights)
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_burst_is_spread_in_proportion_to_free_space() {
-        let (mut credits, mut counts) = (Vec::new(), [0; 3]);
+        let mut credits = Vec::new();
+        let mut counts = [0; 3];
         let weights = [Some(100), None, Some(300)];
         assert_eq!(take_turn(&mut Vec::new(), &weights), 2);
         for _ in 0..8 {

@@ -34,14 +34,17 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Waits for the log directory to fail, then notifies the controller and the shards.
 pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
     disk.failed.notified().await;
-    let (directory_id, path) = (disk.opened.directory_id, disk.log_dir.path().display());
+    let directory_id = disk.opened.directory_id;
+    let path = disk.log_dir.path().display();
     error!(%directory_id, %path, "log directory failed");
     if shared.any_disk(|disk| !disk.log_dir.failed()) {
         drop_disk(&shared, &disk, false);
     } else {
         shared.link.report_offline_directory(directory_id);
     }
-    (shared.router).post_all(|| Input::DirectoryFailed { disk: disk.number });
+    shared
+        .router
+        .post_all(|| Input::DirectoryFailed { disk: disk.number });
 }
 
 /// Goes on without a failed disk. With `now`, registers again for that.
@@ -62,8 +65,10 @@ pub(crate) fn on_disk_changed(shared: &Shared) {
 
 /// Keeps the metadata's marks of this broker's replicas true.
 pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
-    let (clock, link) = (&shared.clock, &shared.link);
-    let (has_several, mut left_out) = (disks.len() > 1, 0);
+    let clock = &shared.clock;
+    let link = &shared.link;
+    let has_several = disks.len() > 1;
+    let mut left_out = 0;
     loop {
         link.fed().await;
         let has_marks = |image: &Image| {
@@ -79,7 +84,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
             clock.sleep(RETRY_DELAY).await;
             if shared.router.has_blocked_shard() {
                 let deadline = clock.instant() + SHARDS_TIMEOUT;
-                let _ = (clock.timeout_at(deadline, shared.disk_changed.notified())).await;
+                let _ = clock
+                    .timeout_at(deadline, shared.disk_changed.notified())
+                    .await;
             }
             continue;
         }
@@ -107,7 +114,8 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
 /// Sends what the metadata does not show yet. Returns whether there was nothing. `left_out` is the
 /// number of replicas that there is no space to rebuild.
 async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
-    let (link, broker_id) = (&shared.link, shared.config.broker_id);
+    let link = &shared.link;
+    let broker_id = shared.config.broker_id;
     // In this order, the image has every replica that was placed on a disk before it failed.
     let dropped = Vec::from_iter(disks.iter().map(|disk| disk.is_dropped.load(SeqCst)));
     let image = link.metadata().load_full();

@@ -76,10 +76,8 @@ impl DrivenBroker {
         clock: Arc<DrivenClock>,
         incarnation: u32,
     ) -> Result<DrivenBroker, StartError> {
-        let (id, incarnation) = (
-            config.broker_id.get().unsigned_abs(),
-            u64::from(incarnation),
-        );
+        let id = config.broker_id.get().unsigned_abs();
+        let incarnation = u64::from(incarnation);
         let io_pool = Arc::new(WorkerPool::manual());
         let pools = |_| DiskPools::driven(Arc::new(WorkerPool::manual()), &io_pool);
         let platform = Platform {
@@ -212,7 +210,10 @@ impl DrivenBroker {
     /// A log could not be closed or the directory could not be written. No clean-shutdown marker
     /// exists then.
     pub fn stop(self) -> Result<(), LogDirError> {
-        (self.parts.disks.iter()).for_each(|disk| disk.flush_pool.run_inline());
+        self.parts
+            .disks
+            .iter()
+            .for_each(|disk| disk.flush_pool.run_inline());
         self.parts.shared.io_pool.run_inline();
         let mut closed = std::pin::pin!(self.parts.close_shards());
         let mut marks = None;

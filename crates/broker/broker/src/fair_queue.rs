@@ -73,7 +73,10 @@ impl<J> FairQueue<J> {
 
     /// Takes the next job. Pass its tenant to [`FairQueue::end`] after running it.
     pub(crate) fn begin(&mut self) -> Option<(Option<Tenant>, J)> {
-        let (at, _) = (self.tenants.iter().enumerate())
+        let (at, _) = self
+            .tenants
+            .iter()
+            .enumerate()
             .filter(|(_, jobs)| !jobs.waiting.is_empty() && jobs.running < self.running_max)
             .min_by_key(|(_, jobs)| jobs.running)?;
         let mut jobs = self.tenants.remove(at)?;
@@ -99,7 +102,9 @@ impl<J> FairQueue<J> {
     }
 
     fn position(&self, tenant: Option<&Tenant>) -> Option<usize> {
-        (self.tenants.iter()).position(|jobs| jobs.tenant.as_ref() == tenant)
+        self.tenants
+            .iter()
+            .position(|jobs| jobs.tenant.as_ref() == tenant)
     }
 }
 

@@ -161,10 +161,8 @@ impl BrokerHandle {
             if done || discarded_reads > DISCARDED_READS_MAX {
                 return responses;
             }
-            let (changed, downloaded) = (
-                pin!(waiting.waiter.notify.notified()),
-                pin!(downloads.next()),
-            );
+            let changed = pin!(waiting.waiter.notify.notified());
+            let downloaded = pin!(downloads.next());
             let woken = select(changed, downloaded);
             if self
                 .shared
@@ -215,7 +213,8 @@ impl BrokerHandle {
     }
 
     fn record_metrics(&self, handles: &[Option<Arc<PartitionHandle>>], responses: &[FetchResult]) {
-        let (mut bytes, mut failures) = (0, 0);
+        let mut bytes = 0;
+        let mut failures = 0;
         for (handle, response) in handles.iter().zip(responses) {
             let size = response
                 .result
@@ -398,7 +397,8 @@ fn plan_range(view: Arc<View>, request: &FetchRequest, partition: &FetchPartitio
     };
     let response = view.without_records();
     let out_of_range = || {
-        let (log_start, end) = (view.first_offset(), view.log_end_offset);
+        let log_start = view.first_offset();
+        let end = view.log_end_offset;
         ReadPlan::Done(Err(FetchError::OffsetOutOfRange { log_start, end }))
     };
     if let Some(epoch) = partition.last_fetched_epoch {

@@ -78,7 +78,8 @@ impl FlushTask {
     /// Runs the flush after the disk's other deferred ones, within the disk's budget.
     pub(crate) fn defer(self, disk: &Disk) -> DeferredFlush {
         let deferred = DeferredFlush(Arc::new(Mutex::new(Stage::Queued(Box::new(self)))));
-        let (stage, budget) = (Arc::downgrade(&deferred.0), Arc::clone(&disk.budget));
+        let stage = Arc::downgrade(&deferred.0);
+        let budget = Arc::clone(&disk.budget);
         disk.deferred_pool.submit(move || {
             let begin = |stage: Arc<Mutex<Stage>>| {
                 std::mem::replace(&mut *stage.lock(), Stage::Yielding(std::thread::current()))
@@ -101,7 +102,8 @@ impl FlushTask {
             shard,
             ..
         } = self;
-        let (step_begun, micros) = (Cell::new(clock.micros()), Cell::new(0));
+        let step_begun = Cell::new(clock.micros());
+        let micros = Cell::new(0);
         let busy_micros = || micros.get() + clock.micros().saturating_sub(step_begun.get());
         let slot = job
             .is_awaited()

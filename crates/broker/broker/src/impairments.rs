@@ -61,7 +61,8 @@ impl BrokerHandle {
         let own = image.broker(self.broker_id());
         let own = own.filter(|own| Some(own.epoch) == self.broker_epoch());
         let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
-        (self.vitals()).impairments(own.map_or(&[], |own| &own.demotions), session_ms)
+        self.vitals()
+            .impairments(own.map_or(&[], |own| &own.demotions), session_ms)
     }
 
     /// Returns the resources that this broker's own load makes slow. A demotion overrules that.
@@ -81,12 +82,16 @@ impl BrokerHandle {
 
     /// Returns a reading for each broker that this one should be pinging, even before the first ping.
     pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
-        let (image, own, measured) = (self.image(), self.broker_id(), self.vitals().links);
+        let image = self.image();
+        let own = self.broker_id();
+        let measured = self.vitals().links;
         let serves = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.in_service());
         if !serves(&own) {
             return BTreeMap::new();
         }
         let peers = image.brokers.keys().filter(|id| **id != own && serves(id));
-        (peers.map(|id| (*id, measured.get(id).copied().unwrap_or_default()))).collect()
+        peers
+            .map(|id| (*id, measured.get(id).copied().unwrap_or_default()))
+            .collect()
     }
 }

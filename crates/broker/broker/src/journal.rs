@@ -36,8 +36,10 @@ impl JournalSync {
 
     /// Writes and syncs the journal, and returns the message for the shard.
     pub(crate) fn run(self) -> Input {
-        let (disk, clock) = (&self.disk, &self.clock);
-        let (now, begun) = (clock.now(), self.begun);
+        let disk = &self.disk;
+        let clock = &self.clock;
+        let now = clock.now();
+        let begun = self.begun;
         disk.budget.on_commit(begun);
         let done = disk
             .flushes
@@ -62,7 +64,8 @@ pub(crate) async fn maintain(
         return;
     }
     while !disk.log_dir.failed() {
-        let (log_dir, now) = (Arc::clone(&disk.log_dir), clock.now());
+        let log_dir = Arc::clone(&disk.log_dir);
+        let now = clock.now();
         match disk
             .journal_pool
             .run(move || log_dir.maintain_journal(now))

@@ -374,7 +374,8 @@ mod tests {
     fn offset_updates_wake_only_a_sender_without_a_timer() {
         let lane = lane();
         let wakes = || lane.push_marks(entry());
-        let (now, is_sent) = (Instant::now(), |at| lane.take(at).is_ok());
+        let now = Instant::now();
+        let is_sent = |at| lane.take(at).is_ok();
         let due = now + lane.settings.marks_interval;
         assert!(wakes() && is_sent(now));
         assert_eq!(lane.take(now), Err(Some(due)));

@@ -150,7 +150,8 @@ impl Broker {
 
     /// Cancels the background tasks and waits for them, the shards and the thread pools to finish.
     async fn join(&mut self) {
-        let (parts, shards) = (Arc::clone(&self.parts), std::mem::take(&mut self.shards));
+        let parts = Arc::clone(&self.parts);
+        let shards = std::mem::take(&mut self.shards);
         parts.tasks.stop().await;
         let joining = spawn_blocking(move || {
             for shard in shards {

@@ -82,7 +82,10 @@ impl LinkHost {
 impl Host for LinkHost {
     fn on_image(&self, image: Arc<Image>, mut changed: Changed) {
         self.raise_level(image.level());
-        if (image.broker(self.broker_id)).is_some_and(|own| !own.demotions.is_empty()) {
+        if image
+            .broker(self.broker_id)
+            .is_some_and(|own| !own.demotions.is_empty())
+        {
             self.gauges.demoted_at.store(image.index, Ordering::SeqCst);
         }
         let settings = Arc::new(self.settings.load().next(image, &mut changed));

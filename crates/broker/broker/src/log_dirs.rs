@@ -47,9 +47,11 @@ pub struct FutureReplica {
 impl BrokerHandle {
     /// Describes the log directories in their configured order, then those that could not be opened.
     pub fn log_dirs(&self) -> Vec<LogDirInfo> {
-        let (config, image) = (&self.shared.config, self.image());
+        let config = &self.shared.config;
+        let image = self.image();
         let describe = |disk: &Arc<Disk>| {
-            let (path, failed) = (disk.log_dir.path(), disk.log_dir.failed());
+            let path = disk.log_dir.path();
+            let failed = disk.log_dir.failed();
             let space = disk.space.measured.lock().filter(|_| !failed);
             LogDirInfo {
                 path: path.to_owned(),
@@ -69,7 +71,10 @@ impl BrokerHandle {
             failed: true,
             ..LogDirInfo::default()
         });
-        (self.shared.disks().iter().map(describe))
+        self.shared
+            .disks()
+            .iter()
+            .map(describe)
             .chain(unusable)
             .collect()
     }
@@ -103,16 +108,17 @@ impl BrokerHandle {
             .get(&id)
             .copied();
         let handle = self.shared.registry.get(id)?;
-        let (disk, view) = (handle.disk(), handle.view.load());
+        let disk = handle.disk();
+        let view = handle.view.load();
         let future = wish
             .filter(|wish| wish.target != disk)
             .map(|wish| FutureReplica {
                 log_dir: wish.target,
                 size_bytes: wish.size_bytes,
-                offset_lag: (view
+                offset_lag: view
                     .log_end_offset
-                    .since(wish.end_offset.max(view.log_start_offset)))
-                .max(0),
+                    .since(wish.end_offset.max(view.log_start_offset))
+                    .max(0),
             });
         Some((disk, future))
     }
@@ -125,7 +131,9 @@ impl BrokerHandle {
     /// this broker. No move starts then, but the directory is remembered for a replica that arrives
     /// later.
     pub fn move_replica(&self, topic: &str, partition: i32, path: &str) -> Result<(), MoveError> {
-        let (shared, image, disks) = (&self.shared, self.image(), self.shared.disks());
+        let shared = &self.shared;
+        let image = self.image();
+        let disks = self.shared.disks();
         // Kafka compares the text, so that a trailing slash names no directory.
         let is_named = |dir: &Path| dir.as_os_str() == path;
         let Some(target) = disks.iter().find(|disk| is_named(disk.log_dir.path())) else {
@@ -143,10 +151,8 @@ impl BrokerHandle {
             topic_id,
             partition,
         });
-        let (record, handle) = (
-            id.and_then(|id| image.partition(id)),
-            id.and_then(|id| shared.registry.get(id)),
-        );
+        let record = id.and_then(|id| image.partition(id));
+        let handle = id.and_then(|id| shared.registry.get(id));
         let stays = handle
             .as_ref()
             .is_some_and(|handle| handle.disk() == target.number);
@@ -154,10 +160,10 @@ impl BrokerHandle {
         let copy = location
             .and_then(|(_, future)| future)
             .filter(|future| future.log_dir == target.number);
-        let missing_bytes = (handle
+        let missing_bytes = handle
             .as_ref()
-            .map_or(0, |handle| handle.view.load().size_bytes()))
-        .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
+            .map_or(0, |handle| handle.view.load().size_bytes())
+            .saturating_sub(copy.map_or(0, |copy| copy.size_bytes));
         if target.log_dir.failed()
             || !(stays || target.has_room_for(missing_bytes))
             || record.is_some_and(|record| record.is_offline_on(self.broker_id()))

@@ -89,10 +89,15 @@ impl BrokerHandle {
     /// Returns the memory of producer state, whose refusals are evictions; the segments, whose
     /// refusals count the checks that found a log over its limit; and the batches that wait for a flush.
     pub fn log_usage(&self) -> [Usage; 3] {
-        let (image, shared) = (self.image(), &self.shared);
+        let image = self.image();
+        let shared = &self.shared;
         let usage = |resource, count, unit, capacity, refusals| {
             let owners = counts_by_owner(&shared.registry, &image, count);
-            let held = || (owners.values()).map(|counts| unit * counts.iter().sum::<usize>());
+            let held = || {
+                owners
+                    .values()
+                    .map(|counts| unit * counts.iter().sum::<usize>())
+            };
             Usage {
                 resource,
                 capacity,
@@ -101,11 +106,10 @@ impl BrokerHandle {
                 refusals,
             }
         };
-        let (bytes_max, metrics) = (
-            shared.config.server.storage.state_bytes_max,
-            &shared.metrics,
-        );
-        let (evicted, held) = (metrics.evicted_producers.get(), metrics.held_rolls.get());
+        let bytes_max = shared.config.server.storage.state_bytes_max;
+        let metrics = &shared.metrics;
+        let evicted = metrics.evicted_producers.get();
+        let held = metrics.held_rolls.get();
         [
             usage(
                 "producer_bytes",
@@ -121,7 +125,10 @@ impl BrokerHandle {
 }
 
 fn owner(image: &Image, id: PartitionId) -> &str {
-    (image.topics.get(&id.topic_id)).map_or("", |topic| &topic.owner)
+    image
+        .topics
+        .get(&id.topic_id)
+        .map_or("", |topic| &topic.owner)
 }
 
 fn counts_by_owner<'a>(

@@ -321,24 +321,31 @@ impl Mailbox {
     }
 
     fn has_input_for_all(&self) -> bool {
-        (self.state.lock().batch.inputs.iter()).any(Input::is_for_all)
+        self.state.lock().batch.inputs.iter().any(Input::is_for_all)
     }
 
     /// Takes the queued messages of these partitions.
     fn extract(&self, ids: &BTreeSet<PartitionId>) -> Batch {
         let mut state = self.state.lock();
-        let (queued, mut taken) = (std::mem::take(&mut state.batch), Batch::default());
+        let queued = std::mem::take(&mut state.batch);
+        let mut taken = Batch::default();
         let kept = &mut state.batch;
         for input in queued.inputs {
             let [theirs, others] = input.split(ids);
             taken.inputs.extend(theirs);
             kept.inputs.extend(others);
         }
-        (taken.acks, kept.acks) =
-            (queued.acks.into_iter()).partition(|(_, ack)| ids.contains(&ack.id));
-        (taken.produces, kept.produces) =
-            (queued.produces.into_iter()).partition(|produce| ids.contains(&produce.id));
-        (taken.rejected, kept.rejected) = (queued.rejected.into_iter())
+        (taken.acks, kept.acks) = queued
+            .acks
+            .into_iter()
+            .partition(|(_, ack)| ids.contains(&ack.id));
+        (taken.produces, kept.produces) = queued
+            .produces
+            .into_iter()
+            .partition(|produce| ids.contains(&produce.id));
+        (taken.rejected, kept.rejected) = queued
+            .rejected
+            .into_iter()
             .partition(|(target, _)| matches!(target, BatchTarget::Id(id) if ids.contains(id)));
         state.produce_bytes -= size_of_all(&taken.produces);
         taken

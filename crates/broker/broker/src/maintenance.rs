@@ -40,7 +40,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
     while !disk.log_dir.failed() {
         // The first disk that works also watches the clock.
         if !shared.any_disk(|other| other.number < disk.number && !other.log_dir.failed()) {
-            (clock_monitor.get_or_insert_with(ClockMonitor::default)).check(&shared);
+            clock_monitor
+                .get_or_insert_with(ClockMonitor::default)
+                .check(&shared);
         }
         check_file_creation(&shared, &disk, &mut limits).await;
         check_space(&shared, &disk, &mut limits).await;
@@ -62,11 +64,9 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
 pub(crate) async fn empty_trash(shared: Arc<Shared>, disk: Arc<Disk>) {
     let clock = &shared.clock;
     while !disk.log_dir.failed() {
-        let (trash, budget, timer) = (
-            Arc::clone(&disk.trash),
-            Arc::clone(&disk.budget),
-            clock.clone(),
-        );
+        let trash = Arc::clone(&disk.trash);
+        let budget = Arc::clone(&disk.budget);
+        let timer = clock.clone();
         // On a nearly full disk, deleted segments do not wait for `file.delete.delay.ms`.
         let is_full = !disk.space.has_room_for_copy(disk.reserves.produce_bytes);
         let step = move || {

@@ -125,14 +125,18 @@ impl Mover {
             .into_iter()
             .partition(is_wanted);
         for (id, Running { target, copy, .. }) in ended {
-            (self.leftovers).extend(copy.map(|copy| ((id, target.number), Leftover::ended(copy))));
+            self.leftovers
+                .extend(copy.map(|copy| ((id, target.number), Leftover::ended(copy))));
         }
         leftovers::sweep(&mut self.leftovers, &self.shared, &self.disks).await;
         for disk in self.disks.iter() {
             let incoming = wanted
                 .iter()
                 .filter(|(_, (_, wish))| wish.target == disk.number);
-            if (disk.log_dir).set_moving_in(incoming.map(|(id, _)| *id).collect()) {
+            if disk
+                .log_dir
+                .set_moving_in(incoming.map(|(id, _)| *id).collect())
+            {
                 let log_dir = Arc::clone(&disk.log_dir);
                 // An error only leaves the gauge behind.
                 disk.io_pool.submit(move || drop(log_dir.recount_strays()));
@@ -172,7 +176,8 @@ impl Mover {
 
     /// Drops the wishes that are fulfilled or impossible, and returns the others.
     fn wanted(&self) -> BTreeMap<PartitionId, (Arc<PartitionHandle>, Move)> {
-        let (shared, image) = (&self.shared, self.shared.image.load_full());
+        let shared = &self.shared;
+        let image = self.shared.image.load_full();
         let wishes = &mut *shared.disk_choice.wishes.lock();
         wishes.awaited.retain(|(topic, partition), target| {
             let id = image.topic_ids.get(topic).map(|&topic_id| PartitionId {
@@ -192,7 +197,8 @@ impl Mover {
             let Some(handle) = handle.filter(|handle| handle.disk() != wish.target) else {
                 return false;
             };
-            let (target, view) = (&self.disks[wish.target], handle.view.load());
+            let target = &self.disks[wish.target];
+let view = handle.view.load();
             let missing_bytes = view.size_bytes().saturating_sub(wish.size_bytes);
             let running = self.running.get(id);
             let segments = view.reader.as_ref().map_or(0, LogReader::segment_count);
@@ -227,7 +233,8 @@ impl Mover {
 
     /// Waits for the throttle, or does one step of a move. Returns false if nothing progressed.
     async fn advance(&mut self, handle: &PartitionHandle, wish: Move) -> bool {
-        let (shared, id) = (Arc::clone(&self.shared), handle.id);
+        let shared = Arc::clone(&self.shared);
+        let id = handle.id;
         let rate = throttle::rate(&shared.image.load(), shared.config.broker_id, RATE);
         let rate = rate.or(wish.is_automatic.then_some(AUTOMATIC_BYTES_PER_SECOND));
         if rate == Some(0) {
@@ -250,7 +257,7 @@ impl Mover {
             info!(topic = %handle.topic, partition = %id.partition,
                 to = %running.target.log_dir.path().display(), "moved replica");
             shared.metrics.completed_moves.inc();
-            (self.purges)
+            self.purges
                 .entry(source)
                 .or_insert(shared.clock.now().plus_ms(PURGE_DELAY_MS));
             return true;
@@ -290,23 +297,20 @@ impl Mover {
         rate: Option<usize>,
     ) -> Result<bool, LogDirError> {
         let bytes_max = rate.map_or(STEP_BYTES, |rate| rate.div_ceil(5).min(STEP_BYTES)) as u64;
-        let (shared, id, target) = (
-            Arc::clone(&self.shared),
-            handle.id,
-            Arc::clone(&running.target),
-        );
+        let shared = Arc::clone(&self.shared);
+        let id = handle.id;
+        let target = Arc::clone(&running.target);
         let begin = || target.log_dir.begin_copy(&handle.topic, id);
-        let (mut copy, view) = (
-            running.copy.take().unwrap_or_else(begin),
-            handle.view.load(),
-        );
+        let mut copy = running.copy.take().unwrap_or_else(begin);
+        let view = handle.view.load();
         if let Some(log) = view.reader.clone().filter(|_| !view.is_unwritten) {
             let step = move || (copy.step(&log, bytes_max), copy.end_offset(&log), copy);
             let Some((stepped, end_offset, returned)) = target.flush_pool.run(step).await else {
                 return Ok(false);
             };
             if let Some(wish) = shared.disk_choice.wishes.lock().moves.get_mut(&id) {
-                (wish.size_bytes, wish.end_offset) = (returned.size_bytes(), end_offset);
+                wish.size_bytes = returned.size_bytes();
+                wish.end_offset = end_offset;
             }
             let (bytes, is_complete) = stepped.as_ref().map_or((0, false), |outcome| *outcome);
             self.charge(rate, bytes);
@@ -347,7 +351,8 @@ impl Mover {
 
     /// Starts one move if the disks are used unevenly and no other move is under way.
     fn balance(&mut self) {
-        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let shared = &self.shared;
+        let now = self.shared.clock.now();
         let is_moving = !self.running.is_empty() || !self.purges.is_empty();
         if !is_moving && now < self.balance_at {
             return;
@@ -356,7 +361,8 @@ impl Mover {
         if is_moving {
             return;
         }
-        let (image, all) = (shared.image.load_full(), shared.registry.all());
+        let image = shared.image.load_full();
+        let all = shared.registry.all();
         let mut wishes = shared.disk_choice.wishes.lock();
         wishes.pinned.retain(|id| all.contains_key(id));
         wishes.rebuilds.retain(|id, _| !all.contains_key(id));

@@ -75,7 +75,9 @@ impl BrokerHandle {
         }
         let found = self.find_record(&view, query, upper, deadline);
         let bypass = &self.shared.bypass;
-        let found = (bypass.wait(found, || bypass.moved(id).map_or(Ok(()), Err))).await?;
+        let found = bypass
+            .wait(found, || bypass.moved(id).map_or(Ok(()), Err))
+            .await?;
         let mut found = found.map_err(|error| self.unless_removed(id, error))?;
         // The search may have missed records that moved to the bucket after the view was taken.
         let view = match view.remote {

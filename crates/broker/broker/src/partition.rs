@@ -346,7 +346,10 @@ impl Partition {
         if self.follower.is_paused() {
             return None;
         }
-        let retry = (self.leading.has_throttled()).then(|| now.plus_ms(throttle::RETRY_MS));
+        let retry = self
+            .leading
+            .has_throttled()
+            .then(|| now.plus_ms(throttle::RETRY_MS));
         retry
             .into_iter()
             .chain(self.replica.next_deadline(now))

@@ -106,7 +106,7 @@ pub(crate) fn recover(
         .filter(|(_, recovery)| recovery.truncated_bytes > 0)
         .count();
     let is_damaged = |(_, _, result): &&FoundLog| {
-        (result.as_ref()).map_or(true, |opened| {
+        result.as_ref().map_or(true, |opened| {
             opened
                 .as_ref()
                 .is_some_and(|(_, recovery)| recovery.damaged_below_durable)
@@ -153,9 +153,11 @@ pub(crate) fn hand_to_shards(
                 continue;
             }
         };
-        let (damaged, high_watermark) = (recovery.damaged_below_durable, recovery.high_watermark);
+        let damaged = recovery.damaged_below_durable;
+        let high_watermark = recovery.high_watermark;
         if recovery.truncated_bytes > 0 {
-            let (bytes, end) = (recovery.truncated_bytes, log.log_end_offset());
+            let bytes = recovery.truncated_bytes;
+            let end = log.log_end_offset();
             info!(%topic, partition = %id.partition, bytes, %end, "truncated a torn tail");
         }
         if damaged {
@@ -262,7 +264,8 @@ mod tests {
 
     /// Writes three records and a checkpoint with `high_watermark`, without a clean shutdown.
     fn write_log(config: &BrokerConfig, high_watermark: Offset) {
-        let (log_dir, now) = (open(config), WallClockMs(1));
+        let log_dir = open(config);
+        let now = WallClockMs(1);
         let id = PartitionId {
             topic_id: TopicId::new(Uuid::from_u128(1)).unwrap(),
             partition: PartitionIndex(0),
@@ -292,7 +295,8 @@ mod tests {
     fn start(config: &BrokerConfig) -> usize {
         let router = Router::for_tests();
         let stop = CancellationToken::new();
-        let (log_dir, mut found) = (open(config), Recovered::default());
+        let log_dir = open(config);
+        let mut found = Recovered::default();
         recover(
             config,
             0,
@@ -331,7 +335,8 @@ mod tests {
     fn recovery_retries_a_log_after_running_out_of_descriptors() {
         let config = config(&MemFiles::new(), FlushMode::Ack);
         write_log(&config, Offset::saturating(3));
-        let (log_dir, is_first) = (open(&config), std::cell::Cell::new(true));
+        let log_dir = open(&config);
+        let is_first = std::cell::Cell::new(true);
         let id = log_dir.list_partitions().unwrap()[0].1;
         let open = || {
             if is_first.replace(false) {

@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_gap_is_final_once_the_takeover_is_over() {
-        let (mut rejected, end) = (RejectedBatches::default(), MonotonicMs(TAKEOVER_MS));
+        let mut rejected = RejectedBatches::default();
+        let end = MonotonicMs(TAKEOVER_MS);
         rejected.on_takeover(MonotonicMs(0));
         rejected.record(MonotonicMs(1), batch(7, 0, 5));
         assert!(!rejected.blocks(end, batch(7, 0, 5)) && rejected.blocks(end, batch(7, 0, 6)));

@@ -71,7 +71,8 @@ impl LedLog {
             remote: view.remote.as_deref().copied(),
             log_start_offset: view.first_offset(),
             local_start: view.log_start_offset,
-            last_stable_offset: (view.last_stable_offset())
+            last_stable_offset: view
+                .last_stable_offset()
                 .min(mirror.map_or(Offset::MAX, |mirror| mirror.stable)),
             is_mirrored: mirror.is_some(),
             local_epochs: Arc::clone(&view.epochs),
@@ -136,7 +137,8 @@ impl BrokerHandle {
 
     /// Returns the partitions that this broker leads, of the topics that `selects`, in id order.
     pub fn led_logs(&self, selects: impl Fn(&str) -> bool) -> Vec<LedLog> {
-        let (all, image) = (self.shared.registry.all(), self.image());
+        let all = self.shared.registry.all();
+        let image = self.image();
         let selected = all.values().filter(|handle| selects(&handle.topic));
         let mut logs = Vec::from_iter(selected.filter_map(|handle| LedLog::of(handle, &image)));
         logs.sort_unstable_by_key(|log| log.id);
@@ -149,7 +151,10 @@ impl BrokerHandle {
     /// Why the download must begin again.
     pub async fn download(&self, id: PartitionId, step: Download) -> Result<Offset, CopyError> {
         let (reply, response) = oneshot::channel();
-        (self.shared.router.of(id)).post(Input::Download(id, step, reply));
+        self.shared
+            .router
+            .of(id)
+            .post(Input::Download(id, step, reply));
         response.await.map_err(|_| CopyError::NotOpen)?
     }
 
@@ -195,7 +200,8 @@ impl BrokerHandle {
         for _ in 0..2 {
             let mut replies = BTreeMap::new();
             for &id in ids {
-                let (group, owner) = (router.of(id), router.of(id).owner(id));
+                let group = router.of(id);
+                let owner = router.of(id).owner(id);
                 if let Entry::Vacant(shard) = replies.entry((router.group_of(id), owner)) {
                     let (reply, done) = oneshot::channel();
                     group.mailbox(owner).post(Input::Barrier(reply));
@@ -234,7 +240,8 @@ impl BrokerHandle {
         if remote.blocks_clients() {
             return Err(NotServed::NotLeader(None).into());
         }
-        let (start, high_watermark) = (remote.first_offset(log.local_start), log.high_watermark);
+        let start = remote.first_offset(log.local_start);
+        let high_watermark = log.high_watermark;
         let before = before.unwrap_or(high_watermark);
         if before > high_watermark {
             return Err(DeleteRecordsError::OffsetOutOfRange { high_watermark });

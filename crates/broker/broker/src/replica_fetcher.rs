@@ -235,7 +235,8 @@ impl Fetchers {
         drop(links);
         if let (Some(this), Some(runtime)) = (self.this.upgrade(), &self.runtime) {
             for lane in 0..2 {
-                let (this, link) = (Arc::clone(&this), Arc::clone(&link));
+                let this = Arc::clone(&this);
+                let link = Arc::clone(&link);
                 let fetching = async move { this.run(link, lane).await };
                 let task = Task::vital("replica_fetcher", fetching).stops_itself();
                 self.tasks.spawn_on(task, runtime);

@@ -161,7 +161,8 @@ impl FollowerStreams {
     fn end(&self, kind: u32, lane: &Arc<Lane>) {
         let ended = lane.close();
         if kind == 0 {
-            let (follower, number) = (lane.follower, lane.number);
+            let follower = lane.follower;
+            let number = lane.number;
             self.router.post_all(|| Input::StreamClosed {
                 follower,
                 lane: number,
@@ -203,7 +204,8 @@ impl FollowerStreams {
         let (Ok(id), Some(leader_epoch)) = (id, LeaderEpoch::new(subscribe.leader_epoch)) else {
             return;
         };
-        let (follower, subscription) = (lane.follower, subscribe.subscription);
+        let follower = lane.follower;
+        let subscription = subscribe.subscription;
         let input = if subscribe.unsubscribe {
             Input::Unsubscribe {
                 id,
@@ -340,7 +342,8 @@ mod tests {
             );
             // The follower opens both streams concurrently, so either may arrive first.
             let open = |lane| streams.open(&Hello { lane, ..hello() }).unwrap();
-            let (one, other) = (open(first), open(1 - first));
+            let one = open(first);
+            let other = open(1 - first);
             let (live, catch_up) = if first == 0 {
                 (one, other)
             } else {

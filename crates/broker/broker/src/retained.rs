@@ -52,13 +52,15 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         }
         let local = local_logs(&disk.log_dir);
         // Load the image second, so that it includes the deletion of every listed log.
-        let (image, now) = (handle.image(), shared.clock.now());
+        let image = handle.image();
+        let now = shared.clock.now();
         if local
             .keys()
             .any(|id| !image.retained_topics.contains_key(id))
         {
             let _purging = disk.purging.lock().await;
-            let (log_dir, shared) = (Arc::clone(&disk.log_dir), Arc::clone(shared));
+            let log_dir = Arc::clone(&disk.log_dir);
+            let shared = Arc::clone(shared);
             let number = disk.number;
             let removed = disk
                 .io_pool
@@ -86,7 +88,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
                 .map_or(u64::MAX, |logs| logs.keep_ms_max);
             let limit_ms = topic.delay.delay_ms.min(keep_ms_max);
             let earliest = handle.time().bounds.earliest;
-            if (topic.delay).has_passed(limit_ms, now.ms_since(since), earliest) {
+            if topic
+                .delay
+                .has_passed(limit_ms, now.ms_since(since), earliest)
+            {
                 due.push(topic.deletion);
             }
         }
@@ -137,17 +142,25 @@ struct Pressure {
 
 impl Pressure {
     fn needs_purge(&mut self, found: Measurement, now: MonotonicMs) -> bool {
-        self.blocked_since = (found.is_blocked).then(|| self.blocked_since.unwrap_or(now));
-        found.lacks_space || (self.blocked_since).is_some_and(|at| now.ms_since(at) >= BLOCKED_MS)
+        self.blocked_since = found.is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        found.lacks_space
+            || self
+                .blocked_since
+                .is_some_and(|at| now.ms_since(at) >= BLOCKED_MS)
     }
 }
 
 async fn measure(disk: &Disk) -> Measurement {
     let is_blocked = disk.space.is_blocked(Writer::Internal);
-    let (log_dir, trash) = (Arc::clone(&disk.log_dir), Arc::clone(&disk.trash));
+    let log_dir = Arc::clone(&disk.log_dir);
+    let trash = Arc::clone(&disk.trash);
     let wanted_bytes = with_slack(disk.reserves.produce_bytes);
     let check = move || {
-        let lacks_space = || (log_dir.space()).is_ok_and(|space| space.usable_bytes < wanted_bytes);
+        let lacks_space = || {
+            log_dir
+                .space()
+                .is_ok_and(|space| space.usable_bytes < wanted_bytes)
+        };
         if !is_blocked && !lacks_space() {
             return Measurement::default();
         }
@@ -225,9 +238,11 @@ impl BrokerHandle {
     /// Checks this broker's logs of a deleted topic. Returns `None` if the topic is not retained, or
     /// if the broker is not running or has not closed the logs by the deadline.
     pub async fn intact_logs(&self, deletion: Deletion, deadline: Instant) -> Option<IntactLogs> {
-        let (shared, broker_epoch) = (&self.shared, self.broker_epoch()?);
+        let shared = &self.shared;
+        let broker_epoch = self.broker_epoch()?;
         self.wait_for_image(deletion.index, deadline).await;
-        let (image, topic_id) = (self.image(), deletion.topic_id);
+        let image = self.image();
+        let topic_id = deletion.topic_id;
         let topic = image.retained(deletion)?;
         let indexes = topic.partitions.keys();
         let ids: Vec<_> = indexes
@@ -240,7 +255,9 @@ impl BrokerHandle {
             let is_open = ids.iter().any(|id| shared.registry.contains(*id));
             if self.state() == BrokerState::Running && !is_open {
                 let _permit = shared.lookup_permits.acquire().await;
-                let (disks, name, ids) = (shared.disks.upgrade()?, topic.name.clone(), ids.clone());
+                let disks = shared.disks.upgrade()?;
+                let name = topic.name.clone();
+                let ids = ids.clone();
                 let check = move || {
                     let log_dirs = || {
                         disks

@@ -48,7 +48,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 async fn run_periodically(shared: &Shared, mut due: MonotonicMs) {
-    let (clock, period_ms) = (&shared.clock, shared.config.server.storage.scrub_period_ms);
+    let clock = &shared.clock;
+    let period_ms = shared.config.server.storage.scrub_period_ms;
     loop {
         clock.sleep(clock.until(due)).await;
         if shared.registry.all().is_empty() {
@@ -62,7 +63,8 @@ async fn run_periodically(shared: &Shared, mut due: MonotonicMs) {
 
 /// Scrubs every log once: at the maximum rate if `requested`, otherwise spread over the period.
 async fn pass(shared: &Shared, requested: bool) {
-    let (config, clock) = (&shared.config, &shared.clock);
+    let config = &shared.config;
+    let clock = &shared.clock;
     let mut logs: Vec<Arc<PartitionHandle>> = shared.registry.all().values().cloned().collect();
     logs.sort_by(|a, b| (&a.topic, a.id).cmp(&(&b.topic, b.id)));
     let sizes: Vec<u64> = logs
@@ -84,7 +86,8 @@ async fn pass(shared: &Shared, requested: bool) {
     );
     {
         let mut status = shared.scrubbing.status.lock();
-        (status.total_bytes, status.read_bytes) = (total_bytes, 0);
+        status.total_bytes = total_bytes;
+        status.read_bytes = 0;
         status.unread_logs = 0;
         status.found.clear();
     }
@@ -101,7 +104,8 @@ async fn pass(shared: &Shared, requested: bool) {
     status.last_end = Some(clock.wall());
     status.requested &= !requested;
     shared.metrics.scrubs.inc();
-    let (logs, unread) = (logs.len(), status.unread_logs);
+    let logs = logs.len();
+    let unread = status.unread_logs;
     info!(logs, bytes = status.read_bytes, unread, "logs scrubbed");
 }
 
@@ -171,7 +175,8 @@ async fn scrub_log(
 
 /// Verifies about [`JOB_BYTES`] and returns the count. Fewer means the log's end, or corruption.
 fn verify_chunk(scrub: &mut LogScrub, buffer_bytes: usize) -> io::Result<usize> {
-    let (mut buffer, mut total) = (vec![0; buffer_bytes], 0);
+    let mut buffer = vec![0; buffer_bytes];
+    let mut total = 0;
     while total < JOB_BYTES
         && let Some(read) = scrub.step(&mut buffer)?
     {

@@ -40,7 +40,8 @@ pub struct TopicSettings {
 impl TopicSettings {
     /// Resolves a topic's settings without a cache; see [`crate::BrokerHandle::topic_settings`].
     pub fn resolve(broker: &BrokerConfig, image: &Image, topic: &str) -> TopicSettings {
-        let (overrides, server) = (image.topic_configs(topic), &broker.server);
+        let overrides = image.topic_configs(topic);
+        let server = &broker.server;
         let (own, cluster) = dynamic_defaults(broker, image);
         let config = ClusterConfigs::new(image, server).topic(overrides.as_deref());
         let mut log = log_config(&config, server.producer_id_expiration_ms(own, cluster));
@@ -53,7 +54,10 @@ impl TopicSettings {
         let is_drill = image
             .restored
             .is_some_and(|restored| restored.era.is_none());
-        let remote = (server.remote.as_ref()).filter(|remote| remote.is_writable && !is_drill);
+        let remote = server
+            .remote
+            .as_ref()
+            .filter(|remote| remote.is_writable && !is_drill);
         // Coordinators read their topics from the local log.
         let is_tiered = remote.is_some()
             && config.remote_storage_enable
@@ -131,7 +135,8 @@ impl Settings {
         let image = Arc::<Image>::default();
         Settings {
             broker: Arc::clone(broker),
-            cleaner: (broker.cleaner)
+            cleaner: broker
+                .cleaner
                 .unwrap_or_else(|| CleanerConfig::resolve(None, None, &broker.server)),
             defaults: Arc::new(TopicSettings::resolve(broker, &image, "")),
             configured: Arc::default(),
@@ -351,7 +356,8 @@ mod tests {
             "/data".into(),
             &["log.retention.ms=2000"],
         ));
-        let (broker_id, topic_id) = (BrokerId(2), TopicId::new(Uuid::from_u128(9)).unwrap());
+        let broker_id = BrokerId(2);
+        let topic_id = TopicId::new(Uuid::from_u128(9)).unwrap();
         let topic = || ConfigResource::Topic("a".to_owned());
         let records = [
             Record::Broker(BrokerRecord {

@@ -55,7 +55,8 @@ impl BrokerHandle {
         &self,
         positions: Vec<(PartitionId, Offset)>,
     ) -> Vec<((PartitionId, Offset), Option<i64>)> {
-        let (mut local, mut in_bucket) = (Vec::new(), Vec::new());
+        let mut local = Vec::new();
+        let mut in_bucket = Vec::new();
         for (id, offset) in positions {
             let view = self
                 .shared

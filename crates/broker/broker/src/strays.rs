@@ -98,7 +98,9 @@ impl BrokerHandle {
     /// One of the strays is being imported, in which case none is deleted. After a storage error or
     /// during shutdown, some may have been deleted.
     pub async fn purge_strays(&self, ids: Vec<Uuid>) -> Result<(), StrayError> {
-        let importing = (self.image().partitions_of(self.broker_id()))
+        let importing = self
+            .image()
+            .partitions_of(self.broker_id())
             .filter(|(id, _)| !self.shared.registry.contains(*id))
             .find_map(|(_, record)| {
                 record

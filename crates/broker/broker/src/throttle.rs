@@ -107,11 +107,15 @@ impl ReplicationThrottle {
                 .is_some_and(|record| record.balancing())
         };
         state.balancing.retain(is_balancing);
-        (state.balancing).extend(changed.partitions.iter().copied().filter(is_balancing));
+        state
+            .balancing
+            .extend(changed.partitions.iter().copied().filter(is_balancing));
         let mut growth = std::mem::take(&mut state.growth);
         for (replica, limits) in balancer_limits(image, &state.balancing, local) {
             state.limits.insert(replica, limits.into());
-            (state.growth).insert(replica, growth.remove(&replica).unwrap_or_default());
+            state
+                .growth
+                .insert(replica, growth.remove(&replica).unwrap_or_default());
         }
         if state.limits.is_empty() {
             state.meters.clear();
@@ -137,8 +141,10 @@ impl ReplicationThrottle {
             return Grant::Unlimited;
         };
         let bytes = bytes.min(log_bytes).min(rate / READS_PER_SECOND).max(1);
-        let has_credit =
-            (state.growth.get(&replica)).is_some_and(|growth| growth.credit >= bytes as f64);
+        let has_credit = state
+            .growth
+            .get(&replica)
+            .is_some_and(|growth| growth.credit >= bytes as f64);
         if state.record(replica, now, 0.0) && !has_credit {
             return Grant::Wait;
         }
@@ -227,7 +233,8 @@ fn balancer_limits(
     balancing: &BTreeSet<PartitionId>,
     local: BrokerId,
 ) -> Vec<(FollowerReplica, [Limit; 2])> {
-    let (mut own, mut leaders) = (Vec::new(), BTreeMap::<BrokerId, BTreeSet<BrokerId>>::new());
+    let mut own = Vec::new();
+    let mut leaders = BTreeMap::<BrokerId, BTreeSet<BrokerId>>::new();
     for &id in balancing {
         if let (Some(record), Some(topic)) = (image.partition(id), image.topic_name(id.topic_id))
             && let Some(leader) = record.leader()

@@ -135,7 +135,7 @@ impl View {
     /// Returns the log start offset that clients see, which may be in the bucket.
     pub(crate) fn first_offset(&self) -> Offset {
         let local = self.log_start_offset;
-        (self.remote.as_ref()).map_or(local, |remote| {
+        self.remote.as_ref().map_or(local, |remote| {
             remote.first_offset(local).min(self.high_watermark)
         })
     }
@@ -170,8 +170,10 @@ impl View {
     /// Panics if the view's offsets are out of order (guarantee `monotonic-offsets`), because
     /// fetches would return wrong data.
     pub(crate) fn check(&self) {
-        let (start, end) = (self.log_start_offset, self.log_end_offset);
-        let (stable, high_watermark) = (self.transactions.last_stable_offset, self.high_watermark);
+        let start = self.log_start_offset;
+        let end = self.log_end_offset;
+        let stable = self.transactions.last_stable_offset;
+        let high_watermark = self.high_watermark;
         assert!(
             (start..=end).contains(&high_watermark) && (stable <= high_watermark || self.failed),
             "offsets are out of order: log {start}..{end}, last stable offset {stable}, \
@@ -484,7 +486,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_partition_does_not_fill_the_list_of_a_quiet_one() {
-        let (busy, quiet) = (handle(0), handle(1));
+        let busy = handle(0);
+        let quiet = handle(1);
         let waiter = Arc::new(Waiter::new(2));
         for _ in 0..100 {
             busy.register(&waiter, 0);

@@ -33,7 +33,8 @@ impl BrokerHandle {
         offsets: Range<Offset>,
     ) -> Result<Bytes, FetchError> {
         let view = self.view_as_leader(id, Some(leader_epoch), FetchError::Storage)?;
-        let (start, end) = (offsets.start.max(view.first_offset()), offsets.end);
+        let start = offsets.start.max(view.first_offset());
+        let end = offsets.end;
         if start >= end {
             return Ok(Bytes::new());
         }

@@ -287,7 +287,8 @@ impl Inner {
         self: &Arc<Self>,
         shared: &Arc<ForEach<W>>,
     ) {
-        let (inner, shared) = (Arc::clone(self), Arc::clone(shared));
+        let inner = Arc::clone(self);
+        let shared = Arc::clone(shared);
         self.submit(shared.tenant.clone().as_ref(), move || {
             if shared.run_next() {
                 inner.submit_helper(&shared);

@@ -94,7 +94,8 @@ impl Cache {
                 self.begin(key, lease, 0, load())
             }
         };
-        (download.await?)
+        download
+            .await?
             .downcast()
             .map_err(|_| BucketError::corrupt("a manifest", "it names an object twice"))
     }

@@ -61,7 +61,8 @@ pub fn tail(object: ObjectId) -> String {
 }
 
 pub fn heartbeat(object: ObjectId, position: Position) -> String {
-    let (activation, index) = (position.activation.simple(), position.changed_index);
+    let activation = position.activation.simple();
+    let index = position.changed_index;
     named(HEARTBEATS, object, &format!(".{activation}-{index}"))
 }
 

@@ -144,7 +144,8 @@ fn check_address(key: &str, value: &str) -> Result<(), OpenError> {
             .strip_prefix("http://")
             .or(value.strip_prefix("https://"))?;
         let authority = rest.split('/').next()?;
-        let (host, port) = (authority.rsplit_once(':'))
+        let (host, port) = authority
+            .rsplit_once(':')
             .filter(|_| !authority.ends_with(']'))
             .unwrap_or((authority, "0"));
         let is_host = match host.strip_prefix('[') {
@@ -317,7 +318,8 @@ impl Store for Objects {
         parts: Vec<Bytes>,
         must_be_new: bool,
     ) -> Result<(), BucketError> {
-        let (path, payload) = (Path::from(name), PutPayload::from_iter(parts));
+        let path = Path::from(name);
+        let payload = PutPayload::from_iter(parts);
         let limit = timeout_for(payload.content_length() as u64);
         let mode = if must_be_new {
             PutMode::Create
@@ -343,8 +345,9 @@ impl Store for Objects {
     }
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
-        let limit =
-            (range.as_ref()).map_or(BULK_TIMEOUT, |range| timeout_for(range.end - range.start));
+        let limit = range
+            .as_ref()
+            .map_or(BULK_TIMEOUT, |range| timeout_for(range.end - range.start));
         let options = GetOptions {
             range: range.map(Into::into),
             ..GetOptions::default()

@@ -53,7 +53,7 @@ pub struct PartitionPoint {
 
 impl Point {
     pub fn partitions(&self) -> impl Iterator<Item = (&Part, &PartitionPoint)> {
-        (self.parts.iter()).flat_map(|part| {
+        self.parts.iter().flat_map(|part| {
             part.partitions
                 .iter()
                 .map(move |partition| (part, partition))
@@ -96,7 +96,8 @@ impl Bucket {
     /// `Unavailable` if the point exceeds 1 GiB before compression, in which case nothing is written, or if
     /// the upload fails or cannot be read back, in which case the point may exist.
     pub async fn put_point(&self, point: &Point) -> Result<(), BucketError> {
-        let (name, encoded) = (names::point(point.id), codec::encode(point));
+        let name = names::point(point.id);
+        let encoded = codec::encode(point);
         if encoded.len() as u64 > DECODED_BYTES_MAX {
             return Err(BucketError::unavailable(
                 &name,

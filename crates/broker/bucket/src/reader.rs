@@ -119,7 +119,8 @@ impl Bucket {
         tenant: &Tenant,
     ) -> Result<(i64, Offset), BucketError> {
         let manifest = self.manifest(id, log, tenant).await?;
-        let (mut largest, mut from) = (-1, log.start);
+        let mut largest = -1;
+        let mut from = log.start;
         let mut segments = manifest.segments.clone();
         for &page in manifest.pages.iter().filter(|page| page.end > log.start) {
             if page.start < log.start {
@@ -208,14 +209,16 @@ impl Bucket {
         let leases = self
             .cache
             .reserve_ahead(tenant, absent.map(|chunk| chunk.bytes));
-        let (bucket, run) = (self.clone(), chunks[first..][..leases.len()].to_vec());
+        let bucket = self.clone();
+        let run = chunks[first..][..leases.len()].to_vec();
         let download = async move {
             let name = names::segment(run[0].partition, segment.data.id);
             bucket.get_chunks(&name, &run).await.ok()
         };
         let download = download.boxed().shared();
         for (at, (lease, chunk)) in leases.into_iter().zip(&chunks[first..]).enumerate() {
-            let (download, alone) = (download.clone(), self.load_chunk(segment, *chunk));
+            let download = download.clone();
+            let alone = self.load_chunk(segment, *chunk);
             let load = async move {
                 match download.await {
                     // A slice would keep the whole run in memory.
@@ -278,9 +281,8 @@ impl Bucket {
         chunk: Chunk,
         tenant: &Tenant,
     ) -> Result<RemoteChunk, BucketError> {
-        let (key, load) = ((segment.data.id, chunk.position), || {
-            self.load_chunk(segment, chunk)
-        });
+        let key = (segment.data.id, chunk.position);
+        let load = || self.load_chunk(segment, chunk);
         let batches = self.cache.get(key, tenant, chunk.bytes, load).await?;
         Ok(RemoteChunk {
             batches: Bytes::clone(&batches),
@@ -318,7 +320,8 @@ impl Bucket {
     }
 
     fn load_index(&self, id: PartitionId, segment: Segment) -> BoxFuture<'static, Loaded<Index>> {
-        let (bucket, data) = (self.clone(), segment.data);
+        let bucket = self.clone();
+        let data = segment.data;
         Box::pin(async move {
             let index = bucket.get_index(&names::segment(id, data.id), data).await?;
             let bytes = size_of_val(&*index.chunks) + size_of_val(&*index.aborted);

@@ -322,7 +322,8 @@ impl<S: StateMachine> Partition<S> {
             return true; // The read started before this replica was removed and added again.
         }
         let status = (env.replica_status)(self.id);
-        let (partition, offset) = (self.id, self.state.offset());
+        let partition = self.id;
+        let offset = self.state.offset();
         let retry_at = env.now.monotonic.plus_ms(READ_BACKOFF_MS);
         match result.outcome {
             ReadOutcome::Batches(batches) => {

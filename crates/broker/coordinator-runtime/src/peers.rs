@@ -124,7 +124,8 @@ impl PeerStreams {
             .as_mut()
             .filter(|waiters| waiters.len() < CALLS_MAX)?;
         stream.last_id += 1;
-        let (id, body) = (stream.last_id, Some(body));
+        let id = stream.last_id;
+        let body = Some(body);
         stream.calls.try_send(Call { id, body }).ok()?;
         let (sender, receiver) = oneshot::channel();
         waiters.insert(id, sender);

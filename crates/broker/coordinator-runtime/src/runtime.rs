@@ -380,7 +380,8 @@ impl<S: StateMachine> Runtime<S> {
     }
 
     fn next_deadline(&self) -> MonotonicMs {
-        (self.partitions.values())
+        self.partitions
+            .values()
             .filter_map(Partition::next_deadline)
             .chain(self.parked.front().map(|(deadline, _)| *deadline))
             .chain(self.checkpointer.next_deadline(self.env.now.monotonic))

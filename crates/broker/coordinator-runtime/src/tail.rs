@@ -206,7 +206,9 @@ fn decode_entries<S: StateMachine>(
     }
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
     let records = decompress(header.attributes.codec()?, body, BATCH_BYTES_MAX)?;
-    let (mut entries, mut invalid, mut first_invalid) = (Vec::new(), 0, None);
+    let mut entries = Vec::new();
+    let mut invalid = 0;
+    let mut first_invalid = None;
     for record in RecordIter::new(header, &records) {
         let record = record?;
         match S::decode(record.key.unwrap_or_default(), record.value) {

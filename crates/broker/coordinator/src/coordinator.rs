@@ -136,7 +136,8 @@ impl Coordinator {
     /// after the whole log has been applied.
     pub fn activate(&mut self, now: Now) {
         self.forget_groups();
-        (self.active, self.activated_at) = (true, now.monotonic);
+        self.active = true;
+        self.activated_at = now.monotonic;
         for (group_id, stored) in self.committed.groups() {
             let group = Group::restore(group_id, now, &self.rules, stored);
             self.groups.insert(group_id.clone(), group);

@@ -160,10 +160,8 @@ impl<P: Clone + Ord> Ties<P> {
             .values()
             .any(|partition| partition.reach == Reach::Behind);
         let alone = |id: &P, partition: &Candidate| {
-            let (is_tied, is_reached) = (
-                self.in_transactions.contains(id),
-                partition.reach == Reach::Reached,
-            );
+            let is_tied = self.in_transactions.contains(id);
+            let is_reached = partition.reach == Reach::Reached;
             let is_plain = !is_tied && !partition.is_compacted;
             match (partition.step, transactions) {
                 _ if active(Mutant::OnePartitionHoldsAll) => Advance::Stay,

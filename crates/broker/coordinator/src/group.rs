@@ -188,7 +188,8 @@ impl Group {
         match &mut self.kind {
             Kind::Classic(group) => group.set_state(now, ClassicState::Empty),
             Kind::Managed(group) => {
-                (group.is_dead, group.departed_at) = (false, now.monotonic);
+                group.is_dead = false;
+                group.departed_at = now.monotonic;
                 self.writes.add([MembershipKey::Header]);
             }
         }

@@ -186,7 +186,8 @@ impl Membership {
         self.assigned_at = Some(now.monotonic);
         let units = targets.iter().map(Units::len).sum();
         self.check_units(units)?;
-        (self.recheck, self.target_units) = (false, units);
+        self.recheck = false;
+        self.target_units = units;
         if !is_outdated {
             if self
                 .members

@@ -53,7 +53,9 @@ impl RebalanceCause {
         let mut members = members.into_iter();
         Rebalance {
             cause: self,
-            member_id: (members.next()).map_or_else(String::new, |id| id.as_ref().to_owned()),
+            member_id: members
+                .next()
+                .map_or_else(String::new, |id| id.as_ref().to_owned()),
             others: members.count(),
         }
     }

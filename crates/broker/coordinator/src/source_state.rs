@@ -107,7 +107,8 @@ impl SourceState {
             return Ok(());
         }
         for record in decode_records(batch, DECODED_BYTES_MAX)? {
-            let (key, value) = (record.key.unwrap_or_default(), record.value.as_deref());
+            let key = record.key.unwrap_or_default();
+            let value = record.value.as_deref();
             self.bytes_bound += ENTRY_BYTES + 2 * (key.len() + value.map_or(0, <[u8]>::len));
             match topic {
                 StateTopic::Offsets => self.apply_offset(header, record.offset, &key, value)?,
@@ -170,7 +171,8 @@ impl SourceState {
 
     /// Returns the transactions that are committed, but may lack markers.
     pub fn committing(&self) -> impl Iterator<Item = &TxnMetadata> {
-        (self.transactions.values())
+        self.transactions
+            .values()
             .filter(|transaction| transaction.state == TxnState::PrepareCommit)
     }
 
@@ -218,10 +220,8 @@ impl SourceState {
             return;
         }
         let mut sizes = Vec::from_iter(self.sizes());
-        let (mut bytes, mut ids) = (
-            sizes.iter().map(|(_, size)| size).sum::<usize>(),
-            BTreeSet::new(),
-        );
+        let mut bytes = sizes.iter().map(|(_, size)| size).sum::<usize>();
+        let mut ids = BTreeSet::new();
         sizes.sort_by_key(|&(_, size)| size);
         while let Some((id, size)) = sizes.pop().filter(|_| bytes > bytes_max) {
             bytes -= size;
@@ -330,7 +330,8 @@ impl SourceState {
         let kind @ (0 | 1) = key.buf.try_get_i16()? else {
             return Ok(());
         };
-        let (group_id, topic_id) = (key.string()?, Uuid::from_u128(key.buf.try_get_u128()?));
+        let group_id = key.string()?;
+        let topic_id = Uuid::from_u128(key.buf.try_get_u128()?);
         let id = PartitionId {
             topic_id: TopicId::new(topic_id).ok_or(DecodeError::Malformed("topic id"))?,
             partition: PartitionIndex(key.buf.try_get_i32()?),

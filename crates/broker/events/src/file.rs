@@ -43,7 +43,8 @@ pub struct EventFile {
 impl EventFile {
     /// Adds the readable events in `directory` to the history. Writes nothing.
     pub fn load(events: Events, directory: &Path) -> EventFile {
-        let (path, mut text) = (directory.join(FILE_NAME), Vec::new());
+        let path = directory.join(FILE_NAME);
+        let mut text = Vec::new();
         // Opening anything but a regular file could block.
         if path.is_file()
             && let Err(error) = File::open(&path)
@@ -82,7 +83,8 @@ impl EventFile {
                     let mut file = File::options().append(true).open(&self.path)?;
                     file.write_all(&text)?;
                 }
-                (self.written, self.bytes) = (last, Some(bytes + text.len()));
+                self.written = last;
+                self.bytes = Some(bytes + text.len());
                 return Ok(text.len());
             }
         }
@@ -94,13 +96,15 @@ impl EventFile {
             fs::rename(&temporary, &self.path)
         });
         replaced.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-        (self.written, self.bytes) = (last, Some(text.len()));
+        self.written = last;
+        self.bytes = Some(text.len());
         Ok(text.len())
     }
 
     /// Encodes the events above a sequence number, and returns the last number too.
     fn lines_after(&self, mut last: u64) -> io::Result<(Vec<u8>, u64)> {
-        let (mut text, trimmed_ms) = (Vec::new(), self.events.trimmed_ms());
+        let mut text = Vec::new();
+        let trimmed_ms = self.events.trimmed_ms();
         for (sequence, tenant, event) in self.events.after(last) {
             let line = Line {
                 event: Cow::Borrowed(&event),

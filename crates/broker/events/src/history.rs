@@ -193,8 +193,8 @@ impl History {
         let mut suppressed = 0;
         if now_ms.abs_diff(self.log_window_ms) >= LOG_WINDOW_MS {
             suppressed = self.log_lines.usage().refusals;
-            (self.log_window_ms, self.log_lines) =
-                (now_ms, Ledger::new("log_lines", LOG_LINES_MAX));
+            self.log_window_ms = now_ms;
+            self.log_lines = Ledger::new("log_lines", LOG_LINES_MAX);
         }
         let is_admitted = self.log_lines.check(tenant, 1).is_ok();
         self.log_lines.charge(tenant, is_admitted.into());

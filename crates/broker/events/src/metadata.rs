@@ -62,7 +62,8 @@ impl Events {
 }
 
 fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
-    let (mut events, mut changes) = (Vec::new(), BTreeMap::<Change, Affected<'_>>::new());
+    let mut events = Vec::new();
+    let mut changes = BTreeMap::<Change, Affected<'_>>::new();
     for record in update.records {
         match record {
             Record::History(_) => {
@@ -83,10 +84,8 @@ fn derive(update: &Update<'_>, is_late: bool) -> Vec<Event> {
                 }
             }
             Record::Decommissioned { broker_id, .. } => {
-                let (id, message) = (
-                    broker_id.get(),
-                    format!("broker {broker_id} was decommissioned"),
-                );
+                let id = broker_id.get();
+                let message = format!("broker {broker_id} was decommissioned");
                 events.push(Event::of_node(Kind::Node, Severity::Info, id, message));
             }
             Record::Partition { id, state } => {
@@ -126,10 +125,15 @@ fn broker_changes(update: &Update<'_>, new: &BrokerRecord) -> Vec<(Severity, Str
         }
     }
     let has_same_directories = old.directory_ids.len() == new.directory_ids.len()
-        && (old.directory_ids.iter()).all(|id| new.directory_ids.contains(id));
+        && old
+            .directory_ids
+            .iter()
+            .all(|id| new.directory_ids.contains(id));
     if !is_same_epoch && !has_same_directories {
         let is_subset = |one: &BrokerRecord, other: &BrokerRecord| {
-            (one.directory_ids.iter()).all(|id| other.directory_ids.contains(id))
+            one.directory_ids
+                .iter()
+                .all(|id| other.directory_ids.contains(id))
         };
         let what = match (is_subset(old, new), is_subset(new, old)) {
             (true, _) => "registered with an additional log directory",
@@ -222,7 +226,8 @@ fn partition_changes(old: &PartitionRecord, new: &PartitionRecord) -> impl Itera
     let added = new.adding_replicas().iter();
     let added = added.filter(|id| new.balancing() && !old.replicas().contains(id));
     let joined = new.isr().iter().filter(|id| !old.isr().contains(id));
-    (leader.into_iter())
+    leader
+        .into_iter()
         .chain(left.copied().map(Change::LeftIsr))
         .chain(joined.copied().map(Change::JoinedIsr))
         .chain(added.copied().map(Change::Copying))
@@ -358,7 +363,8 @@ mod tests {
             .try_into()
             .unwrap()
         };
-        let (mut before, mut records) = (Image::default(), Vec::new());
+        let mut before = Image::default();
+        let mut records = Vec::new();
         for number in 1..=10_000 {
             let topic_id = TopicId::new(uuid::Uuid::from_u128(1 << 64 | number)).unwrap();
             before.apply(&Record::Topic {

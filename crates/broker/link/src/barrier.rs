@@ -46,7 +46,9 @@ mod tests {
 
     #[tokio::test]
     async fn callers_that_arrive_during_a_barrier_share_the_next_one() {
-        let (barriers, sent, commit) = (Barriers::default(), AtomicU64::new(0), Notify::new());
+        let barriers = Barriers::default();
+        let sent = AtomicU64::new(0);
+        let commit = Notify::new();
 
         let call = || {
             barriers.index(async {

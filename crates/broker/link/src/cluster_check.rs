@@ -50,7 +50,8 @@ pub async fn check_cluster(
     let formation_id = formation_id.map(convert::uuid_bytes);
     // After a mismatch, wait briefly for the other controllers: one wrong address must not stop the
     // broker.
-    let (mut verdict, mut limit) = (Ok(()), Duration::MAX);
+    let mut verdict = Ok(());
+    let mut limit = Duration::MAX;
     while let Ok(Some(Ok(reply))) = timeout(limit, replies.join_next()).await {
         if reply.cluster_id != cluster_id {
             let expected = reply.cluster_id;

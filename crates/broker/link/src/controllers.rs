@@ -133,7 +133,9 @@ impl Controllers {
     pub(crate) async fn resolve_all(&self) {
         loop {
             for (_, address) in self.voters() {
-                (self.config.connectors.controller)
+                self.config
+                    .connectors
+                    .controller
                     .resolve_ahead(&address)
                     .await;
             }
@@ -476,7 +478,8 @@ fn known_controllers(configured: &[Target], image: &Image) -> Vec<Target> {
         return known;
     }
     for (id, address) in &quorum.voters {
-        let (id, address) = (Some(*id), address.to_string());
+        let id = Some(*id);
+        let address = address.to_string();
         if known
             .iter()
             .all(|(known_id, known_address)| *known_id != id && *known_address != address)
@@ -524,7 +527,10 @@ fn quorum_replica(replica: &WireReplica) -> Option<QuorumReplica> {
         log_end_index: u64::try_from(replica.log_end_index).ok(),
         last_answer_ms_ago: u64::try_from(replica.last_answer_ms_ago).ok(),
         has_broker: replica.has_broker,
-        links: (replica.links.clone()).and_then(|links| links.try_into().ok()),
+        links: replica
+            .links
+            .clone()
+            .and_then(|links| links.try_into().ok()),
         address: u16::try_from(replica.port)
             .ok()
             .filter(|_| !replica.host.is_empty())
@@ -543,7 +549,8 @@ mod tests {
     fn voters_from_the_metadata_follow_the_configured_ones() {
         let mut image = Image::default();
         for (id, host) in [(1, "other-name"), (4, "d")] {
-            let (host, port) = (host.to_owned(), 9093);
+            let host = host.to_owned();
+            let port = 9093;
             let address = ControllerAddress { host, port };
             image.quorum.voters.insert(BrokerId(id), address);
         }
@@ -569,7 +576,8 @@ mod tests {
         let mut superseded = Box::pin(controllers.superseded("a:1"));
         let mut is_superseded = || futures::FutureExt::now_or_never(&mut superseded).is_some();
         assert!(!is_superseded());
-        let (node_id, address) = (2, "b:1".to_owned());
+        let node_id = 2;
+        let address = "b:1".to_owned();
         controllers.follow_hint("c:1", &LeaderHint { node_id, address });
         assert!(!is_superseded());
         controllers.set_active(None, "a:1");

@@ -157,7 +157,8 @@ impl Outbox {
                 && let Some(command) = self.batch(subject, broker_id, broker_epoch)
             {
                 self.sequence += 1;
-                let (sequence, deadline) = (self.sequence, self.timeout.deadline(now));
+                let sequence = self.sequence;
+                let deadline = self.timeout.deadline(now);
                 let request = InFlight {
                     sequence,
                     sent_at: now,

@@ -134,7 +134,8 @@ impl RetriedCommand {
     /// Returns a topic's original and current state, unless the topic was deleted or recreated in
     /// between.
     fn same_topic<'a>(&'a self, name: &str, now: &'a Image) -> Option<[&'a TopicImage; 2]> {
-        let (before, now) = (self.before.topic(name)?, now.topic(name)?);
+        let before = self.before.topic(name)?;
+        let now = now.topic(name)?;
         (before.topic_id == now.topic_id).then_some([before, now])
     }
 
@@ -376,7 +377,8 @@ mod tests {
             }
         };
         let moving = at(1, &[3, 1], &[3], &[1]);
-        let (back, there) = (at(2, &[1], &[], &[]), at(2, &[3], &[], &[]));
+        let back = at(2, &[1], &[], &[]);
+        let there = at(2, &[3], &[], &[]);
         assert_eq!(interpret(&moving, &back), Ok(()));
         let nothing = Err(CommandError::NoReassignmentInProgress);
         assert_eq!(interpret(&back, &back), nothing);

@@ -203,7 +203,9 @@ fn report(name: &str, state: Option<&State>, is_late: bool, status: &mut MirrorS
 
 impl Comparison {
     async fn run(&self, cx: &Context, source: &Source) -> Result<State, MirrorError> {
-        let (hasher, mut passes, mut end) = (RandomState::new(), vec![KeyRange::ALL], Offset::ZERO);
+        let hasher = RandomState::new();
+        let mut passes = vec![KeyRange::ALL];
+        let mut end = Offset::ZERO;
         while let Some(keys) = passes.pop() {
             let start = source
                 .offsets(&[((), self.partition.clone())].into(), Mark::Start)
@@ -270,7 +272,8 @@ impl Comparison {
                     let Some(more) = add(cx, table, bytes?, end).await? else {
                         return Ok(None);
                     };
-                    (table, read_at) = (more, cx.now());
+                    table = more;
+                    read_at = cx.now();
                 }
             }
         }

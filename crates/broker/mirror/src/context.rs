@@ -137,7 +137,9 @@ impl Context {
         mirror: &Mirror,
         change: MirrorChange,
     ) -> Result<Outcome, MirrorError> {
-        let (name, id, deadline) = (name.to_owned(), mirror.id, self.now() + CALL_TIMEOUT);
+        let name = name.to_owned();
+        let id = mirror.id;
+        let deadline = self.now() + CALL_TIMEOUT;
         let command = Command::Mirror(MirrorCommand { name, id, change });
         let executed = self.broker.execute(command, deadline).await;
         let (index, outcome) =

@@ -52,7 +52,8 @@ impl Round<'_> {
             Some(Limit::NotBefore(offset)) => *offset,
             None => Offset::ZERO,
         };
-        let (bounds, copy) = (self.bounds(id), self.copy);
+        let bounds = self.bounds(id);
+        let copy = self.copy;
         // The partition may have skipped a gap since the reading, or have gone ahead by itself.
         let end = reading
             .end(id)
@@ -81,10 +82,8 @@ impl Round<'_> {
         time: WallClockMs,
         next: impl Fn(PartitionId, Bounds) -> Bounds,
     ) -> Result<u64, MirrorError> {
-        let (last, bounds) = (
-            self.image.mirror_cut(self.name),
-            changed_bounds(self.image, self.name, next),
-        );
+        let last = self.image.mirror_cut(self.name);
+        let bounds = changed_bounds(self.image, self.name, next);
         if bounds.is_empty()
             && last
                 .time

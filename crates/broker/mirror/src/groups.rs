@@ -204,7 +204,8 @@ impl Groups {
             else {
                 continue;
             };
-            let (state, position) = (&mut self.state, self.positions.entry(id).or_default());
+            let state = &mut self.state;
+            let position = self.positions.entry(id).or_default();
             let offsets = bounds.start.max(*position)..bounds.end;
             let apply = |header: &ottla_records::BatchHeader, batch: &[u8]| {
                 state.shrink_to(cx.server.storage.state_bytes_max);
@@ -226,10 +227,8 @@ impl Groups {
         image: &Image,
     ) -> Result<Option<String>, MirrorError> {
         let changes = self.changes(mirror, image);
-        let (moved, mut by_broker) = (
-            changes.keys().next().cloned(),
-            BTreeMap::<BrokerId, Vec<_>>::new(),
-        );
+        let moved = changes.keys().next().cloned();
+        let mut by_broker = BTreeMap::<BrokerId, Vec<_>>::new();
         for (group_id, mut group) in changes {
             let broker = cx
                 .groups
@@ -258,7 +257,8 @@ impl Groups {
         let topics = image
             .topics_of_mirror(mirror)
             .filter(|(_, topic)| is_data(&topic.source_name));
-        let (mut by_name, mut by_source_id) = (BTreeMap::new(), BTreeMap::new());
+        let mut by_name = BTreeMap::new();
+        let mut by_source_id = BTreeMap::new();
         for (topic_id, topic) in topics {
             by_name.insert(&topic.source_name, (topic_id, topic.source_id));
             by_source_id.insert(topic.source_id, topic_id);
@@ -283,16 +283,16 @@ impl Groups {
                 continue;
             };
             // The offset may be of an earlier topic with this name.
-            let value = (self.state.offset(key))
+            let value = self
+                .state
+                .offset(key)
                 .filter(|commit| commit.topic_id.is_none() || commit.topic_id == source_id);
             if let Some(commit) = value.filter(|commit| commit.offset > end) {
-                let (id, end) = (
-                    PartitionId {
-                        topic_id,
-                        partition: *partition,
-                    },
-                    Offset::saturating(commit.offset),
-                );
+                let id = PartitionId {
+                    topic_id,
+                    partition: *partition,
+                };
+                let end = Offset::saturating(commit.offset);
                 self.held_offsets.insert(key.clone(), Awaited { id, end });
             }
             let offset = value.map(|commit| SourceOffset {

@@ -83,7 +83,8 @@ async fn import_group(
         let offsets = import_offsets(cx, &group, &mut is_behind).await?;
         Ok(offsets & import_shares(cx, &group, &mut is_behind).await?)
     };
-    let (result, id) = (both.await, group.group_id);
+    let result = both.await;
+    let id = group.group_id;
     let skipped = match result {
         Ok(true) => return Ok(None),
         Err(GroupError::UnknownMemberId | GroupError::NonEmptyGroup) if is_behind => {
@@ -140,7 +141,8 @@ async fn import_offsets(
     group: &GroupImport,
     is_behind: &mut bool,
 ) -> Result<bool, GroupError> {
-    let (group_id, mut is_whole) = (&group.group_id, true);
+    let group_id = &group.group_id;
+    let mut is_whole = true;
     for part in group.offsets.chunks(OFFSETS_PER_COMMIT) {
         let fetch = FetchOffsetsRequest {
             group_id: group_id.clone(),
@@ -152,7 +154,8 @@ async fn import_offsets(
             ),
             require_stable: false,
         };
-        let (mut topics, mut deleted) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut deleted = Vec::new();
         for ((name, partition, theirs), mut own) in part.iter().zip(cx.groups.call(fetch).await?) {
             match (
                 theirs,
@@ -179,7 +182,8 @@ async fn import_offsets(
             }
         }
         if !deleted.is_empty() {
-            let (group_id, topics) = (group_id.clone(), deleted);
+            let group_id = group_id.clone();
+            let topics = deleted;
             cx.groups.call(DeleteOffsets { group_id, topics }).await?;
         }
         if topics.is_empty() {
@@ -205,7 +209,9 @@ async fn import_shares(
         .groups
         .call(DescribeShareOffsets(group_id.clone()))
         .await?;
-    let (mut offsets, mut runs, mut is_whole) = (BTreeMap::new(), BTreeMap::new(), true);
+    let mut offsets = BTreeMap::new();
+    let mut runs = BTreeMap::new();
+    let mut is_whole = true;
     for (id, share) in &group.shares {
         // A leader stores its epoch when it loads the state.
         if own
@@ -269,7 +275,8 @@ fn cut_of(image: &Image, mirror: &str, topic: &str, partition: PartitionIndex) -
 /// Fails while a transaction could still commit an offset beyond the cut. The coordinators accept no
 /// more of those, so that ends with the transaction's timeout.
 async fn check_pending_offsets(cx: &Context, mirror: &str) -> Result<(), ImportError> {
-    let (image, mirror) = (cx.broker.image(), mirror.to_owned());
+    let image = cx.broker.image();
+    let mirror = mirror.to_owned();
     let group_beyond = move |record: &OffsetsRecord| {
         let OffsetsRecord::Offset {
             group_id,
@@ -341,9 +348,11 @@ async fn rewind_group(
     };
     for topic in cx.groups.call(fetch).await? {
         let beyond = topic.partitions.into_iter().filter_map(|fetched| {
-            let (partition, own) = (fetched.partition, fetched.committed?);
+            let partition = fetched.partition;
+            let own = fetched.committed?;
             let offset = cut_of(image, mirror, &topic.name, partition)?;
-            let (leader_epoch, metadata) = (None, String::new());
+            let leader_epoch = None;
+            let metadata = String::new();
             (own.offset > offset).then_some(CommitPartition {
                 partition,
                 offset,
@@ -352,7 +361,8 @@ async fn rewind_group(
             })
         });
         let commits = Vec::from_iter(beyond.map(|partition| {
-            let (name, partitions) = (topic.name.clone(), vec![partition]);
+            let name = topic.name.clone();
+            let partitions = vec![partition];
             let request = commit(group_id, vec![CommitTopic { name, partitions }]);
             MirroredCommit(request, CommitKind::Rewind)
         }));

@@ -33,7 +33,8 @@ pub(crate) async fn call(cx: &Context, broker: BrokerId, call: Call) -> Result<R
         decode_reply(cx.host.call(broker, call.into()).await?).ok()
     };
     let reply = cx.within(CALL_TIMEOUT, reply).await.flatten();
-    (reply.unwrap_or_else(|| Err(PeerFailure::new("it does not respond"))))
+    reply
+        .unwrap_or_else(|| Err(PeerFailure::new("it does not respond")))
         .map_err(|reason| MirrorError::Interrupted(format!("broker {broker}: {reason}")))
 }
 
@@ -71,7 +72,8 @@ pub(crate) async fn scan(
     mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<(), MirrorError> + Send,
 ) -> Result<(), MirrorError> {
     while !offsets.is_empty() {
-        let (bytes, before) = (read_copy(cx, id, offsets.clone()).await?, offsets.start);
+        let bytes = read_copy(cx, id, offsets.clone()).await?;
+        let before = offsets.start;
         for (header, batch) in batches(&bytes).map_while(Result::ok) {
             visit(&header, batch)?;
             offsets.start = header.next_offset();
@@ -172,7 +174,8 @@ pub(crate) async fn serve(cx: &Context, call: Call) -> Result<Reply, ServeError>
 /// Waits until this broker's coordinators show every offset that they have accepted so far, so that none
 /// takes effect after the rewind.
 async fn await_earlier_commits(cx: &Context) -> Result<(), ImportError> {
-    let (image, own) = (cx.broker.image(), cx.broker.broker_id());
+    let image = cx.broker.image();
+    let own = cx.broker.broker_id();
     // A replica that is still taking over counts too.
     let mut ids = cx.groups.topic().replicas_on(&image, own);
     ids.retain(|id| {

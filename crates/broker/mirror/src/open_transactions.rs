@@ -110,7 +110,8 @@ pub(crate) async fn check_markers(
 }
 
 async fn record_gap(cx: &Context, topic_id: TopicId) -> Result<(), Fault> {
-    let (image, changed) = (cx.broker.image(), || failing("the mirror has changed"));
+    let image = cx.broker.image();
+    let changed = || failing("the mirror has changed");
     let topic = image.mirrored.get(&topic_id).ok_or_else(changed)?;
     let name = &topic.mirror;
     warn!(

@@ -44,7 +44,8 @@ pub(crate) struct PartialCuts {
 impl PartialCuts {
     /// `state` must be that of the round's cut.
     pub(crate) fn new(round: &Round<'_>, state: &SourceState) -> PartialCuts {
-        let (mut cuts, name) = (PartialCuts::default(), StateTopic::Transactions.name());
+        let mut cuts = PartialCuts::default();
+        let name = StateTopic::Transactions.name();
         let count = round
             .view
             .listing
@@ -68,7 +69,8 @@ impl PartialCuts {
         readings: &Readings,
         time: WallClockMs,
     ) -> Result<(), MirrorError> {
-        let (mut next, mut unscanned) = (BTreeMap::<PartitionId, Bounds>::new(), Offsets::new());
+        let mut next = BTreeMap::<PartitionId, Bounds>::new();
+        let mut unscanned = Offsets::new();
         for reading in readings.iter() {
             let Some(transactions) = self.search(round, reading).await? else {
                 continue;

@@ -34,10 +34,8 @@ impl PlainProducers {
         epoch: LeaderEpoch,
         end: Offset,
     ) -> Self {
-        let (mut found, mut next) = (
-            Self::default(),
-            cx.broker.image().mirror_bounds(id).unwrap_or_default().end,
-        );
+        let mut found = Self::default();
+        let mut next = cx.broker.image().mirror_bounds(id).unwrap_or_default().end;
         for _ in 0..READS_MAX {
             if next >= end {
                 return found;
@@ -59,7 +57,8 @@ impl PlainProducers {
 
     /// Adds the next batch, and returns whether it is the marker of one of these producers.
     pub(crate) fn shows_compaction(&mut self, header: &BatchHeader) -> bool {
-        let (id, attributes) = (header.producer_id, header.attributes);
+        let id = header.producer_id;
+        let attributes = header.attributes;
         let Self::Known(ids) = self else {
             return attributes.is_control();
         };

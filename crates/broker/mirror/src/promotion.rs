@@ -49,7 +49,8 @@ async fn compare(
     partition: &TopicPartition,
     bounds: Bounds,
 ) -> Result<(), MirrorError> {
-    let (last, mut own) = (bounds.end.plus(-1), None);
+    let last = bounds.end.plus(-1);
+    let mut own = None;
     let keep = |header: &BatchHeader, _: &[u8]| {
         own = Some(*header);
         Ok(())
@@ -91,7 +92,8 @@ pub(crate) async fn promote(
     check_copy_has_cut(cx, name, &image).await?;
     let is_final = mode == PromotionMode::Planned;
     let (committed, producer_id) = groups.finish(cx, name, &image, is_final).await?;
-    let (state, version) = (mirror.state, image.mirror_cut(name).version);
+    let state = mirror.state;
+    let version = image.mirror_cut(name).version;
     cx.change(
         name,
         mirror,
@@ -126,7 +128,8 @@ async fn check_copy_has_cut(cx: &Context, name: &str, image: &Image) -> Result<(
 }
 
 async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), MirrorError> {
-    let (image, progress) = (cx.broker.image(), member::progress(cx, name).await);
+    let image = cx.broker.image();
+    let progress = member::progress(cx, name).await;
     if partitions(&image, name, |_| true)
         .keys()
         .any(|id| !progress.contains_key(id))
@@ -142,7 +145,8 @@ async fn cut_at_ends(cx: &Context, name: &str, mirror: &Mirror) -> Result<(), Mi
             ..old
         }
     });
-    let (replaces, time) = (image.mirror_cut(name).version, None);
+    let replaces = image.mirror_cut(name).version;
+    let time = None;
     cx.change(
         name,
         mirror,

@@ -119,7 +119,8 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
         started: now,
         turn: 0,
     };
-    let (mut fetches, mut lookups) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut fetches = FuturesUnordered::new();
+    let mut lookups = FuturesUnordered::new();
     loop {
         puller.adopt();
         if lookups.is_empty() {
@@ -148,7 +149,8 @@ pub(crate) async fn run(cx: &Context, name: &str, options: &MirrorOptions) {
 impl<'a> Puller<'a> {
     /// Takes up the partitions that this broker has begun to lead, or whose last fetch has failed.
     fn adopt(&mut self) {
-        let (now, broker) = (self.cx.now(), &self.cx.broker);
+        let now = self.cx.now();
+        let broker = &self.cx.broker;
         if now < self.adopt_at {
             return;
         }
@@ -207,8 +209,10 @@ impl<'a> Puller<'a> {
         if !self.is_lost || now < self.look_up_at {
             return None;
         }
-        (self.is_lost, self.look_up_at) = (false, now + RETRY);
-        let (image, source) = (self.cx.broker.image(), self.source);
+        self.is_lost = false;
+        self.look_up_at = now + RETRY;
+        let image = self.cx.broker.image();
+        let source = self.source;
         let topics = image.topics_of_mirror(self.name);
         let topics = Vec::from_iter(topics.map(|(_, topic)| Arc::from(topic.source_name.as_str())));
         Some(async move {
@@ -223,16 +227,20 @@ impl<'a> Puller<'a> {
         match leaders {
             Ok(leaders) => self.leaders = leaders,
             Err(error) => {
-                (self.leaders, self.is_lost) = (Arc::default(), true);
+                self.leaders = Arc::default();
+                self.is_lost = true;
                 let fault = Fault::Failing(error.to_string());
-                (self.idle.keys()).for_each(|id| set_fault(self.cx, *id, Some(fault.clone())));
+                self.idle
+                    .keys()
+                    .for_each(|id| set_fault(self.cx, *id, Some(fault.clone())));
             }
         }
     }
 
     /// Returns a fetch for each source broker that has none, and whether a partition was held back.
     fn take_ready(&mut self) -> (BTreeMap<BrokerId, Vec<(PartitionId, Cursor)>>, bool) {
-        let (mut ready, mut is_holding) = (BTreeMap::<_, Vec<_>>::new(), false);
+        let mut ready = BTreeMap::<_, Vec<_>>::new();
+        let mut is_holding = false;
         if !self.meter.time_left(self.cx.now() - self.started).is_zero() {
             return (ready, true);
         }
@@ -275,7 +283,8 @@ impl<'a> Puller<'a> {
     }
 
     fn on_fetched(&mut self, (leader, cursors, bytes): Fetched) {
-        let (now, image) = (self.cx.now(), self.cx.broker.image());
+        let now = self.cx.now();
+        let image = self.cx.broker.image();
         // A deleted copy must not share a fetch with its successor. Kafka 4.3 responds only once for a
         // partition that a request names twice, so one of the two would get the other's records.
         self.idle.extend(
@@ -386,7 +395,8 @@ async fn pass_last_batch(
     cursor.position.last_epoch = own
         .and_then(|header| header.leader_epoch())
         .map(LeaderEpoch::get);
-    (cursor.position.offset, cursor.overlaps) = (last.next().get(), false);
+    cursor.position.offset = last.next().get();
+    cursor.overlaps = false;
     Ok(())
 }
 
@@ -425,7 +435,10 @@ async fn append(
         return Err(diverged(offset));
     }
     let from = Offset::saturating(cursor.position.offset);
-    let (mut pulled, mut next, mut bytes, mut last_epoch) = (empty(cursor, from), from, 0, None);
+    let mut pulled = empty(cursor, from);
+    let mut next = from;
+    let mut bytes = 0;
+    let mut last_epoch = None;
     for batch in batches(&log.batches) {
         let header = match batch {
             Ok((header, _)) => header,
@@ -450,7 +463,8 @@ async fn append(
         {
             pulled.touched = Offset::saturating(log.high_watermark).max(header.next_offset());
         }
-        (next, last_epoch) = (header.next_offset(), header.leader_epoch().or(last_epoch));
+        next = header.next_offset();
+        last_epoch = header.leader_epoch().or(last_epoch);
         bytes += header.size_bytes();
         pulled.batch_count += 1;
         pulled.records += u64::from(header.record_count.unsigned_abs());

@@ -52,19 +52,19 @@ impl Reading {
         source: &Source,
         all: &Partitions,
     ) -> Result<Reading, MirrorError> {
-        let (image, time, began_at) = (cx.broker.image(), cx.broker.time().timestamp, cx.now());
+        let image = cx.broker.image();
+        let time = cx.broker.time().timestamp;
+        let began_at = cx.now();
         let [transactions, groups, records, mut last] = Step::ALL.map(|step| {
             let mut own = all.clone();
             own.retain(|_, partition| step_of(&image, &partition.topic) == step);
             own
         });
         last.extend(transactions.clone());
-        let (starts, stables) = (
-            source.offsets(all, Mark::Start).await?,
-            source.offsets(all, Mark::Stable).await?,
-        );
-        let (mut before, mut earlier) =
-            (source.offsets(&transactions, Mark::End).await?, Vec::new());
+        let starts = source.offsets(all, Mark::Start).await?;
+        let stables = source.offsets(all, Mark::Stable).await?;
+        let mut before = source.offsets(&transactions, Mark::End).await?;
+        let mut earlier = Vec::new();
         loop {
             let mut ends = source.offsets(&groups, Mark::End).await?;
             ends.extend(source.offsets(&records, Mark::End).await?);
@@ -112,7 +112,8 @@ impl Reading {
         while let Some(attempt) = earlier.pop().filter(|_| !committing.is_empty()) {
             let own = attempt.committing(cx).await?;
             if own.len() < committing.len() {
-                (self.attempt, committing) = (attempt, own);
+                self.attempt = attempt;
+                committing = own;
             }
         }
         self.state = State::Settled { committing };

@@ -91,14 +91,16 @@ pub(crate) async fn run(cx: &Context, name: &str, mirror: &Mirror, memory: &mut 
 
 impl Runner<'_> {
     async fn run(mut self) {
-        let (cx, options) = (self.cx, &self.mirror.options);
+        let cx = self.cx;
+        let options = &self.mirror.options;
         let interval = match self.mirror.state {
             MirrorState::Promoting(_) => PROMOTING_INTERVAL,
             _ => INTERVAL,
         };
         let mut source = Source::open(cx, options);
         loop {
-            let (began, mut status) = (cx.now(), MirrorStatus::default());
+            let began = cx.now();
+            let mut status = MirrorStatus::default();
             let result = self.round(source.as_ref(), &mut status).await;
             self.publish(status, result);
             source = source.or_else(|_| Source::open(cx, options));
@@ -148,7 +150,10 @@ impl Runner<'_> {
         source: &Source,
         status: &mut MirrorStatus,
     ) -> Result<(), MirrorError> {
-        let (cx, name, mirror, image) = (self.cx, self.name, self.mirror, self.cx.broker.image());
+        let cx = self.cx;
+        let name = self.name;
+        let mirror = self.mirror;
+        let image = self.cx.broker.image();
         let expected = Vec::from_iter(
             image
                 .topics_of_mirror(name)
@@ -159,7 +164,8 @@ impl Runner<'_> {
         if mirror.state.is_pulling() {
             uncopied = topics::follow(cx, name, mirror, source, &listing, status).await?;
         }
-        let (before, image) = (&image, cx.broker.image());
+        let before = &image;
+        let image = cx.broker.image();
         // The cut must not claim topics that were deleted here, or selected, since the listing.
         let has_same_options = image
             .mirrors
@@ -214,10 +220,8 @@ impl Runner<'_> {
         self.cut(&round).await?;
 
         let image = cx.broker.image();
-        let (moved, open) = (
-            self.memory.groups.sync(cx, name, &image, &all).await,
-            obstacle(&image, &all, &ends),
-        );
+        let moved = self.memory.groups.sync(cx, name, &image, &all).await;
+        let open = obstacle(&image, &all, &ends);
         if moved != Ok(None) || open.is_some() || !round.uncopied.is_empty() {
             self.moved_at = cx.now();
         }
@@ -269,7 +273,8 @@ impl Runner<'_> {
         ends: &Offsets,
         status: &mut MirrorStatus,
     ) {
-        let (now, known) = (self.cx.now(), std::mem::take(&mut self.leaderless));
+        let now = self.cx.now();
+        let known = std::mem::take(&mut self.leaderless);
         for (id, partition) in round.view.partitions {
             let side = match (
                 ends.contains_key(id),
@@ -303,10 +308,11 @@ impl Runner<'_> {
 
     /// Moves the cut as far as the copy allows, and takes the next reading.
     async fn cut(&mut self, round: &Round<'_>) -> Result<(), MirrorError> {
-        let (partial, view) = (self.partial.take(), round.view);
+        let partial = self.partial.take();
+        let view = round.view;
         if let Some((version, reading)) = self.readings.commit_whole(round).await? {
-            (self.cut_at, self.memory.confirmed) =
-                (Some(reading.began_at), Some((version, reading.time)));
+            self.cut_at = Some(reading.began_at);
+            self.memory.confirmed = Some((version, reading.time));
         } else if let Some(time) = round.image.mirror_cut(self.name).time {
             let groups = &mut self.memory.groups;
             groups.replay(self.cx, self.name, round.image).await?;
@@ -321,11 +327,10 @@ impl Runner<'_> {
     }
 
     fn publish(&mut self, mut status: MirrorStatus, result: Result<(), MirrorError>) {
-        let (image, name) = (self.cx.broker.image(), self.name);
-        let (cut, error) = (
-            image.mirror_cut(name),
-            result.err().or(self.settings.error.clone()),
-        );
+        let image = self.cx.broker.image();
+        let name = self.name;
+        let cut = image.mirror_cut(name);
+        let error = result.err().or(self.settings.error.clone());
         self.failing_since = error
             .as_ref()
             .map(|_| self.failing_since.unwrap_or_else(|| self.cx.now()));

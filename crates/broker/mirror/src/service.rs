@@ -74,7 +74,8 @@ impl Mirrors {
         let mut all = BTreeMap::<String, Running>::new();
         loop {
             changes.mark_unchanged();
-            let (image, mut before) = (cx.broker.image(), std::mem::take(&mut all));
+            let image = cx.broker.image();
+            let mut before = std::mem::take(&mut all);
             let runs_rounds = cx.broker.runs_cluster_jobs(&image);
             for (name, mirror) in image.mirrors.iter() {
                 let old = before.remove(name);
@@ -130,7 +131,8 @@ impl Mirrors {
             running.tasks.push(self.spawn("mirror_pull", task));
         }
         if running.runs_rounds {
-            let ((cx, name, mirror), memory) = (parts(), Arc::clone(&running.memory));
+            let (cx, name, mirror) = parts();
+            let memory = Arc::clone(&running.memory);
             let task =
                 async move { runner::run(&cx, &name, &mirror, &mut *memory.lock().await).await };
             running.tasks.push(self.spawn("mirror_rounds", task));

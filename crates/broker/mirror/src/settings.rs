@@ -147,7 +147,8 @@ pub(crate) async fn topic_configs(
             .iter()
             .map(|topic| Resource::Topic((*topic).to_owned())),
     );
-    let (mut all, mut notices) = (BTreeMap::new(), Vec::new());
+    let mut all = BTreeMap::new();
+    let mut notices = Vec::new();
     for (topic, entries) in describe(source, &resources).await? {
         let mut configs = Configs::new();
         for (key, entry) in entries
@@ -352,10 +353,8 @@ async fn read_quotas(
         );
         for (key, value) in values {
             let parse = || {
-                let (entity, kind) = (
-                    QuotaEntity::from_components(&parts)?,
-                    key.parse::<QuotaKind>()?,
-                );
+                let entity = QuotaEntity::from_components(&parts)?;
+                let kind = key.parse::<QuotaKind>()?;
                 Ok::<_, QuotaError>((
                     Setting::Quota(entity, kind),
                     SettingValue::Quota(kind.value(value)?),

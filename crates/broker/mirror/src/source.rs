@@ -46,7 +46,9 @@ pub(crate) struct Listing {
 impl Listing {
     /// Returns false if the source has deleted or recreated the topic, or it is no longer selected.
     pub(crate) fn has(&self, own: &MirroredTopic) -> bool {
-        (self.topics.get(&own.source_name)).is_some_and(|topic| topic.id == own.source_id)
+        self.topics
+            .get(&own.source_name)
+            .is_some_and(|topic| topic.id == own.source_id)
     }
 
     /// Returns those of `partitions` that have a leader. A request for any other would time out.

@@ -60,10 +60,8 @@ pub async fn survey(options: &MirrorOptions) -> Result<Survey, MirrorError> {
         .list_transactions()
         .await
         .map_or(0, |transactions| transactions.len());
-    let (brokers, mut sizes) = (
-        admin.broker_ids().await.unwrap_or_default(),
-        BTreeMap::new(),
-    );
+    let brokers = admin.broker_ids().await.unwrap_or_default();
+    let mut sizes = BTreeMap::new();
     for &broker in &brokers {
         let dirs = admin.describe_log_dirs(broker).await.unwrap_or_default();
         let replicas = dirs.into_iter().flat_map(|dir| dir.replicas);
@@ -128,7 +126,7 @@ pub(crate) async fn inspect(
         ..Survey::default()
     };
     let all = listing.topics.iter().flat_map(|(name, topic)| {
-        (topic.partitions.keys()).map(|&index| {
+        topic.partitions.keys().map(|&index| {
             (
                 (name.as_str(), index),
                 TopicPartition::new(name.as_str(), index),
@@ -136,10 +134,8 @@ pub(crate) async fn inspect(
         })
     });
     let all = BTreeMap::from_iter(all);
-    let (starts, ends) = (
-        source.offsets(&all, Mark::Start).await?,
-        source.offsets(&all, Mark::End).await?,
-    );
+    let starts = source.offsets(&all, Mark::Start).await?;
+    let ends = source.offsets(&all, Mark::End).await?;
     let mut probes = Vec::new();
     for (name, topic) in &listing.topics {
         let keys = topic.partitions.keys().map(|index| (name.as_str(), *index));

@@ -52,7 +52,8 @@ fn directs_dead_letters(setting: &Setting) -> bool {
 impl Synced {
     /// Makes the next [`Synced::sync`] read everything.
     pub(crate) fn expire(&mut self) {
-        (self.due, self.users) = (None, None);
+        self.due = None;
+        self.users = None;
     }
 
     pub(crate) async fn sync(
@@ -63,7 +64,8 @@ impl Synced {
         source: &Source,
         listing: &Listing,
     ) {
-        let (began, (least, multiple)) = (cx.now(), INTERVAL);
+        let began = cx.now();
+        let (least, multiple) = INTERVAL;
         if self.due.is_none_or(|due| due <= began) {
             self.error = self.send(cx, name, mirror, source, listing).await.err();
             let pause = self.error.is_none().then(|| (cx.now() - began) * multiple);
@@ -122,7 +124,9 @@ impl Synced {
                     .keys()
                     .chain(copied.into_iter().flat_map(Settings::keys)),
             );
-            let changed = (keys.into_iter().filter(follows))
+            let changed = keys
+                .into_iter()
+                .filter(follows)
                 .filter(|key| copied.and_then(|copied| copied.get(*key)) != settings.get(*key));
             let mut changes =
                 Vec::from_iter(changed.map(|key| (key.clone(), settings.get(key).cloned())));
@@ -134,8 +138,9 @@ impl Synced {
             send_changes(cx, name, mirror, changes).await?;
         }
         let image = cx.broker.image();
-        let differing =
-            (settings.iter()).filter(|(key, value)| image.setting(key).as_ref() != Some(value));
+        let differing = settings
+            .iter()
+            .filter(|(key, value)| image.setting(key).as_ref() != Some(value));
         notices.extend(differing.filter_map(|(key, _)| settings::differs(&image, key)));
         users.retain(|name| !image.scram.users.contains_key(name));
         notices.extend(
@@ -153,7 +158,8 @@ impl Synced {
         if source.options.skips_access {
             notices.push("ACLs, quotas and users do not follow the source".to_owned());
         }
-        (self.sent, self.notices) = (Some(settings), notices);
+        self.sent = Some(settings);
+        self.notices = notices;
         Ok(())
     }
 

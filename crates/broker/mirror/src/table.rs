@@ -169,10 +169,8 @@ impl Table {
         {
             self.unmarked = Some(first.base_offset);
         }
-        let (entries, before) = (
-            self.open.remove(&producer_id).unwrap_or_default(),
-            self.committed.len(),
-        );
+        let entries = self.open.remove(&producer_id).unwrap_or_default();
+        let before = self.committed.len();
         self.room += entries.len();
         for (hash, entry) in entries.into_iter().filter(|_| commit) {
             let last = self.committed.entry(hash).or_insert(entry);

@@ -52,7 +52,9 @@ pub(crate) async fn follow(
     status: &mut MirrorStatus,
 ) -> Result<Uncopied, MirrorError> {
     let image = cx.broker.image();
-    let (mut missing, mut count, mut uncopied) = (Vec::new(), 0, Uncopied::new());
+    let mut missing = Vec::new();
+    let mut count = 0;
+    let mut uncopied = Uncopied::new();
     status.notices.extend(listing.notices());
     for (_, own) in image
         .topics_of_mirror(name)
@@ -159,10 +161,8 @@ async fn describe(
         indexes(topic).map(move |index| ((name, index), TopicPartition::new(name, index)))
     });
     let all = BTreeMap::from_iter(all);
-    let (starts, stables) = (
-        source.offsets(&all, Mark::Start).await?,
-        source.offsets(&all, Mark::Stable).await?,
-    );
+    let starts = source.offsets(&all, Mark::Start).await?;
+    let stables = source.offsets(&all, Mark::Stable).await?;
     let describe = |&(name, topic): &(&str, &Topic)| {
         let unique = cx.host.new_id();
         let mut configs = configs.remove(name).unwrap_or_default();
@@ -245,7 +245,8 @@ pub(crate) async fn advance(
     });
     let starts = source.offsets(&outside, Mark::Start).await?;
     let ends = source.offsets(&outside, Mark::End).await?;
-    let (mut advanced, mut reported) = (Vec::new(), BTreeSet::new());
+    let mut advanced = Vec::new();
+    let mut reported = BTreeSet::new();
     for (id, partition) in partitions {
         let Some(own) = progress.get(id) else {
             continue;

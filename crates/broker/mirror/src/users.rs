@@ -36,7 +36,8 @@ pub(crate) async fn read(options: &MirrorOptions) -> Result<Users, MirrorError> 
     let mut result = Ok(Users::new());
     for address in &options.controllers {
         let admin = connect(std::slice::from_ref(address), options, "controller.")?;
-        let (mut users, mut is_valid) = (Users::new(), true);
+        let mut users = Users::new();
+        let mut is_valid = true;
         let visit = |batch: &[u8]| is_valid &= apply_batch(&mut users, batch).is_some();
         let action = format!("read the metadata log at {address}");
         match admin.read_metadata_log(address, visit).await {
@@ -66,11 +67,9 @@ fn apply_batch(users: &mut Users, batch: &[u8]) -> Option<()> {
 /// A value is three varints (1, its type, its version) and a flexible body.
 fn apply(users: &mut Users, value: &[u8]) -> Option<()> {
     let mut reader = Reader::new(value, true);
-    let (_, kind, version) = (
-        reader.varint().ok()?,
-        reader.varint().ok()?,
-        reader.varint().ok()?,
-    );
+    let _ = reader.varint().ok()?;
+    let kind = reader.varint().ok()?;
+    let version = reader.varint().ok()?;
     if kind != UPSERT && kind != REMOVE {
         return Some(());
     }

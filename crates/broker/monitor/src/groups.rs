@@ -36,7 +36,8 @@ pub(crate) async fn read_committed(
     let scanned = Arc::clone(&image);
     let mut parsed = Ledger::new("subscription_bytes", SUBSCRIPTION_BYTES_MAX);
     let scan = coordinator.scan(move |coordinator| {
-        let (image, mut groups) = (&scanned, Vec::new());
+        let image = &scanned;
+        let mut groups = Vec::new();
         for listing in coordinator.list() {
             if ids
                 .as_ref()
@@ -87,7 +88,8 @@ fn subscribed_topics(
     id: &str,
     parsed: &mut Ledger,
 ) -> Option<BTreeSet<String>> {
-    let (owner, bytes) = (coordinator.owner(id), coordinator.subscription_bytes(id));
+    let owner = coordinator.owner(id);
+    let bytes = coordinator.subscription_bytes(id);
     if bytes > GROUP_SUBSCRIPTION_BYTES_MAX || !parsed.admits(owner, bytes) {
         return None;
     }

@@ -83,7 +83,8 @@ impl Monitor {
 
     /// Gives up when the caller has, because a stream does not cancel single calls.
     async fn serve(self, query: Bytes) -> Option<Bytes> {
-        let (own, query) = (self.broker.broker_id(), Query::decode(query).ok()?);
+        let own = self.broker.broker_id();
+        let query = Query::decode(query).ok()?;
         Some(self.query(own, query, GATHER_TIMEOUT).await?.encode())
     }
 
@@ -126,7 +127,8 @@ impl Monitor {
     }
 
     async fn respond(&self, query: Query) -> Result<Report, QueryError> {
-        let (state, mut report) = (&self.state, Report::default());
+        let state = &self.state;
+        let mut report = Report::default();
         match query {
             Query::Backlogs(positions) => {
                 report.backlogs = state.positions.backlogs(&self.broker, &positions).await;
@@ -154,7 +156,8 @@ impl Monitor {
                 report.groups = measured.into_iter().collect();
             }
             Query::Offsets => {
-                (report.watermarks, report.groups) = (self.watermarks(), self.sampled_groups(true));
+                report.watermarks = self.watermarks();
+                report.groups = self.sampled_groups(true);
             }
         }
         Ok(report)
@@ -171,16 +174,16 @@ impl Monitor {
             let query = Query::Backlogs(positions.iter().copied().collect());
             queries.push(self.query(*leader, query, LEADER_TIMEOUT));
         }
-        let backlogs = (join_all(queries)
+        let backlogs = join_all(queries)
             .await
             .into_iter()
-            .zip(by_leader.into_values()))
-        .flat_map(|(report, positions)| {
-            positions
-                .into_iter()
-                .zip(report.unwrap_or_default().backlogs)
-        })
-        .filter_map(|(position, backlog)| Some((position, backlog?)));
+            .zip(by_leader.into_values())
+            .flat_map(|(report, positions)| {
+                positions
+                    .into_iter()
+                    .zip(report.unwrap_or_default().backlogs)
+            })
+            .filter_map(|(position, backlog)| Some((position, backlog?)));
         groups::set_lag(&mut groups, &image, &backlogs.collect(), wall_ms());
         Ok(groups)
     }

@@ -85,7 +85,8 @@ impl Positions {
             if cached.timestamp.is_none() && cached.high_watermark < high_watermark {
                 return None;
             }
-            (timestamp, *used) = (cached.timestamp, now);
+            timestamp = cached.timestamp;
+            *used = now;
         }
         Some(Backlog {
             high_watermark,

@@ -211,7 +211,9 @@ fn encode_group((id, group): (String, GroupLag)) -> proto::Group {
 
 fn decode_group(mut group: proto::Group) -> (String, GroupLag) {
     group.partitions.append(&mut group.uncommitted);
-    (group.partitions).sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    group
+        .partitions
+        .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let lag = |proto::Lag { records, seconds }| Lag { records, seconds };
     let decoded = GroupLag {
         kind: Reported::from_name(&group.kind),
@@ -257,7 +259,8 @@ mod tests {
         ] {
             assert_eq!(Query::decode(query.clone().encode()).unwrap(), query);
         }
-        let (records, seconds) = (1, 2.0);
+        let records = 1;
+        let seconds = 2.0;
         let lag = Lag { records, seconds };
         let rates = Rates {
             records_in: 3.0,

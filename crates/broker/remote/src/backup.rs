@@ -211,7 +211,8 @@ impl<'a> Rounds<'a> {
 
     /// Takes a cut, and has the brokers upload it.
     async fn take_point(&mut self, era: u64) -> Result<Point, RemoteError> {
-        let (cx, time) = (self.cx, self.cx.broker.time().timestamp);
+        let cx = self.cx;
+        let time = self.cx.broker.time().timestamp;
         let number = names::next_number(self.last_number, era, time);
         self.last_number = number;
         let brokers = participants(&cx.broker.image());
@@ -274,10 +275,8 @@ impl<'a> Rounds<'a> {
     /// Takes over the last point if another broker has published it meanwhile. The objects of earlier
     /// ones may be gone.
     async fn catch_up(&mut self) -> Result<(), RemoteError> {
-        let (bucket, floor) = (
-            &self.cx.bucket,
-            names::era_start(self.cx.era().unwrap_or(0)),
-        );
+        let bucket = &self.cx.bucket;
+        let floor = names::era_start(self.cx.era().unwrap_or(0));
         let known = self
             .previous
             .as_ref()
@@ -303,7 +302,8 @@ impl<'a> Rounds<'a> {
         call: Call,
         limit: Duration,
     ) -> Result<Vec<Report>, RemoteError> {
-        let (cx, deadline) = (self.cx, self.cx.after(limit));
+        let cx = self.cx;
+        let deadline = self.cx.after(limit);
         let call_one = |&broker: &BrokerId| async move {
             let reply = async {
                 if broker == cx.broker.broker_id() {
@@ -341,7 +341,9 @@ fn participants(image: &Image) -> Vec<BrokerId> {
 /// Keeps what the leaders in `image`, which is newer than the cut, have reported. Also returns the
 /// partitions whose state at the cut is unknown.
 fn check(image: &Image, reports: Vec<(BrokerId, Report)>) -> (Vec<Part>, Vec<PartitionId>) {
-    let (mut parts, mut known, mut failed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut parts = Vec::new();
+    let mut known = BTreeSet::new();
+    let mut failed = BTreeSet::new();
     let asked = BTreeSet::from_iter(reports.iter().map(|(broker, _)| *broker));
     for (broker, Report { mut part, unknown }) in reports {
         part.partitions.retain(|partition| {

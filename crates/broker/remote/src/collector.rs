@@ -177,10 +177,8 @@ fn oldest_to_keep(
     time: TimeBounds,
     retention_ms: u64,
 ) -> Option<PointId> {
-    let (now, cutoff) = (
-        time.latest,
-        time.earliest.0.saturating_sub_unsigned(retention_ms),
-    );
+    let now = time.latest;
+    let cutoff = time.earliest.0.saturating_sub_unsigned(retention_ms);
     let own = points
         .iter()
         .filter(|point| point.number > names::era_start(era));

@@ -23,8 +23,9 @@ const IS_COPY: &str = "another running cluster has the same claim on the bucket.
 
 pub(crate) async fn run(cx: &Context) {
     cx.broker.wait_live().await;
-    let (mut is_probed, mut backoff, mut heartbeats) =
-        (false, START_BACKOFF, Heartbeats::default());
+    let mut is_probed = false;
+    let mut backoff = START_BACKOFF;
+    let mut heartbeats = Heartbeats::default();
     let mut is_starting = true;
     if is_drill(&cx.broker.image()) {
         warn!(
@@ -94,7 +95,8 @@ async fn exchange_heartbeats(
     if cx.broker.staleness().is_some() {
         return Ok(());
     }
-    let (image, newest) = (cx.broker.image(), listed.last().map(|&(id, _)| id));
+    let image = cx.broker.image();
+    let newest = listed.last().map(|&(id, _)| id);
     let newest = newest.filter(|heartbeat| heartbeat.version > names::era_start(era));
     let is_own = |heartbeat: ObjectId| {
         image
@@ -120,8 +122,9 @@ async fn exchange_heartbeats(
         version: names::next_number(last, era, cx.broker.time().timestamp),
         unique: own.incarnation,
     };
-    let (foreign, old): (Vec<_>, Vec<_>) =
-        (listed.into_iter()).partition(|heartbeat| is_foreign(&image, era, heartbeat));
+    let (foreign, old): (Vec<_>, Vec<_>) = listed
+        .into_iter()
+        .partition(|heartbeat| is_foreign(&image, era, heartbeat));
     cx.bucket.replace_heartbeats(&old, id, position).await?;
     check_history(cx, era, &foreign).await
 }
@@ -139,8 +142,11 @@ pub(crate) async fn check_history(
     era: u64,
     heartbeats: &[(ObjectId, Position)],
 ) -> Result<(), RemoteError> {
-    let find =
-        || (heartbeats.iter()).find(|heartbeat| is_foreign(&cx.broker.image(), era, heartbeat));
+    let find = || {
+        heartbeats
+            .iter()
+            .find(|heartbeat| is_foreign(&cx.broker.image(), era, heartbeat))
+    };
     if find().is_some() {
         // Another broker may merely have been ahead.
         cx.broker.barrier(cx.after(TIMEOUT / 3)).await?;
@@ -167,10 +173,8 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
         let reason = "the broker has no metadata yet";
         return Err(RemoteError::Refused(reason.to_owned()));
     }
-    let (mut owner, is_first) = (
-        cx.bucket.owner().await?,
-        cx.broker.runs_cluster_jobs(&image),
-    );
+    let mut owner = cx.bucket.owner().await?;
+    let is_first = cx.broker.runs_cluster_jobs(&image);
     if is_first && let Some(era) = claimable(cx, &image, owner.as_ref()) {
         info!(era, "claiming the bucket");
         let claim = Owner {

@@ -145,9 +145,12 @@ impl Remote {
 
     /// Like [`Remote::status`], but leaves the sums at zero, and so visits no partition.
     pub fn brief_status(&self) -> Status {
-        let (cx, image) = (&self.0.cx, self.0.cx.broker.image());
+        let cx = &self.0.cx;
+        let image = self.0.cx.broker.image();
         let (era, state) = (cx.era(), cx.state.lock());
-        let problems = (state.tasks.iter())
+        let problems = state
+            .tasks
+            .iter()
             .filter_map(|(task, attempts)| Some(format!("{task}: {}", attempts.problem.as_ref()?)));
         let is_drill = is_drill(&image) || !cx.config.is_writable;
         let mut status = Status {
@@ -192,7 +195,8 @@ impl Remote {
 
     /// Visits all local partitions, without I/O.
     pub fn status(&self) -> Status {
-        let (cx, image) = (&self.0.cx, self.0.cx.broker.image());
+        let cx = &self.0.cx;
+        let image = self.0.cx.broker.image();
         let mut status = self.brief_status();
         for log in cx
             .broker

@@ -80,7 +80,8 @@ impl Tiering {
             all.retain(|id, progress| {
                 progress.is_running || logs.binary_search_by_key(id, |log| log.id).is_ok()
             });
-            let (mut starts, mut erasure) = (Vec::new(), Ok(()));
+            let mut starts = Vec::new();
+            let mut erasure = Ok(());
             for log in logs {
                 let settings = cx.broker.topic_settings(&image, &log.topic);
                 erasure = erasure.and_then(|()| check_erasure(&log, &settings));
@@ -189,7 +190,8 @@ impl Tiering {
         audit: Option<usize>,
     ) -> Result<Remaining, RemoteError> {
         let slot = self.slot(cx, id).await;
-        let ((log, settings), era) = (current(cx, id)?, cx.era());
+        let (log, settings) = current(cx, id)?;
+        let era = cx.era();
         let mut lost = None;
         if let Some(era) = era {
             // This replaces a manifest that is lost or outdated.
@@ -248,7 +250,8 @@ impl Tiering {
         let (log, settings) = current(cx, id)?;
         let remote = remote_log(&log);
         if is_needless(&log, &settings) {
-            let (start, now) = (remote.start, cx.broker.time().timestamp);
+            let start = remote.start;
+            let now = cx.broker.time().timestamp;
             let version = names::next_number(remote.version, cx.era().unwrap_or(0), now);
             let log = RemoteLog {
                 start,
@@ -292,7 +295,8 @@ impl Tiering {
         let mut edit = Edit::begin(cx, era, &log).await?;
         let was_full = edit.append(pending.start..end).await?;
         edit.commit().await?;
-        (progress.measured_at, progress.uploaded_at) = (None, cx.broker.clock().now());
+        progress.measured_at = None;
+        progress.uploaded_at = cx.broker.clock().now();
         // Maintenance must get its turn even if the uploads never catch up.
         Ok(was_full && !progress.needs_maintenance(cx, &log))
     }
@@ -325,8 +329,10 @@ impl Progress {
 
     fn has_enough(&self, cx: &Context) -> bool {
         let age_ms = cx.broker.clock().now().ms_since(self.uploaded_at);
-        let is_old =
-            (cx.config.backup_interval_ms).is_some_and(|ms| age_ms / TAIL_INTERVALS_MAX >= ms);
+        let is_old = cx
+            .config
+            .backup_interval_ms
+            .is_some_and(|ms| age_ms / TAIL_INTERVALS_MAX >= ms);
         self.pending_bytes >= if is_old { CHUNK_BYTES } else { OBJECT_BYTES } as u64
     }
 
@@ -338,7 +344,8 @@ impl Progress {
                 && may_be_forgotten(log));
         has_history
             && log.remote.is_some_and(|remote| remote.is_verified())
-            && (self.maintained_at)
+            && self
+                .maintained_at
                 .is_none_or(|at| cx.broker.clock().now().ms_since(at) >= interval_ms)
     }
 }
@@ -390,7 +397,8 @@ fn needs_repair(cx: &Context, log: &LedLog) -> bool {
 
 /// Returns whether the bucket may hold records that do not belong before the local ones.
 fn may_have_foreign_records(cx: &Context, log: &LedLog) -> bool {
-    let (remote, image) = (remote_log(log), cx.broker.image());
+    let remote = remote_log(log);
+    let image = cx.broker.image();
     let is_abandoned = image
         .partition(log.id)
         .is_some_and(|record| remote.predates_unclean_election(record));

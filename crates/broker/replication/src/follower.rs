@@ -225,7 +225,8 @@ mod tests {
     #[test]
     fn a_log_without_records_may_begin_inside_a_batch() {
         let o = Offset::saturating;
-        let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
+        let leader = BrokerId(1);
+        let epoch = LeaderEpoch::saturating(3);
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
         follower.on_link_up(leader, &mut effects);
@@ -260,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_follower_truncated_while_disconnected_subscribes_on_connect() {
-        let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
+        let leader = BrokerId(1);
+        let epoch = LeaderEpoch::saturating(3);
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
         follower.on_truncated(&mut effects);
@@ -273,7 +275,8 @@ mod tests {
 
     #[test]
     fn the_first_frame_of_each_subscription_is_acknowledged() {
-        let (leader, epoch) = (BrokerId(1), LeaderEpoch::saturating(3));
+        let leader = BrokerId(1);
+        let epoch = LeaderEpoch::saturating(3);
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
         let mut receive = |follower: &mut Follower, subscription, kind| {

@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn only_an_unclean_election_gives_up_committed_records() {
-        let (at, epoch) = (Offset::saturating, LeaderEpoch::saturating);
+        let at = Offset::saturating;
+        let epoch = LeaderEpoch::saturating;
         let epochs = [(epoch(1), at(0)), (epoch(4), at(10))];
         let loses = |start, high_watermark, to, unclean| {
             let committed = at(start)..at(high_watermark);

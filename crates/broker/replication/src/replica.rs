@@ -528,7 +528,8 @@ impl Replica {
 
     fn sync_high_watermark(&mut self) {
         if let Role::Leader(leader) = &self.role {
-            let (before, start) = (self.high_watermark, self.marks.log_start_offset);
+            let before = self.high_watermark;
+            let start = self.marks.log_start_offset;
             self.high_watermark = leader.high_watermark().max(start);
             assert!(
                 self.high_watermark >= before,
@@ -542,7 +543,8 @@ impl Replica {
     /// Panics if the offsets are out of order, because records that are not stored would count as
     /// committed or durable.
     fn check(&self) {
-        let (marks, high_watermark) = (self.marks, self.high_watermark);
+        let marks = self.marks;
+        let high_watermark = self.high_watermark;
         assert!(
             (marks.log_start_offset..=marks.log_end_offset).contains(&high_watermark)
                 && marks.flushed_offset <= marks.log_end_offset,
@@ -580,7 +582,8 @@ mod tests {
             min_insync_replicas: 1,
             replica_lag_time_ms_max: 1_000,
         };
-        let (local, offset) = (BrokerId(1), Offset::saturating(5));
+        let local = BrokerId(1);
+        let offset = Offset::saturating(5);
         let mut replica = Replica::new(local, settings, LogMarks::default(), Offset::ZERO, 0);
         let assignment = Assignment {
             replicas: vec![local],

@@ -98,10 +98,8 @@ impl Tail<'_> {
     /// Returns the verdict. `leader` is `None` if the leader has not described its log.
     #[must_use]
     pub fn judge(&self, elections: Elections, leader: Option<LeaderLog>) -> Verdict {
-        let (committed, unclean) = (
-            self.log.start..self.high_watermark,
-            elections.last_unclean_epoch,
-        );
+        let committed = self.log.start..self.high_watermark;
+        let unclean = elections.last_unclean_epoch;
         if lineage::loses_committed_records(self.epochs, committed, self.from, unclean) {
             return Verdict::RemoveLeader;
         }

@@ -290,7 +290,8 @@ impl ActiveSegment {
             });
         }
         if self.unindexed_bytes > u64::from(interval_bytes) {
-            let (relative, position) = (self.relative(last_offset), self.end.position);
+            let relative = self.relative(last_offset);
+            let position = self.end.position;
             if let (Some(relative), Ok(position)) = (relative, u32::try_from(position)) {
                 self.indexes.push_offset(OffsetEntry { relative, position });
                 self.push_latest_time();
@@ -446,7 +447,8 @@ impl ActiveSegment {
             return Arc::clone(&self.segment);
         }
         let files = IndexFiles::new(&*self.state.files, &self.dir, self.base_offset(), "");
-        let (file, indexes) = (Arc::clone(&self.segment.file), Indexes::in_files(files));
+        let file = Arc::clone(&self.segment.file);
+        let indexes = Indexes::in_files(files);
         Arc::new(Segment::new(self.base_offset(), file, indexes, self.end))
     }
 

@@ -29,7 +29,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Offsets> {
     let mut offsets = Offsets::new();
     for line in lines {
         let mut words = line.split_whitespace();
-        let (topic, partition, offset) = (words.next()?, words.next()?, words.next()?);
+        let topic = words.next()?;
+        let partition = words.next()?;
+        let offset = words.next()?;
         let partition = PartitionIndex::new(partition.parse().ok()?)?;
         offsets.insert(
             (topic.to_owned(), partition),

@@ -286,7 +286,8 @@ impl CleanPass {
         if self.cursor >= self.filter.dirty.end {
             return Ok(None);
         }
-        let (next, config) = (self.segment_at(self.cursor)?, &self.target.config);
+        let next = self.segment_at(self.cursor)?;
+        let config = &self.target.config;
         let (inputs, size_bytes) = match &self.replacement {
             Some(replacement) => (&replacement.inputs[..], replacement.size_bytes()),
             None => (std::slice::from_ref(current), current.size_bytes()),

@@ -490,7 +490,10 @@ impl DirState {
     /// Syncs each partition directory whose log start file has changed since the last call.
     pub(crate) fn sync_start_files(&self) -> Result<(), DiskError> {
         let _syncing = self.syncing_start_files.lock();
-        let mut changed: Vec<(String, Arc<LiveOffsets>)> = (self.marks.lock().iter())
+        let mut changed: Vec<(String, Arc<LiveOffsets>)> = self
+            .marks
+            .lock()
+            .iter()
             .filter(|(_, mark)| mark.start_file_unsynced.load(Ordering::SeqCst))
             .map(|((topic, index), mark)| (names::partition_dir(topic, *index), Arc::clone(mark)))
             .collect();

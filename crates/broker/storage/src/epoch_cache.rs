@@ -140,7 +140,8 @@ impl EpochCache {
     /// increasing.
     pub(crate) fn decode(bytes: &[u8]) -> Option<EpochCache> {
         let file = EpochFile::parse(std::str::from_utf8(bytes).ok()?)?;
-        let (mut entries, mut last) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut last = None;
         for line in file.lines() {
             let line = line.filter(|line| last.is_none_or(|last| line.follows(last)))?;
             entries.push(EpochEntry {

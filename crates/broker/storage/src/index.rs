@@ -419,7 +419,9 @@ fn last_where<E: Copy>(
     get: impl Fn(usize) -> io::Result<Option<E>>,
     predicate: impl Fn(E) -> bool,
 ) -> io::Result<Option<E>> {
-    let (mut low, mut high, mut found) = (0, count, None);
+    let mut low = 0;
+    let mut high = count;
+    let mut found = None;
     while low < high {
         let middle = low + (high - low) / 2;
         match get(middle)? {
@@ -441,7 +443,8 @@ mod tests {
 
     #[test]
     fn failed_index_open_is_retried() {
-        let (files, dir) = (MemFiles::new(), std::path::PathBuf::from("/data"));
+        let files = MemFiles::new();
+        let dir = std::path::PathBuf::from("/data");
         files.create_dir(&dir).unwrap();
         let path = dir.join(names::segment_file(Offset::ZERO, names::OFFSET_INDEX));
         let entry = OffsetEntry {

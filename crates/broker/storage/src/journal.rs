@@ -150,7 +150,8 @@ impl Journal {
     ) -> Result<usize, DiskError> {
         let dir = &self.dir;
         dir.ensure_online()?;
-        let (mut rest, mut files) = (entries, Vec::<Lent>::new());
+        let mut rest = entries;
+        let mut files = Vec::<Lent>::new();
         while !rest.is_empty()
             && let Some((file, position, count)) = self.reserve(rest, now)
         {

@@ -126,7 +126,8 @@ impl KafkaSnapshot<'_> {
         if input.remaining() < KAFKA_HEADER {
             return Err(SnapshotError::Short(bytes.len()));
         }
-        let (version, crc) = (input.get_i16(), input.get_u32());
+        let version = input.get_i16();
+        let crc = input.get_u32();
         if version != KAFKA_VERSION {
             return Err(SnapshotError::Version(version));
         }
@@ -144,7 +145,8 @@ impl KafkaSnapshot<'_> {
     /// # Errors
     /// It has more or fewer bytes than those take.
     pub fn check_count(&self) -> Result<(), SnapshotError> {
-        let (count, size_bytes) = (self.count, self.entries.len());
+        let count = self.count;
+        let size_bytes = self.entries.len();
         let expected = usize::try_from(count).ok();
         if expected.and_then(|count| count.checked_mul(KAFKA_ENTRY)) == Some(size_bytes) {
             Ok(())

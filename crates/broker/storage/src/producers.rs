@@ -135,7 +135,9 @@ impl Producers {
             .producers
             .entry(id)
             .or_insert_with(|| Producer::new(header.producer_epoch));
-        (producer.idle_since, producer.idle_at, producer.is_unsaved) = (NOT_IDLE, 0, false);
+        producer.idle_since = NOT_IDLE;
+        producer.idle_at = 0;
+        producer.is_unsaved = false;
         let Some(marker) = marker else {
             producer.apply(header);
             if header.attributes.is_transactional() && producer.open_transaction().is_none() {
@@ -263,7 +265,8 @@ impl Producers {
             producer.idle_since = producer.idle_since.min(now);
             let idle_ms = now.ms_since(producer.idle_since);
             if producer.idle_at == 0 && time.earliest.0 > 0 {
-                (producer.idle_at, producer.is_unsaved) = (time.latest.0, true);
+                producer.idle_at = time.latest.0;
+                producer.is_unsaved = true;
             }
             is_snapshot_due |= producer.is_unsaved && idle_ms >= grace_ms;
             let is_old = idle_ms >= grace_ms && (1..=cutoff).contains(&producer.idle_at);

@@ -472,7 +472,8 @@ fn slice(
 /// Verifies the CRCs and offset order of the batches read from `slice`. On corruption, returns the
 /// length of the valid prefix in bytes and the corrupt batch.
 fn verify(bytes: &[u8], slice: &LogSlice) -> Option<(usize, CorruptBatch)> {
-    let (mut valid, mut before) = (0, None::<LocatedBatch>);
+    let mut valid = 0;
+    let mut before = None::<LocatedBatch>;
     for batch in batches(bytes) {
         let position = slice.position + valid as u64;
         let checked = batch.and_then(|(header, batch)| {

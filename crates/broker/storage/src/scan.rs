@@ -146,7 +146,8 @@ impl<'a> HeaderScan<'a> {
         if self.position >= self.end {
             return Ok(None);
         }
-        let (position, end) = (self.position, self.end);
+        let position = self.position;
+        let end = self.end;
         let bad = |error: BatchError| ScanError::Bad {
             position,
             error: error.into(),
@@ -194,7 +195,8 @@ pub(crate) fn read_body(
     mut each: impl FnMut(&[u8]),
 ) -> io::Result<BodyCrc> {
     buffer.resize(SCAN_CHUNK, 0);
-    let (mut position, end) = (found.position + CRC_FROM, found.end());
+    let mut position = found.position + CRC_FROM;
+    let end = found.end();
     let records_at = found.position + ottla_records::BATCH_OVERHEAD as u64;
     let mut crc = 0;
     while position < end {

@@ -230,7 +230,8 @@ async fn members_share_a_topic_and_hand_it_over_with_every_assignor() -> Result<
         let mut second = Consumer::new(config.clone())?;
         second.subscribe([topic.as_str()]).await?;
         let deadline = Instant::now() + Duration::from_secs(60);
-        let (mut again, mut revoked) = (Vec::new(), 0);
+        let mut again = Vec::new();
+        let mut revoked = 0;
         while first.assignment().len() != 2 || second.assignment().len() != 2 {
             ensure!(
                 Instant::now() < deadline,

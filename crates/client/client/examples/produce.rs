@@ -27,9 +27,11 @@ async fn main() -> Result<()> {
     let started = Instant::now();
     let (deliveries, mut delivered) = tokio::sync::mpsc::channel(10_000);
     let counting = async {
-        let (mut worst, mut failed) = (Duration::ZERO, 0u64);
+        let mut worst = Duration::ZERO;
+        let mut failed = 0u64;
         while let Some((sent, delivery)) = delivered.recv().await {
-            let (sent, delivery): (Instant, ottla_client::Delivery) = (sent, delivery);
+            let sent: Instant = sent;
+            let delivery: ottla_client::Delivery = delivery;
             match delivery.await {
                 Ok(_) => worst = worst.max(sent.elapsed()),
                 Err(error) => {

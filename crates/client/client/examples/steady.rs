@@ -85,9 +85,11 @@ async fn write(
         anyhow::Ok(number)
     };
     let counting = async {
-        let (mut slowest, mut failed) = (Duration::ZERO, 0u64);
+        let mut slowest = Duration::ZERO;
+        let mut failed = 0u64;
         while let Some((started, delivery)) = delivered.recv().await {
-            let (started, delivery): (Instant, ottla_client::Delivery) = (started, delivery);
+            let started: Instant = started;
+            let delivery: ottla_client::Delivery = delivery;
             match delivery.await {
                 Ok(_) => slowest = slowest.max(started.elapsed()),
                 Err(error) => {
@@ -122,7 +124,9 @@ async fn read(
     let mut consumer = Consumer::new(config)?;
     consumer.subscribe([topic.as_str()]).await?;
     let mut next: BTreeMap<TopicPartition, u64> = BTreeMap::new();
-    let (mut read, mut stall, mut last) = (0u64, Duration::ZERO, None::<Instant>);
+    let mut read = 0u64;
+    let mut stall = Duration::ZERO;
+    let mut last = None::<Instant>;
     let mut deadline = Instant::now() + Duration::from_secs(600);
     while !is_over.load(Ordering::SeqCst) || read < written.load(Ordering::SeqCst) {
         if is_over.load(Ordering::SeqCst) {

@@ -212,7 +212,8 @@ impl Cluster {
                 return Err(RequestError::NotSentInTime);
             }
         }
-        let (tasks, shutdown) = (&self.inner.tasks, &self.inner.shutdown);
+        let tasks = &self.inner.tasks;
+        let shutdown = &self.inner.shutdown;
         match Connection::open(address, self.config(), deadline, tasks, shutdown).await {
             Ok(connection) => {
                 state.backoff.reset();

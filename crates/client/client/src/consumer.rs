@@ -318,7 +318,8 @@ impl Consumer {
         } else {
             (self.turn + 1) % count
         };
-        let (turn, max) = (self.turn, self.config.poll_records_max);
+        let turn = self.turn;
+        let max = self.config.poll_records_max;
         for pass in 0..2 {
             for (index, state) in self.partitions.values_mut().enumerate() {
                 let is_its_turn = (index >= turn) == (pass == 0);

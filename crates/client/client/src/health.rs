@@ -262,7 +262,8 @@ impl Health {
             let all = nodes.iter().map(|(id, status)| (*status, *id));
             Vec::from_iter(all.filter(|(status, _)| *status != NodeStatus::Up))
         };
-        let (mut brokers, mut controllers) = (impaired(&self.brokers), impaired(&self.controllers));
+        let mut brokers = impaired(&self.brokers);
+        let mut controllers = impaired(&self.controllers);
         brokers.retain(|(status, id)| self.worst_impairment(*id) != Some(*status));
         // A node with both roles is named once.
         controllers.retain(|(_, id)| !self.is_absent(*id));
@@ -271,7 +272,9 @@ impl Health {
         problems.extend(self.impairments.iter().cloned().map(Problem::Impaired));
         problems.extend(self.link_problems(|id| !self.is_absent(id)));
         problems.extend(self.problems_with_logins(|_| true));
-        let partitions = (self.partitions.iter())
+        let partitions = self
+            .partitions
+            .iter()
             .filter(|partition| partition.status < PartitionStatus::Reassigning)
             .map(|partition| (partition.status, partition.partition.clone()));
         problems.extend(group(partitions.collect(), Problem::Partitions));
@@ -299,13 +302,20 @@ impl Health {
 
     /// Returns whether a node's broker is in a state that explains whatever else is wrong with the node.
     fn is_absent(&self, id: BrokerId) -> bool {
-        (self.brokers.get(&id)).is_some_and(|status| *status <= NodeStatus::Stale)
+        self.brokers
+            .get(&id)
+            .is_some_and(|status| *status <= NodeStatus::Stale)
     }
 
     /// Describes the links that are not up, between the nodes that `counts` accepts.
     fn link_problems(&self, counts: impl Fn(BrokerId) -> bool) -> Vec<Problem> {
-        let (mut silent, mut unknown) = (Vec::new(), Vec::new());
-        for link in (self.links.iter()).filter(|link| counts(link.from) && counts(link.to)) {
+        let mut silent = Vec::new();
+        let mut unknown = Vec::new();
+        for link in self
+            .links
+            .iter()
+            .filter(|link| counts(link.from) && counts(link.to))
+        {
             match link.state {
                 LinkState::Silent => silent.push(((link.kind, link.to), link.clone())),
                 LinkState::Unknown => unknown.push(((link.kind, link.to), link.from)),
@@ -314,7 +324,8 @@ impl Health {
         }
         let mut problems = group(silent, |_, links| Problem::Silent(links));
         problems.extend(group(unknown, |(kind, to), callers| {
-            let (role, callers) = (kind.role(), nodes(kind.role(), &callers));
+            let role = kind.role();
+            let callers = nodes(kind.role(), &callers);
             Problem::Unchecked(format!(
                 "the link from {callers} to {role} {to}: no response yet"
             ))
@@ -377,8 +388,11 @@ impl Health {
                 "node {node}: the cluster has no such node"
             )));
         }
-        let voters =
-            || (self.controllers.iter()).filter(|(_, status)| **status != NodeStatus::NotVoter);
+        let voters = || {
+            self.controllers
+                .iter()
+                .filter(|(_, status)| **status != NodeStatus::NotVoter)
+        };
         let leaves = |id| id == node || self.brokers.get(&id) == Some(&NodeStatus::ShuttingDown);
         let remaining = voters().filter(|(id, status)| !leaves(**id) && **status == NodeStatus::Up);
         let remaining = remaining.map(|(id, _)| *id).collect();
@@ -401,8 +415,12 @@ impl Health {
 
     fn risks_to_partitions(&self, node: BrokerId) -> Vec<Problem> {
         let broken = self.broken_links(LinkKind::Replication);
-        let (mut impaired, mut unknown) = (Vec::new(), None);
-        for partition in (self.partitions.iter()).filter(|partition| partition.isr.contains(&node))
+        let mut impaired = Vec::new();
+        let mut unknown = None;
+        for partition in self
+            .partitions
+            .iter()
+            .filter(|partition| partition.isr.contains(&node))
         {
             let name = || partition.partition.clone();
             // An impaired broker is about to leave every ISR that still lists it.
@@ -439,7 +457,7 @@ impl Health {
     /// Returns whether a partition takes no writes now, and `node` is to blame. A healthy node is not,
     /// even below min ISR: the others are about to catch up with it.
     fn holds_up(&self, node: BrokerId, partition: &PartitionHealth, broken: &[&Link]) -> bool {
-        let cut_followers = (broken.iter()).filter(|link| {
+        let cut_followers = broken.iter().filter(|link| {
             link.state == LinkState::Silent
                 && partition.leader == Some(link.to)
                 && link.touches(node)
@@ -531,7 +549,8 @@ impl fmt::Display for Problem {
                     |Link {
                          kind, to, address, ..
                      }| {
-                        let (role, callers) = (kind.role(), nodes(kind.role(), &callers));
+                        let role = kind.role();
+                        let callers = nodes(kind.role(), &callers);
                         write!(f, "{callers} cannot reach {role} {to} at {address}")
                     },
                 )

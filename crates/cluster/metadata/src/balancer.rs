@@ -127,7 +127,8 @@ impl Balancer {
     /// Lets optional moves start without `ottla.balancer.delay.ms`, until a broker next changes.
     pub fn start_now(&mut self, image: &Image, now: Duration) {
         self.observe(image, now);
-        (self.changed_at, self.is_leveling) = (None, true);
+        self.changed_at = None;
+        self.is_leveling = true;
         self.reset_limits();
     }
 
@@ -138,7 +139,9 @@ impl Balancer {
 
     /// Returns the times of the moves of each partition that has reached its limit.
     fn limited(&self) -> impl Iterator<Item = &Vec<Duration>> {
-        (self.leveling_moves.values()).filter(|times| times.len() >= LEVELING_MOVES_MAX)
+        self.leveling_moves
+            .values()
+            .filter(|times| times.len() >= LEVELING_MOVES_MAX)
     }
 
     fn observe(&mut self, image: &Image, now: Duration) {
@@ -164,7 +167,8 @@ impl Balancer {
             }
         }
         if self.members != members {
-            (self.members, self.changed_at) = (members, Some(now));
+            self.members = members;
+            self.changed_at = Some(now);
             self.reset_limits();
         }
         self.moved.retain(|_, (at, _)| now < *at + SIZE_MEMORY);
@@ -213,26 +217,29 @@ impl Balancer {
         let mut unreported = unreported.map(|broker| broker.broker_id);
         let unmeasured = self.paths.failing().flat_map(|link| [link.to, link.from]);
         let stays = |id| image.broker(id).is_some_and(|broker| !broker.is_leaving());
-        let broken = (self.paths.failing()).find(|link| stays(link.from) && stays(link.to));
+        let broken = self
+            .paths
+            .failing()
+            .find(|link| stays(link.from) && stays(link.to));
         let demoted = staying().find(|broker| !broker.demotions.is_empty());
         let resting = staying().find(|broker| broker.has(BrokerFlag::Maintenance));
         let down = staying().find(|broker| !broker.in_service());
         let end = self.changed_at.map(|at| at.saturating_add(settings.delay));
-        (unreported
+        unreported
             .clone()
             .chain(unmeasured)
             .find(|id| self.is_new(*id, now))
-            .map(Hold::Starting))
-        .or((!settings.is_enabled).then_some(Hold::Paused))
-        .or(self.is_outage.then_some(Hold::Outage))
-        .or(resting.map(|broker| Hold::Maintenance(broker.broker_id)))
-        .or(down.map(|broker| Hold::Unavailable(broker.broker_id)))
-        .or(unreported.next().map(Hold::NoUsage))
-        .or(broken.map(Hold::Unreachable))
-        .or(demoted.map(|broker| Hold::Demoted(broker.broker_id)))
-        .or(end
-            .filter(|end| now < *end)
-            .map(|end| Hold::Delay(end - now)))
+            .map(Hold::Starting)
+            .or((!settings.is_enabled).then_some(Hold::Paused))
+            .or(self.is_outage.then_some(Hold::Outage))
+            .or(resting.map(|broker| Hold::Maintenance(broker.broker_id)))
+            .or(down.map(|broker| Hold::Unavailable(broker.broker_id)))
+            .or(unreported.next().map(Hold::NoUsage))
+            .or(broken.map(Hold::Unreachable))
+            .or(demoted.map(|broker| Hold::Demoted(broker.broker_id)))
+            .or(end
+                .filter(|end| now < *end)
+                .map(|end| Hold::Delay(end - now)))
     }
 
     /// Returns the next time at which a delay ends.

@@ -105,17 +105,22 @@ impl BrokerRecord {
     /// Returns the demotion of the whole broker. That of a single disk leaves the broker its roles.
     #[inline]
     pub fn demotion(&self) -> Option<&Demotion> {
-        (self.demotions.iter()).find(|demotion| demotion.directory.is_none())
+        self.demotions
+            .iter()
+            .find(|demotion| demotion.directory.is_none())
     }
 
     /// Returns whether the broker is demoted because it makes no progress at all.
     pub fn is_stuck(&self) -> bool {
-        (self.demotion()).is_some_and(|demotion| demotion.cause.is_hang())
+        self.demotion()
+            .is_some_and(|demotion| demotion.cause.is_hang())
     }
 
     /// Returns whether one of the broker's several disks is demoted.
     pub fn has_demoted_disk(&self) -> bool {
-        (self.demotions.iter()).any(|demotion| demotion.directory.is_some())
+        self.demotions
+            .iter()
+            .any(|demotion| demotion.directory.is_some())
     }
 
     /// Returns whether [`BrokerRecord::no_space`] is set, and not because of a demoted disk.
@@ -133,7 +138,9 @@ impl BrokerRecord {
         let full = self.is_full().then_some(BrokerCondition::Full);
         let flags = self.flags.iter().copied().map(BrokerCondition::from);
         let demoted = self.demotion().map(|_| BrokerCondition::Demoted);
-        let disk = (self.has_demoted_disk()).then_some(BrokerCondition::DemotedDisk);
+        let disk = self
+            .has_demoted_disk()
+            .then_some(BrokerCondition::DemotedDisk);
         [down, full, demoted, disk]
             .into_iter()
             .flatten()
@@ -162,7 +169,7 @@ impl BrokerRecord {
         if self.has(BrokerFlag::Decommissioning) {
             return Some(format!("broker {id} is being decommissioned"));
         }
-        (self.has(BrokerFlag::Cordoned))
+        self.has(BrokerFlag::Cordoned)
             .then(|| format!("all log directories of broker {id} are cordoned"))
     }
 

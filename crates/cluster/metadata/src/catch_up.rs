@@ -76,7 +76,8 @@ impl CatchUp {
             }
         }
         if backlog == Backlog::default() {
-            (self.is_complete, self.joined) = (true, BTreeSet::new());
+            self.is_complete = true;
+            self.joined = BTreeSet::new();
             return None;
         }
         Some(backlog)

@@ -25,7 +25,7 @@ impl Changed {
                 }
                 &Record::MirroredTopic(topic_id, Some(ref topic)) => {
                     let all = (0..).map(PartitionIndex).take(topic.bounds.len());
-                    (changed.partitions).extend(all.map(|partition| PartitionId {
+                    changed.partitions.extend(all.map(|partition| PartitionId {
                         topic_id,
                         partition,
                     }));

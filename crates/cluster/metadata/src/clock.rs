@@ -137,7 +137,8 @@ impl NodeClock {
         let overrules = |median: WallClockMs, own: WallClockMs| {
             is_current && median.0.abs_diff(own.0) > CLOCK_TOLERANCE_MS
         };
-        let (low, high) = (received.low.steady.at(now), received.high.steady.at(now));
+        let low = received.low.steady.at(now);
+        let high = received.high.steady.at(now);
         let estimate = received.estimate.at(now);
         let is_behind = estimate.0.saturating_sub(wall.0) > CLOCK_TOLERANCE_MS.cast_signed();
         let skews = [received.low, received.high]
@@ -208,10 +209,14 @@ impl ClockPoll {
         }
         let count = votes.len();
         let mut nth = |n: usize| ClockReading {
-            wall: (votes.select_nth_unstable_by_key(n, |vote| vote.wall).1)
+            wall: votes
+                .select_nth_unstable_by_key(n, |vote| vote.wall)
+                .1
                 .wall
                 .at(now),
-            steady: (votes.select_nth_unstable_by_key(n, |vote| vote.steady).1)
+            steady: votes
+                .select_nth_unstable_by_key(n, |vote| vote.steady)
+                .1
                 .steady
                 .at(now),
         };

@@ -162,7 +162,8 @@ impl Detector {
                 }
             }
         }
-        (self.history).retain(|_, (period, ended)| now < *ended + *period * RELAPSE_PERIODS);
+        self.history
+            .retain(|_, (period, ended)| now < *ended + *period * RELAPSE_PERIODS);
     }
 
     /// `is_short` is set if no more than half of the brokers have their roles.
@@ -174,7 +175,9 @@ impl Detector {
         now: Instant,
     ) -> bool {
         let period = Duration::from_millis(demotion.healthy_period_ms);
-        let since = (self.healthy_since).get(&(report.broker_id, demotion.directory));
+        let since = self
+            .healthy_since
+            .get(&(report.broker_id, demotion.directory));
         since.is_some_and(|since| is_short || now >= *since + period)
     }
 
@@ -194,7 +197,8 @@ impl Detector {
                 .find(|known| known.directory == subject.1);
             if let Some(known) = known {
                 if symptom.cause.outweighs(known.cause) {
-                    (known.cause, known.evidence) = (symptom.cause, symptom.evidence.clone());
+                    known.cause = symptom.cause;
+                    known.evidence = symptom.evidence.clone();
                 }
                 continue;
             }

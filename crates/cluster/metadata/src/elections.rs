@@ -76,8 +76,9 @@ impl Image {
             if target[..at].contains(id) {
                 return Err(invalid(format!("broker {id} is named more than once")));
             }
-            if let Some(refusal) =
-                (broker.refusal_by_name()).filter(|_| !before.replicas().contains(id))
+            if let Some(refusal) = broker
+                .refusal_by_name()
+                .filter(|_| !before.replicas().contains(id))
             {
                 return Err(invalid(refusal));
             }

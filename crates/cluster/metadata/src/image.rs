@@ -311,18 +311,20 @@ impl Image {
     pub fn all_configs(
         &self,
     ) -> impl Iterator<Item = (&ConfigResource, &BTreeMap<String, String>)> {
-        (self.configs.iter()).map(|(resource, configs)| (&**resource, &**configs))
+        self.configs
+            .iter()
+            .map(|(resource, configs)| (&**resource, &**configs))
     }
 
     /// Returns the names and configs of the subscriptions to client metrics.
     pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &Arc<BTreeMap<String, String>>)> {
         let first = ConfigResource::ClientMetrics(String::new());
-        (self.configs.range::<ConfigResource, _>(first..)).map_while(|(resource, configs)| {
-            match &**resource {
+        self.configs
+            .range::<ConfigResource, _>(first..)
+            .map_while(|(resource, configs)| match &**resource {
                 ConfigResource::ClientMetrics(name) => Some((name.as_str(), configs)),
                 _ => None,
-            }
-        })
+            })
     }
 
     /// Returns the resources whose dynamic configs differ from those in `other`. For images of one
@@ -339,7 +341,8 @@ impl Image {
             {
                 changed.push(&**removed);
             }
-            if (others.next_if(|theirs| theirs.0 == resource))
+            if others
+                .next_if(|theirs| theirs.0 == resource)
                 .is_none_or(|theirs| theirs.1 != configs)
             {
                 changed.push(&**resource);
@@ -381,7 +384,8 @@ mod tests {
     fn equal_partitions_share_a_record_also_after_decoding() {
         let topic_id = TopicId::new(Uuid::from_u128(9)).unwrap();
         let mut image = Image::default();
-        let (name, owner) = ("t".to_owned(), String::new());
+        let name = "t".to_owned();
+        let owner = String::new();
         image.apply(&Record::Topic {
             topic_id,
             name,

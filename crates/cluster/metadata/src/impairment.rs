@@ -71,7 +71,8 @@ impl Vitals {
         let mut found = Vec::new();
         let mut add = |kind, evidence| found.push(Impairment { kind, evidence });
         for disk in &self.disks {
-            let (path, waiting_ms) = (&disk.path, disk.reading.waiting_ms);
+            let path = &disk.path;
+            let waiting_ms = disk.reading.waiting_ms;
             if waiting_ms >= session_ms {
                 let evidence = format!("a sync of {path} has not ended after {waiting_ms} ms");
                 add(ImpairmentKind::StalledDisk, evidence);

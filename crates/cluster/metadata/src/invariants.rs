@@ -57,7 +57,8 @@ impl Image {
     fn partition_violations(&self, record: &PartitionRecord, min_isr: usize) -> Vec<&'static str> {
         let set = |members: &[BrokerId]| members.iter().copied().collect::<BTreeSet<_>>();
         let replicas = set(record.replicas());
-        let (isr, elr) = (record.isr(), record.elr());
+        let isr = record.isr();
+        let elr = record.elr();
         let serves = |id: &BrokerId| self.broker(*id).is_some_and(BrokerRecord::in_service);
         let reports_count = record.reported_logs().iter().all(|log| {
             let broker = self.broker(log.broker_id);

@@ -47,7 +47,8 @@ impl Image {
             )));
         }
         for broker in self.brokers.values() {
-            let (id, supported) = (broker.broker_id, broker.supported_levels);
+            let id = broker.broker_id;
+            let supported = broker.supported_levels;
             if supported.check(level).is_err() {
                 let hint = " (it is fenced: start it with the new version, or unregister it)";
                 let hint = if broker.fenced { hint } else { "" };
@@ -85,7 +86,8 @@ impl Command {
                 Level::V2
             }
             Command::AlterConfigs { alterations, .. }
-                if (alterations.iter())
+                if alterations
+                    .iter()
                     .any(|alteration| matches!(alteration.resource, ClientMetrics(_))) =>
             {
                 Level::V2

@@ -111,13 +111,15 @@ impl PartitionRecord {
     /// Returns the committed in-sync replicas.
     #[inline]
     pub fn isr(&self) -> Members<'_> {
-        (self.replicas).members(|replica| replica.standing == Standing::InSync)
+        self.replicas
+            .members(|replica| replica.standing == Standing::InSync)
     }
 
     /// Returns the eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
     #[inline]
     pub fn elr(&self) -> Members<'_> {
-        (self.replicas).members(|replica| replica.standing == Standing::Eligible)
+        self.replicas
+            .members(|replica| replica.standing == Standing::Eligible)
     }
 
     /// Returns the replicas that are the best candidates once the ISR and ELR are empty. As a rule
@@ -131,13 +133,15 @@ impl PartitionRecord {
     /// as the last in-sync one, and that have not been in the ISR since (guarantee
     /// `safe-rolling-restart`).
     pub fn refilling(&self) -> Members<'_> {
-        (self.replicas).members(|replica| replica.standing == Standing::Refilling)
+        self.replicas
+            .members(|replica| replica.standing == Standing::Refilling)
     }
 
     /// Returns the ISR and the ELR together.
     #[inline]
     fn complete_replicas(&self) -> Members<'_> {
-        (self.replicas).members(|replica| replica.standing.is_complete())
+        self.replicas
+            .members(|replica| replica.standing.is_complete())
     }
 
     /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
@@ -174,12 +178,15 @@ impl PartitionRecord {
 
     /// Returns the replicas that have a [`PartitionRecord::missed_outage`].
     pub fn uncompared(&self) -> Members<'_> {
-        (self.replicas).members(|replica| replica.missed_outage.is_some())
+        self.replicas
+            .members(|replica| replica.missed_outage.is_some())
     }
 
     /// Returns the log ends that election candidates reported in their current broker epoch.
     pub fn reported_logs(&self) -> &[ReportedLog] {
-        (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.reported_logs)
+        self.leadership
+            .vacancy()
+            .map_or(&[], |vacancy| &vacancy.reported_logs)
     }
 
     /// Returns the log directories that hold all committed records but are not in use (guarantee
@@ -191,7 +198,9 @@ impl PartitionRecord {
     /// Returns, from a quorum recovery until the next election, the former ISR and ELR members that
     /// still have their log (guarantee `safe-quorum-recovery`).
     pub fn recovered_isr(&self) -> &[BrokerId] {
-        (self.leadership.vacancy()).map_or(&[], |vacancy| &vacancy.recovered_isr)
+        self.leadership
+            .vacancy()
+            .map_or(&[], |vacancy| &vacancy.recovered_isr)
     }
 
     /// Returns whether the first election after a quorum recovery is pending.
@@ -202,7 +211,9 @@ impl PartitionRecord {
     /// Returns whether the last leader lacked committed records (guarantee `safe-truncation`), or
     /// its whole log (guarantee `stale-disks-detected`).
     pub fn leader_was_stale(&self) -> bool {
-        (self.leadership.vacancy()).is_some_and(|vacancy| vacancy.leader_was_stale)
+        self.leadership
+            .vacancy()
+            .is_some_and(|vacancy| vacancy.leader_was_stale)
     }
 
     /// Returns whether, since the last leader, a complete replica has reported that its log was never
@@ -296,7 +307,9 @@ impl PartitionRecord {
             || self.challenge().is_some()
             || !self.uncompared().is_empty()
             || self.has_disk_faults()
-            || (self.reported_logs().iter())
+            || self
+                .reported_logs()
+                .iter()
                 .any(|log| log.log_start_offset.is_some() || log.commits.is_some())
             || self.managed()
             || self.balancing()
@@ -320,8 +333,13 @@ impl PartitionRecord {
     /// Returns whether the broker is in the ISR or ELR, has reported its log, or is a challenger.
     pub(crate) fn involves(&self, broker: BrokerId) -> bool {
         self.is_complete_on(broker)
-            || (self.reported_logs().iter()).any(|log| log.broker_id == broker)
-            || (self.challenge()).is_some_and(|challenge| challenge.challenger == broker)
+            || self
+                .reported_logs()
+                .iter()
+                .any(|log| log.broker_id == broker)
+            || self
+                .challenge()
+                .is_some_and(|challenge| challenge.challenger == broker)
     }
 
     /// Returns the election candidates for when the ISR and ELR are empty: the last known ELR, or

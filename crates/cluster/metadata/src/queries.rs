@@ -123,7 +123,8 @@ impl Image {
         records.extend(self.acls.iter().cloned().map(Record::Acl));
         for (entity, values) in self.quotas.iter() {
             let values = values.iter().map(|(&kind, &value)| (kind, Some(value)));
-            let (entity, values) = (entity.clone(), values.collect());
+            let entity = entity.clone();
+            let values = values.collect();
             records.push(Record::Quotas(QuotaAlteration { entity, values }));
         }
         for broker in self.brokers.values() {
@@ -143,7 +144,8 @@ impl Image {
             records.push(Record::RetainTopic(topic.as_ref().clone()));
         }
         for (name, topic) in self.internal_topics.iter() {
-            let (name, topic) = (name.clone(), topic.clone());
+            let name = name.clone();
+            let topic = topic.clone();
             records.push(Record::InternalTopic { name, topic });
         }
         for topic in self.topics.values() {
@@ -180,7 +182,9 @@ impl Image {
         }
         for (resource, values) in self.all_configs() {
             for (key, value) in values {
-                let (resource, key, value) = (resource.clone(), key.clone(), Some(value.clone()));
+                let resource = resource.clone();
+                let key = key.clone();
+                let value = Some(value.clone());
                 records.push(Record::Config {
                     resource,
                     key,

@@ -398,7 +398,9 @@ impl Sessions {
         }
         let own = self.brokers.get(&node.node_id).filter(|own| !own.fenced)?;
         let evidence = own.demotion().map(|demotion| demotion.evidence.as_str());
-        (evidence.or(self.detector.suspicion(node.node_id))).map(str::to_owned)
+        evidence
+            .or(self.detector.suspicion(node.node_id))
+            .map(str::to_owned)
     }
 
     fn run_detector(&mut self, now: Instant) {
@@ -500,7 +502,9 @@ impl Sessions {
             Action::SetDemotions => Command::SetDemotions {
                 broker_id,
                 broker_epoch,
-                demotions: (self.brokers.get(&broker_id))
+                demotions: self
+                    .brokers
+                    .get(&broker_id)
                     .map_or_else(Vec::new, |session| session.wanted_demotions().to_vec()),
             },
         }

@@ -108,9 +108,10 @@ impl Image {
                 .find_map(|(resource, key)| self.dynamic(resource, key))
         };
         match own.map(String::as_str).or_else(inherited) {
-            Some(value) => {
-                (value.trim().parse()).map_or(FlushMode::Page, FlushMode::of_flush_messages)
-            }
+            Some(value) => value
+                .trim()
+                .parse()
+                .map_or(FlushMode::Page, FlushMode::of_flush_messages),
             None => unset,
         }
     }

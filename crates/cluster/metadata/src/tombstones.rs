@@ -35,7 +35,7 @@ struct Tombstone {
 impl Tombstones {
     /// Returns whether this topic is known to have been deleted.
     pub fn contains(&self, topic_id: &TopicId) -> bool {
-        (self.chunks.iter()).any(|chunk| {
+        self.chunks.iter().any(|chunk| {
             chunk
                 .binary_search_by_key(topic_id, |tombstone| tombstone.topic_id)
                 .is_ok()

@@ -118,7 +118,10 @@ impl Connector {
         min: Duration,
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<Result<T, E>, Elapsed> {
-        (self.paths.timeouts.run(address, Step::Response, min, call)).await
+        self.paths
+            .timeouts
+            .run(address, Step::Response, min, call)
+            .await
     }
 
     /// Looks up the name in `address` unless an answer is kept, so that a later first connection does
@@ -189,7 +192,8 @@ impl Connector {
         {
             *warned_at = Some(Instant::now());
             let address = uri.authority().map(|authority| authority.as_str());
-            let (protocol, reason) = (self.security.protocol().name(), error.to_string());
+            let protocol = self.security.protocol().name();
+            let reason = error.to_string();
             tracing::warn!(address, protocol, reason, "cannot log in to another node");
         }
     }
@@ -263,10 +267,10 @@ impl Transport {
             }
             Ok((stream, lifetime))
         };
-        (paths
+        paths
             .timeouts
-            .run(address, Step::Handshake, HANDSHAKE_TIMEOUT_MIN, handshake))
-        .await?
+            .run(address, Step::Handshake, HANDSHAKE_TIMEOUT_MIN, handshake)
+            .await?
     }
 }
 

@@ -94,7 +94,8 @@ impl Gate {
 
     /// Returns a function that reads the gate's budgets, and does not keep its `access` alive.
     pub fn usage(&self) -> impl Fn() -> Vec<Usage> + use<> {
-        let (slots, pending) = (self.slots.clone(), Arc::clone(&self.pending));
+        let slots = self.slots.clone();
+        let pending = Arc::clone(&self.pending);
         move || vec![slots.usage(), pending.lock().usage()]
     }
 
@@ -241,7 +242,8 @@ impl Gate {
         let mut exchange = mechanism
             .and_then(|mechanism| sasl.start(mechanism))
             .ok_or_else(|| rejected("the mechanism is not in sasl.enabled.mechanisms"))?;
-        let (listener, mechanism) = (self.security.name(), exchange.mechanism());
+        let listener = self.security.name();
+        let mechanism = exchange.mechanism();
         let was_loaded = self.access.as_ref().is_none_or(|access| access.is_loaded());
         // Wait for the stored users, or an initial password would work after it was changed.
         let users = loop {
@@ -295,7 +297,8 @@ impl Gate {
 
     /// Logs a failed handshake. Liveness probes disconnect without sending, which is no failure.
     fn log_failure(&self, address: IpAddr, error: &io::Error) {
-        let (listener, protocol) = (self.security.name(), self.security.protocol());
+        let listener = self.security.name();
+        let protocol = self.security.protocol();
         if error.kind() == io::ErrorKind::InvalidData
             && (protocol.uses_tls() || protocol.uses_sasl())
         {

@@ -100,10 +100,15 @@ impl Resolver {
             .entry(host.to_owned())
             .or_default()
             .clone();
-        let (mut changes, now) = (name.subscribe(), Instant::now());
-        let (mut running_since, mut ended, mut has_kept) = (None, 0, false);
+        let mut changes = name.subscribe();
+        let now = Instant::now();
+        let mut running_since = None;
+        let mut ended = 0;
+        let mut has_kept = false;
         name.send_if_modified(|name| {
-            (running_since, ended, has_kept) = (name.began, name.ended, name.kept.is_some());
+            running_since = name.began;
+            ended = name.ended;
+            has_kept = name.kept.is_some();
             name.began.get_or_insert(now);
             false
         });
@@ -121,11 +126,16 @@ impl Resolver {
     }
 
     pub(crate) fn has_answer(&self, host: &str) -> bool {
-        (self.names.lock().get(host)).is_some_and(|name| name.borrow().kept.is_some())
+        self.names
+            .lock()
+            .get(host)
+            .is_some_and(|name| name.borrow().kept.is_some())
     }
 
     fn start(&self, host: &str, name: &watch::Sender<Name>) {
-        let (look_up, own_host, own_name) = (self.look_up.clone(), host.to_owned(), name.clone());
+        let look_up = self.look_up.clone();
+        let own_host = host.to_owned();
+        let own_name = name.clone();
         let run = move || finish(&own_host, &own_name, look_up(&own_host));
         let thread = thread::Builder::new().name("ottla-resolver".to_owned());
         if let Err(error) = thread.spawn(run) {
@@ -135,12 +145,13 @@ impl Resolver {
 }
 
 fn finish(host: &str, name: &watch::Sender<Name>, result: io::Result<Vec<IpAddr>>) {
-    let (now, error) = (
-        Instant::now(),
-        result.as_ref().err().map(ToString::to_string),
-    );
-    let is_gone = (error.iter()).any(|error| NO_SUCH_NAME.iter().any(|text| error.contains(text)));
-    let (mut took, mut is_logged) = (Duration::ZERO, false);
+    let now = Instant::now();
+    let error = result.as_ref().err().map(ToString::to_string);
+    let is_gone = error
+        .iter()
+        .any(|error| NO_SUCH_NAME.iter().any(|text| error.contains(text)));
+    let mut took = Duration::ZERO;
+    let mut is_logged = false;
     name.send_modify(|name| {
         took = now - name.began.take().unwrap_or(now);
         name.kept = result.ok().or(name.kept.take().filter(|_| !is_gone));

@@ -91,7 +91,8 @@ fn split(address: &str) -> io::Result<(&str, u16)> {
 
 /// Returns the first connection that succeeds, or the last error.
 async fn connect_any(addresses: &[IpAddr], port: u16) -> io::Result<TcpStream> {
-    let (mut untried, mut attempts) = (addresses.iter(), FuturesUnordered::new());
+    let mut untried = addresses.iter();
+    let mut attempts = FuturesUnordered::new();
     let mut last_error = io::Error::other("the name has no address");
     loop {
         attempts.extend(untried.next().map(|ip| TcpStream::connect((*ip, port))));

@@ -76,7 +76,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_timeout_grows_for_its_address_alone_and_is_forgotten_once_it_has_shrunk() {
-        let (timeouts, min) = (Timeouts::default(), Duration::from_millis(10));
+        let timeouts = Timeouts::default();
+        let min = Duration::from_millis(10);
         for _ in 0..2 {
             let silence = std::future::pending::<Result<(), ()>>();
             assert!(timeouts.run("slow", Step::Tcp, min, silence).await.is_err());

@@ -60,7 +60,8 @@ impl Acls {
     pub fn contains(&self, acl: &Acl) -> bool {
         let names = self.index.get(&(acl.resource_type, acl.pattern_type));
         let pattern = names.and_then(|by_name| by_name.get(acl.resource_name.as_str()));
-        (pattern.and_then(|by_principal| by_principal.get(&acl.principal)))
+        pattern
+            .and_then(|by_principal| by_principal.get(&acl.principal))
             .is_some_and(|acls| acls.contains(acl))
     }
 

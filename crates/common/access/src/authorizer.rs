@@ -74,7 +74,8 @@ impl Authorizer {
             resource.name = "__consumer_offsets";
         }
         let allowed = self.allow_if_no_acl;
-        let (mut fallback, mut allowed_by) = (Decision::NoAcl { allowed }, None);
+        let mut fallback = Decision::NoAcl { allowed };
+        let mut allowed_by = None;
         for pattern in acls.covering(resource) {
             fallback = Decision::NoMatch;
             let lists = [pattern.get(subject.principal), pattern.get(EVERYONE)];

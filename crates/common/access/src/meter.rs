@@ -117,7 +117,9 @@ mod tests {
     #[test]
     fn a_greedy_client_averages_its_quota_including_the_burst() {
         for request in [1e3, 16e3, 500e3] {
-            let (mut meter, mut now, mut sent) = (RateMeter::default(), Duration::ZERO, 0.0);
+            let mut meter = RateMeter::default();
+            let mut now = Duration::ZERO;
+            let mut sent = 0.0;
             while now < Duration::from_secs(30) {
                 meter.record(now, 1e6, request);
                 sent += request;
@@ -130,7 +132,8 @@ mod tests {
 
     #[test]
     fn waiting_for_withheld_fetches_earns_no_new_burst() {
-        let (mut meter, mut now) = (RateMeter::default(), Duration::ZERO);
+        let mut meter = RateMeter::default();
+        let mut now = Duration::ZERO;
         for _ in 0..30 {
             meter.record(now, 1e6, 1e6);
             let delay = meter.delay(BURST);

@@ -115,7 +115,8 @@ impl QuotaEntity {
         if parts.is_empty() {
             return Err(QuotaError::EmptyEntity);
         }
-        let (mut user, mut client_id) = (EntityName::Absent, EntityName::Absent);
+        let mut user = EntityName::Absent;
+        let mut client_id = EntityName::Absent;
         for &(kind, name) in parts {
             let slot = match kind {
                 "user" => &mut user,

@@ -179,7 +179,9 @@ impl Lease {
         let held = std::mem::replace(&mut self.amount, amount);
         if held != amount {
             let mut state = self.budget.0.state.lock();
-            (state.ledger).charge(&self.tenant, amount.saturating_sub(held));
+            state
+                .ledger
+                .charge(&self.tenant, amount.saturating_sub(held));
             state.release(&self.tenant, held.saturating_sub(amount));
         }
     }
@@ -197,7 +199,9 @@ impl Drop for Lease {
             return;
         }
         let mut state = self.budget.0.state.lock();
-        let was_waiting = (self.waiter).is_some_and(|id| state.dequeue(&self.tenant, id));
+        let was_waiting = self
+            .waiter
+            .is_some_and(|id| state.dequeue(&self.tenant, id));
         state.release(&self.tenant, if was_waiting { 0 } else { self.amount });
     }
 }
@@ -216,12 +220,15 @@ impl State {
     }
 
     fn is_claimed(&self, tenant: &Tenant) -> bool {
-        (self.lowest_claim(tenant)).is_some_and(|claim| claim <= self.ledger.held(tenant))
+        self.lowest_claim(tenant)
+            .is_some_and(|claim| claim <= self.ledger.held(tenant))
     }
 
     fn admits(&self, tenant: &Tenant, amount: usize) -> bool {
         self.ledger.admits(tenant, amount)
-            && (self.lowest_claim(tenant)).is_none_or(|claim| self.ledger.held(tenant) <= claim)
+            && self
+                .lowest_claim(tenant)
+                .is_none_or(|claim| self.ledger.held(tenant) <= claim)
     }
 
     fn enqueue(&mut self, tenant: &Tenant, amount: usize, granted: oneshot::Sender<()>) -> u64 {
@@ -289,7 +296,10 @@ mod tests {
     use super::*;
 
     fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
-        match (future.as_mut()).poll(&mut Context::from_waker(Waker::noop())) {
+        match future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             Poll::Ready(output) => Some(output),
             Poll::Pending => None,
         }
@@ -298,7 +308,8 @@ mod tests {
     #[test]
     fn tenants_take_turns_for_a_single_slot() {
         let budget = Budget::new("slots", 1);
-        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let greedy = Tenant::named("greedy");
+        let modest = Tenant::named("modest");
         let mut held = budget.try_acquire(&greedy, 1).unwrap();
         let mut waiting = Vec::from([&greedy, &greedy, &greedy, &modest].map(|tenant| {
             let mut future = Box::pin(budget.acquire(tenant, 1));
@@ -320,7 +331,8 @@ mod tests {
     #[test]
     fn a_waiting_tenant_delays_no_other_and_is_asked_to_give_back() {
         let budget = Budget::new("bytes", 100);
-        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let greedy = Tenant::named("greedy");
+        let modest = Tenant::named("modest");
         let mut held = budget.try_acquire(&greedy, 75).unwrap();
         let mut reclaiming = Box::pin(budget.reclaiming(&greedy));
         assert!(poll(&mut reclaiming).is_none());
@@ -335,7 +347,8 @@ mod tests {
     #[test]
     fn small_requests_do_not_starve_a_large_one() {
         let budget = Budget::new("bytes", 100);
-        let (busy, large) = (Tenant::named("busy"), Tenant::named("large"));
+        let busy = Tenant::named("busy");
+        let large = Tenant::named("large");
         let mut held = budget.try_acquire(&busy, 50).unwrap();
         let mut waiting = Box::pin(budget.acquire(&large, 50));
         assert!(poll(&mut waiting).is_none() && held.is_claimed());
@@ -348,7 +361,8 @@ mod tests {
 
     #[test]
     fn a_cancelled_wait_keeps_nothing_whether_or_not_it_was_granted() {
-        let (budget, tenant) = (Budget::new("slots", 1), Tenant::named("a"));
+        let budget = Budget::new("slots", 1);
+        let tenant = Tenant::named("a");
         let held = budget.try_acquire(&tenant, 1).unwrap();
         let mut waiting = [(); 2].map(|()| Box::pin(budget.acquire(&tenant, 1)));
         assert!(waiting.iter_mut().all(|future| poll(future).is_none()));

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn stored_state_loads_beyond_the_capacity() {
-        let (mut ledger, tenant) = (Ledger::new("bytes", 10), Tenant::named("a"));
+        let mut ledger = Ledger::new("bytes", 10);
+        let tenant = Tenant::named("a");
         ledger.charge(&tenant, 50);
         assert!(ledger.admits(&tenant, 0) && !ledger.admits(&tenant, 1));
     }

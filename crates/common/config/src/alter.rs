@@ -64,7 +64,8 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Con
             .unwrap_or(default)
     };
     const MIN: &str = "min.compaction.lag.ms";
-    let (min, max) = (lag(MIN, 0), lag("max.compaction.lag.ms", i64::MAX));
+    let min = lag(MIN, 0);
+    let max = lag("max.compaction.lag.ms", i64::MAX);
     if min > max {
         let reason = format!("more than max.compaction.lag.ms={max}");
         return Err(ConfigError::new(MIN, &min.to_string(), reason));

@@ -239,7 +239,8 @@ fn fill_node_id(entry: &mut ConfigEntry, server: &ServerConfig) {
             source,
         };
         entry.synonyms.insert(0, synonym);
-        (entry.value, entry.source) = (value, source);
+        entry.value = value;
+        entry.source = source;
     }
 }
 

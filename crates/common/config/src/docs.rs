@@ -109,8 +109,10 @@ pub fn configuration_markdown() -> String {
     );
     let note = "Validated and accepted so that Kafka's files load, but otherwise ignored. A \
         warning at startup lists those that are set.";
-    let ignored =
-        (topic_keys().iter().chain(group_keys())).filter(|key| key.effect == Effect::None);
+    let ignored = topic_keys()
+        .iter()
+        .chain(group_keys())
+        .filter(|key| key.effect == Effect::None);
     section(
         &mut page,
         "Keys without effect",

@@ -119,13 +119,15 @@ impl ServerConfig {
         current: &BTreeMap<String, String>,
         new: &BTreeMap<String, String>,
     ) -> Result<(), SettingError> {
-        let (current, new) = (self.tls_properties(current), self.tls_properties(new));
+        let current = self.tls_properties(current);
+        let new = self.tls_properties(new);
         let bound = self.listeners.clients.iter();
         bound
             .chain(&self.listeners.controllers)
             .filter(|listener| listener.protocol.uses_tls())
             .try_for_each(|listener| {
-                let (name, protocol) = (&listener.name, listener.protocol);
+                let name = &listener.name;
+                let protocol = listener.protocol;
                 ListenerSecurity::check_tls(&new, name, protocol)?;
                 match &listener.advertised {
                     Some((host, _)) if self.listeners.inter_broker.as_ref() == Some(name) => {

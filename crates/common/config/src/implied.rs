@@ -101,7 +101,8 @@ pub(crate) fn heartbeat_interval(statics: &mut StaticConfig) -> Option<String> {
     const INTERVAL: &str = "broker.heartbeat.interval.ms";
     const SESSION: &str = "broker.session.timeout.ms";
     let values = Values(statics);
-    let (interval, session): (u64, u64) = (values.number(INTERVAL), values.number(SESSION));
+    let interval: u64 = values.number(INTERVAL);
+    let session: u64 = values.number(SESSION);
     if statics.explicit(SESSION).is_some() || interval <= session / 2 {
         return None;
     }

@@ -61,7 +61,8 @@ impl Listeners {
         let protocols = keys.protocols(&bound, &controller_names)?;
         let advertised = keys.advertised(&bound, &controller_names)?;
 
-        let (mut controllers, mut others) = (Vec::new(), Vec::new());
+        let mut controllers = Vec::new();
+        let mut others = Vec::new();
         for (name, host, port) in bound {
             let is_controller = controller_names.contains(&name);
             let advertised = advertised.get(&name).cloned();

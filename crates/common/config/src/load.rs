@@ -129,7 +129,8 @@ impl Reader {
         };
         for property in properties {
             if self.statics.settings.contains_key(&property.key) {
-                let (key, line) = (&property.key, property.line);
+                let key = &property.key;
+                let line = property.line;
                 self.warnings
                     .push(format!("{key} is set twice in {name}; using line {line}"));
             }

@@ -81,7 +81,8 @@ impl RemoteConfig {
         };
         // A URL is not shown, because it may hold credentials by mistake.
         let refuse = |key, reason: &str| Err(ConfigError::without_value(key, reason.to_owned()));
-        let (own, source) = (url(URL), url(RESTORE_URL));
+        let own = url(URL);
+        let source = url(RESTORE_URL);
         let is_takeover = statics
             .value("ottla.restore.mode")
             .is_some_and(|mode| mode.trim() == "takeover");
@@ -113,11 +114,11 @@ impl RemoteConfig {
         }
         let restore = RestoreConfig {
             is_takeover,
-            time: (statics
+            time: statics
                 .non_empty("ottla.restore.time")
                 .map(parse_time)
-                .transpose())
-            .map_err(|reason| statics.error("ottla.restore.time", reason))?,
+                .transpose()
+                .map_err(|reason| statics.error("ottla.restore.time", reason))?,
             accepts: match (
                 flag("ottla.restore.inconsistent.enable"),
                 flag("ottla.restore.incomplete.enable"),

@@ -301,7 +301,9 @@ impl ServerConfig {
         let listener = listener.to_ascii_lowercase();
         let number = |key| {
             let value = layers.value(&format!("listener.name.{listener}.{key}"));
-            (value.and_then(|value| value.trim().parse().ok())).unwrap_or(usize::MAX)
+            value
+                .and_then(|value| value.trim().parse().ok())
+                .unwrap_or(usize::MAX)
         };
         ListenerLimits {
             max_connections: number("max.connections"),

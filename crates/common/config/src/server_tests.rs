@@ -161,7 +161,8 @@ fn dynamic_broker_configs_override_the_file() {
             value.to_owned(),
         )])
     };
-    let (broker, cluster) = (set("5000"), set("6000"));
+    let broker = set("5000");
+    let cluster = set("6000");
     assert_eq!(server.producer_id_expiration_ms(None, None), 7000);
     assert_eq!(server.producer_id_expiration_ms(None, &cluster), 6000);
     assert_eq!(server.producer_id_expiration_ms(&broker, &cluster), 5000);

@@ -80,7 +80,8 @@ impl StaticConfig {
 
     /// Sets a key to a derived value, which must be valid for it.
     pub(crate) fn imply(&mut self, key: &str, value: impl Into<String>) {
-        let (value, origin) = (value.into(), Origin::Implied);
+        let value = value.into();
+        let origin = Origin::Implied;
         self.settings
             .insert(key.to_owned(), Setting { value, origin });
     }

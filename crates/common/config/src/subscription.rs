@@ -63,7 +63,9 @@ impl Subscription {
 
     /// `client` has the values of [`SELECTORS`].
     pub fn matches(&self, client: &[&str; SELECTORS.len()]) -> bool {
-        (self.patterns.iter()).all(|(at, pattern)| pattern.matches(client[*at]))
+        self.patterns
+            .iter()
+            .all(|(at, pattern)| pattern.matches(client[*at]))
     }
 }
 
@@ -107,7 +109,7 @@ pub fn check_subscription_config(name: &str, value: &str) -> Result<(), Subscrip
         return Err(InvalidRequest(error));
     };
     let is_number = value.trim().parse::<i32>().is_ok();
-    (key.check(value)).map_err(if is_number {
+    key.check(value).map_err(if is_number {
         InvalidRequest
     } else {
         InvalidConfig

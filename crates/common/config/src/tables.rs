@@ -121,9 +121,15 @@ fn rows(table: &'static str, has_synonyms: bool) -> Vec<ConfigKey> {
 fn row(line: &'static str, has_synonyms: bool) -> Option<ConfigKey> {
     let mut columns = line.split('\t');
     let mut next = || columns.next();
-    let (name, kind, default, kafka_default) = (next()?, next()?, next()?, next()?);
-    let (valid, importance, dynamic_or_synonyms) = (next()?, next()?, next()?);
-    let (effect, doc) = (next()?, next()?);
+    let name = next()?;
+    let kind = next()?;
+    let default = next()?;
+    let kafka_default = next()?;
+    let valid = next()?;
+    let importance = next()?;
+    let dynamic_or_synonyms = next()?;
+    let effect = next()?;
+    let doc = next()?;
     Some(ConfigKey {
         name,
         kind: parse_kind(kind)?,

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn turning_tiering_on_needs_a_bucket_and_turning_it_off_needs_consent() {
-        let (on, obstacle) = ("remote.storage.enable=true", Some("no bucket"));
+        let on = "remote.storage.enable=true";
+        let obstacle = Some("no bucket");
         assert_eq!(refused(on, false, obstacle), REMOTE_STORAGE_ENABLE);
         assert_eq!(refused(on, true, obstacle), "");
         assert_eq!(refused("", true, None), REMOTE_STORAGE_ENABLE);

@@ -380,11 +380,9 @@ mod tests {
     #[test]
     fn the_most_specific_level_wins_and_hours_become_milliseconds() {
         let server = server_with("log.retention.hours=2\n");
-        let (topic, broker, cluster) = (
-            map(&[("retention.ms", "-1")]),
-            map(&[("log.retention.ms", "5")]),
-            map(&[("log.retention.ms", "6"), ("message.max.bytes", "77")]),
-        );
+        let topic = map(&[("retention.ms", "-1")]);
+        let broker = map(&[("log.retention.ms", "5")]);
+        let cluster = map(&[("log.retention.ms", "6"), ("message.max.bytes", "77")]);
         let retention = |t: &BTreeMap<_, _>, b: &BTreeMap<_, _>, c: &BTreeMap<_, _>| {
             TopicConfig::resolve(t, b, c, &server).retention_ms
         };

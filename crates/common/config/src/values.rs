@@ -255,7 +255,8 @@ impl Values<'_> {
             ),
         ];
         for (smaller, larger, factor) in pairs {
-            let (a, b): (u64, u64) = (self.number(smaller), self.number(larger));
+            let a: u64 = self.number(smaller);
+            let b: u64 = self.number(larger);
             if a.saturating_mul(factor) > b {
                 let relation = if factor == 1 {
                     "more than"

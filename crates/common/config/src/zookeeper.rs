@@ -36,7 +36,8 @@ pub(crate) fn read(
     let (Some((key, setting)), None) = (found, statics.non_empty("process.roles")) else {
         return Ok(None);
     };
-    let (key, origin) = (key.to_owned(), setting.origin.clone());
+    let key = key.to_owned();
+    let origin = setting.origin.clone();
     let advertised = old_addresses(statics, unknown);
     let mut settings = replacement(statics);
     settings.extend(
@@ -85,7 +86,8 @@ fn sign_of_a_cluster(statics: &StaticConfig) -> Option<String> {
     };
     let mut numbers = REPLICA_COUNTS.into_iter().chain(["broker.id", "node.id"]);
     let mut cluster_keys = implied::CLUSTER_KEYS.into_iter();
-    let key = (numbers.find(is_above_one))
+    let key = numbers
+        .find(is_above_one)
         .or_else(|| cluster_keys.find(|key| statics.explicit(key).is_some()))?;
     let setting = statics.explicit(key)?;
     Some(format!("{}={}", spell(key, &setting.origin), setting.value))

@@ -82,7 +82,8 @@ fn misspelt_security_and_ottla_keys_are_errors() {
 
 #[test]
 fn bitnami_variables_win_in_any_order() {
-    let (bitnami, apache) = ("KAFKA_CFG_NUM_PARTITIONS=3", "KAFKA_NUM_PARTITIONS=2");
+    let bitnami = "KAFKA_CFG_NUM_PARTITIONS=3";
+    let apache = "KAFKA_NUM_PARTITIONS=2";
     for settings in [[bitnami, apache], [apache, bitnami]] {
         let config = combined(&settings.join(" ")).unwrap().config;
         assert_eq!(config.topics.num_partitions, 3);

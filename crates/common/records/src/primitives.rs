@@ -113,7 +113,8 @@ impl<B: Buf> Reader<B> {
     /// # Errors
     /// A varint is truncated or exceeds 32 bits, or the size exceeds the remaining input.
     pub fn tag(&mut self) -> Result<(u32, usize), FormatError> {
-        let (tag, size) = (self.varint()?, self.varint()?);
+        let tag = self.varint()?;
+        let size = self.varint()?;
         Ok((tag, self.available(size)?))
     }
 

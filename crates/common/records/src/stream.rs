@@ -193,7 +193,8 @@ mod tests {
 
     /// Returns a segment with three batches of two records, and the byte position of each batch.
     fn segment() -> (Vec<u8>, Vec<usize>) {
-        let (mut bytes, mut starts) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut starts = Vec::new();
         for number in 0..3 {
             let mut builder = BatchBuilder::new(5);
             builder.push(5, None, Some(b"value"), &[]);
@@ -211,7 +212,8 @@ mod tests {
     }
 
     fn check(bytes: &[u8], chunk: usize) -> (Vec<BadBatch>, u64) {
-        let (mut check, mut found) = (StreamCheck::new(10), Vec::new());
+        let mut check = StreamCheck::new(10);
+        let mut found = Vec::new();
         for chunk in bytes.chunks(chunk) {
             check.push(chunk, &mut found);
         }
@@ -223,7 +225,8 @@ mod tests {
     fn corrupt_base_offset_of_the_last_batch_is_detected() {
         let (mut bytes, starts) = segment();
         let check = |bytes: &[u8], end| {
-            let (mut check, mut found) = (StreamCheck::new(10), Vec::new());
+            let mut check = StreamCheck::new(10);
+            let mut found = Vec::new();
             check.push(bytes, &mut found);
             check.end_at(end, &mut found);
             found

@@ -243,7 +243,8 @@ fn an_ordinary_batch_is_admitted_in_place() {
     let batch = builder(Codec::Lz4)
         .producer(ProducerId(3), ProducerEpoch::ZERO, 0)
         .build();
-    let (address, copy) = (batch.as_ptr(), batch.clone());
+    let address = batch.as_ptr();
+    let copy = batch.clone();
     let (stored, header) = admit_client_batch(batch, &rules(), Compression::Producer).unwrap();
     assert_eq!((stored.as_ptr(), &stored[..]), (address, &copy[..]));
     assert_eq!(header.record_count, 10);
@@ -274,7 +275,8 @@ fn compression_type_recompresses() {
             Codec::Lz4,
             Codec::Zstd,
         ] {
-            let (epoch, compression) = (ProducerEpoch::saturating(4), topic(to, None));
+            let epoch = ProducerEpoch::saturating(4);
+            let compression = topic(to, None);
             let sent = builder(from).producer(ProducerId(9), epoch, 77).build();
             let (stored, header) = admit_client_batch(sent, &rules(), compression).unwrap();
             assert_eq!(header.attributes.codec(), Ok(to));

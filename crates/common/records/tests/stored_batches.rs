@@ -72,7 +72,8 @@ fn a_producer_sets_neither_the_max_timestamp_nor_the_brokers_bits() {
 
 #[test]
 fn two_streams_are_validated_and_stored_as_one_wherever_they_split() {
-    let (good, mut bad) = (records(), records());
+    let good = records();
+    let mut bad = records();
     // The last header key now ends inside a character.
     bad[good.len() - 4..good.len() - 1].copy_from_slice(b"a\xe2\x82");
     for codec in [Codec::Gzip, Codec::Zstd] {

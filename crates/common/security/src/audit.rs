@@ -121,7 +121,8 @@ pub fn audit_login(
             if !admit_audit_failure(&Tenant::address(address), None::<()>) {
                 return;
             }
-            let (user, reason) = (error.user.as_deref().map(truncate), truncate(&error.reason));
+            let user = error.user.as_deref().map(truncate);
+            let reason = truncate(&error.reason);
             tracing::warn!(target: "audit", listener, %address, mechanism, user, reason, "login failed");
         }
     }
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn no_flood_of_failures_hides_another_tenant() {
-        let (mut limit, now) = (FailureLimit::default(), Instant::now());
+        let mut limit = FailureLimit::default();
+        let now = Instant::now();
         let tenant = |number: usize| Tenant::named(&number.to_string());
         for flooder in 0..100 {
             let flood = (0..500).filter(|topic| limit.admit(&tenant(flooder), Some(topic), now));

@@ -192,7 +192,8 @@ impl Parser<'_> {
             self.0 = rest;
             return (!word.is_empty()).then(|| word.to_owned());
         };
-        let (mut chars, mut word) = (self.0.chars(), String::new());
+        let mut chars = self.0.chars();
+        let mut word = String::new();
         loop {
             word.push(match chars.next()? {
                 '\\' => match chars.next()? {

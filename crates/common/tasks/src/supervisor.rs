@@ -51,7 +51,8 @@ struct Running<'a> {
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        (self.supervisor).update(self.name, |status| status.running -= 1);
+        self.supervisor
+            .update(self.name, |status| status.running -= 1);
     }
 }
 
@@ -64,7 +65,8 @@ impl Supervisor {
     /// Returns a future that runs `task` until it is done or `stop` is cancelled, and aborts the
     /// process if a vital task fails. [`crate::TaskGroup::spawn`] also spawns it.
     pub fn run(&self, task: Task, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        let (supervisor, name) = (self.clone(), task.name);
+        let supervisor = self.clone();
+        let name = task.name;
         Box::pin(async move {
             if let Err(failure) = supervisor.supervise(task, &stop).await {
                 error!(task = name, ?failure, "vital task failed, aborting");
@@ -119,8 +121,10 @@ impl Supervisor {
     ) {
         let mut backoff = Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
         loop {
-            let (started, running) = (Instant::now(), self.count_running(name));
-            let (mut work, start) = (None, &mut start);
+            let started = Instant::now();
+            let running = self.count_running(name);
+            let mut work = None;
+            let start = &mut start;
             let has_panicked = poll_fn(move |context| {
                 let polled =
                     catch_panic(|| work.get_or_insert_with(&mut *start).poll_unpin(context));
@@ -179,7 +183,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_stop_drops_a_task_unless_it_stops_itself() {
-        let (stop, began) = (CancellationToken::new(), Instant::now());
+        let stop = CancellationToken::new();
+        let began = Instant::now();
         stop.cancel();
         assert_eq!(outcome(Task::vital("test", pending()), &stop).await, Ok(()));
         let drains = Task::vital("test", sleep(Duration::from_millis(20))).stops_itself();
@@ -189,7 +194,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_restarted_task_backs_off_and_shows_in_the_status() {
-        let (supervisor, mut starts) = (Supervisor::default(), 0);
+        let supervisor = Supervisor::default();
+        let mut starts = 0;
         let task = Task::restarted("test", move || {
             starts += 1;
             async move {

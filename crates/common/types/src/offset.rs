@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn distance_is_signed() {
-        let (a, b) = (Offset::saturating(3), Offset::saturating(10));
+        let a = Offset::saturating(3);
+        let b = Offset::saturating(10);
         assert_eq!(b.since(a), 7);
         assert_eq!(a.since(b), -7);
     }

@@ -57,7 +57,8 @@ impl Field<'_> {
 
     /// Returns the field's entry in the table for the bounds check.
     pub(crate) fn schema(&self) -> String {
-        let (source, element) = (self.source, element_type(self.source.kind));
+        let source = self.source;
+        let element = element_type(self.source.kind);
         let is_struct = source.kind.contains(char::is_uppercase);
         let is_array = source.kind.starts_with("[]");
         let size = format!("size_of::<{element}>()");
@@ -95,7 +96,8 @@ impl Field<'_> {
     /// Returns a tagged field's entry for `Encoder::tagged_fields`. A default value is omitted.
     pub(crate) fn write_tagged(&self) -> Option<String> {
         let Field { name, default, .. } = self;
-        let (tag, exists) = (self.source.option("tag")?, self.exists("out"));
+        let tag = self.source.option("tag")?;
+        let exists = self.exists("out");
         Some(format!(
             "({tag}, {exists} && self.{name} != {default}, &self.{name}),"
         ))
@@ -103,7 +105,8 @@ impl Field<'_> {
 
     /// Returns a tagged field's entry for `Decoder::tagged_fields`.
     pub(crate) fn read_tagged(&self) -> Option<String> {
-        let (tag, exists) = (self.source.option("tag")?, self.exists("input"));
+        let tag = self.source.option("tag")?;
+        let exists = self.exists("input");
         Some(format!("({tag}, {exists}, &mut self.{}),", self.name))
     }
 

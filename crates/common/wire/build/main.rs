@@ -30,14 +30,17 @@ fn main() -> io::Result<()> {
 
 /// Returns a request's row for the `apis!` macro.
 fn api(Struct { head, .. }: &Struct) -> Option<String> {
-    let (key, api) = (head.option("key")?, head.name.strip_suffix("Request")?);
+    let key = head.option("key")?;
+    let api = head.name.strip_suffix("Request")?;
     Some(format!("{key} {api} {api}Request {api}Response\n"))
 }
 
 /// Returns the module of a message, which is the first of `structs`.
 fn module(structs: &[Struct]) -> String {
     let head = &structs[0].head;
-    let (name, module, (min, max)) = (head.name, head.name.to_snake_case(), head.versions());
+    let name = head.name;
+    let module = head.name.to_snake_case();
+    let (min, max) = head.versions();
     let flexible = head.option("flexible").expect("a first flexible version");
     let definitions: String = structs.iter().map(definition).collect();
     let errors = visit_errors("self", &structs[0], structs);

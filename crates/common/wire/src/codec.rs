@@ -176,7 +176,8 @@ mod tests {
         writer.string(Some(&"x".repeat(0x7fff + 1)));
         assert!(writer.finish().is_err());
 
-        let (mut writer, bytes) = (Writer::new(0, true), 1 << 31);
+        let mut writer = Writer::new(0, true);
+        let bytes = 1 << 31;
         writer.chunk(bytes, Chunk::File { slice: (), bytes });
         assert!(writer.finish().is_err());
     }

@@ -171,7 +171,8 @@ impl<F> FetchPartitionResponse<F> {
             out.buf.put_i32(self.preferred_read_replica);
         }
         self.records.write(out);
-        let (diverging, leader) = (self.diverging_epoch, self.current_leader);
+        let diverging = self.diverging_epoch;
+        let leader = self.current_leader;
         out.tag_count(usize::from(diverging.is_some()) + usize::from(leader.is_some()));
         if let Some(diverging) = diverging {
             out.tag(0, |out| {

@@ -77,7 +77,8 @@ pub(crate) struct RawHeader<'a> {
 impl RawHeader<'_> {
     #[inline]
     pub(crate) fn parse(mut frame: &[u8]) -> Result<RawHeader<'_>, HeaderError> {
-        let (api_key, api_version) = (frame.try_get_i16()?, frame.try_get_i16()?);
+        let api_key = frame.try_get_i16()?;
+        let api_version = frame.try_get_i16()?;
         let correlation_id = frame.try_get_i32()?;
         let api = match Api::from_key(api_key) {
             Some(api) if api.versions().contains(api_version) => api,
@@ -121,7 +122,8 @@ impl HeaderSummary {
     /// Extracts the readable fields of a rejected header. Returns `None` for a frame under four
     /// bytes.
     pub fn peek(mut frame: &[u8]) -> Option<HeaderSummary> {
-        let (api_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
+        let api_key = frame.try_get_i16().ok()?;
+        let version = frame.try_get_i16().ok()?;
         let correlation_id = frame.try_get_i32().ok();
         let client_id =
             correlation_id.and_then(|_| client_id(take_client_id(&mut frame).ok()??).ok());

@@ -36,7 +36,8 @@ pub fn sample_response(api: Api, version: i16, seed: u64) -> Bytes {
 }
 
 fn sample(layout: Layout, state: u64, header_tags: bool) -> Bytes {
-    let (mut out, version) = (Writer::new(256, layout.flexible), layout.version);
+    let mut out = Writer::new(256, layout.flexible);
+    let version = layout.version;
     if header_tags {
         out.tag_count(0);
     }
@@ -58,7 +59,8 @@ impl Sampler {
     }
 
     fn fields(&mut self, out: &mut Writer<()>, schema: Schema) {
-        let (version, mut tagged) = (self.version, Vec::new());
+        let version = self.version;
+        let mut tagged = Vec::new();
         for field in schema.iter().filter(|field| field.exists_in(version)) {
             match field.tag {
                 Some(tag) => tagged.push((tag as usize, &field.kind)),

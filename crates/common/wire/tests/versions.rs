@@ -132,7 +132,8 @@ impl ApiVisitor for OracleLines {
             },
             sample,
         ) = self;
-        let (versions, sample_bytes) = ([version, api.versions().max], sample.len());
+        let versions = [version, api.versions().max];
+        let sample_bytes = sample.len();
         let (header, [same, newest]) = if is_response {
             let response = decode_response::<R>(version, sample).expect("decode response");
             (

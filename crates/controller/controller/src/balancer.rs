@@ -84,7 +84,8 @@ impl BalancerHub {
     pub(crate) fn begin(self: &Arc<Self>, active: &Arc<Active>, tasks: &TaskGroup) {
         let (sender, calls) = mpsc::channel(CALLS_MAX);
         *self.calls.lock() = Some(sender);
-        let (hub, active) = (self.clone(), active.clone());
+        let hub = self.clone();
+        let active = active.clone();
         let balancing = async move {
             let driving = hub.drive(active.since, calls);
             active.ended.run_until_cancelled(driving).await;
@@ -106,12 +107,17 @@ impl BalancerHub {
     }
 
     async fn drive(&self, since: Instant, mut calls: mpsc::Receiver<Call>) {
-        let (mut driver, mut index) = (Driver::default(), self.cluster.index_changes());
-        let (mut ended, mut cost) = (since, Duration::ZERO);
+        let mut driver = Driver::default();
+        let mut index = self.cluster.index_changes();
+        let mut ended = since;
+        let mut cost = Duration::ZERO;
         self.sessions.settled().await;
         loop {
             index.mark_unchanged();
-            if (driver.balancer).set_working_links(self.sessions.working_links()) {
+            if driver
+                .balancer
+                .set_working_links(self.sessions.working_links())
+            {
                 driver.revision = None;
             }
             let is_current = driver.revision == Some(self.cluster.revision());
@@ -143,12 +149,15 @@ impl BalancerHub {
                 if driver.balancer.report(usage) {
                     driver.revision = None;
                 }
-                (driver.has_new_usage, driver.preview) = (true, None);
+                driver.has_new_usage = true;
+                driver.preview = None;
                 return drop(respond.send(Status::default()));
             }
             Request::Sizes(id) => {
                 let status = Status {
-                    sizes: (self.cluster).read(|image, _| driver.balancer.sizes(image, id)),
+                    sizes: self
+                        .cluster
+                        .read(|image, _| driver.balancer.sizes(image, id)),
                     ..Status::default()
                 };
                 return drop(respond.send(status));
@@ -171,9 +180,11 @@ impl BalancerHub {
 
     /// Returns the time that planning took.
     async fn round(&self, driver: &mut Driver, since: Instant) -> Duration {
-        let (began, revision) = (Instant::now(), self.cluster.revision());
+        let began = Instant::now();
+        let revision = self.cluster.revision();
         let image = self.cluster.read(|image, _| image.clone());
-        let (live, preview) = (self.sessions.live(), !driver.waiting.is_empty());
+        let live = self.sessions.live();
+        let preview = !driver.waiting.is_empty();
         let mut balancer = std::mem::take(&mut driver.balancer);
         let planning = tokio::task::spawn_blocking(move || {
             let round = balancer.round(&image, &live, began - since, preview);

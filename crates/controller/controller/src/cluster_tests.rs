@@ -203,7 +203,8 @@ async fn a_leader_whose_disk_hangs_is_replaced_although_it_pings() {
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
     let leader = net.active().await;
-    let (quorum, others) = (net.handle(leader).quorum, net.followers(leader));
+    let quorum = net.handle(leader).quorum;
+    let others = net.followers(leader);
     let is_replaced = || others.iter().any(|id| net.active_term(*id).is_some());
     tokio::select! {
         biased;
@@ -220,7 +221,13 @@ async fn the_leader_reports_which_voters_reach_each_other() {
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
     let dead = net.followers(net.active().await)[0];
-    until(|| (net.handle(dead).links().values()).all(|link| link.recent.is_some())).await;
+    until(|| {
+        net.handle(dead)
+            .links()
+            .values()
+            .all(|link| link.recent.is_some())
+    })
+    .await;
     net.kill(dead).await;
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -230,7 +237,9 @@ async fn the_leader_reports_which_voters_reach_each_other() {
         let is_right = |voter: &QuorumReplica| match &voter.links {
             None => voter.node_id == dead,
             Some(VoterLinks { links }) => {
-                let cut = (links.iter()).filter(|link| link.reading.unwrap().waiting_ms >= 1_000);
+                let cut = links
+                    .iter()
+                    .filter(|link| link.reading.unwrap().waiting_ms >= 1_000);
                 links.len() == 2 && cut.map(|link| link.broker_id).eq([dead])
             }
         };

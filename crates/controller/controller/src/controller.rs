@@ -245,7 +245,8 @@ async fn assemble(
     if let Some(configured) = &config.cluster_id {
         let known = cluster_id.get_or_init(|| configured.clone());
         if known != configured {
-            let (found, configured) = (known.clone(), configured.clone());
+            let found = known.clone();
+            let configured = configured.clone();
             quorum.stop().await;
             return Err(StartError::OtherCluster { found, configured });
         }
@@ -370,7 +371,9 @@ fn wire(
         shutdown: leadership_token.clone(),
     };
     let (publish, active) = watch::channel(None);
-    let (hub, members, mover) = (sessions.clone(), formation.clone(), balancer.clone());
+    let hub = sessions.clone();
+    let members = formation.clone();
+    let mover = balancer.clone();
     let leading = leadership.run(publish, move |active, period| {
         hub.begin(&active, period);
         let reconciling = members.clone().reconcile(active.ended.clone());

@@ -83,7 +83,8 @@ impl Elections {
     }
 
     async fn ping_voters(&self, state: Arc<QuorumState>) {
-        let (me, sent_at) = (self.quorum.me(), Instant::now());
+        let me = self.quorum.me();
+        let sent_at = Instant::now();
         let others = state.all_voters().into_iter().filter(|voter| *voter != me);
         let ping = |voter| async move { self.peers.ping(voter).await?.then_some(voter) };
         let mut calls: FuturesUnordered<_> = others.map(ping).collect();
@@ -159,9 +160,12 @@ impl Elections {
 
     /// Returns the time before which this controller does not stand.
     fn earliest(&self) -> Instant {
-        let (me, extension) = (self.quorum.me().node_id, self.quorum.election_extension());
-        let has_resigned =
-            (self.quorum.last_resignation()).is_some_and(|last| last.at.elapsed() < RESIGNED_FOR);
+        let me = self.quorum.me().node_id;
+        let extension = self.quorum.election_extension();
+        let has_resigned = self
+            .quorum
+            .last_resignation()
+            .is_some_and(|last| last.at.elapsed() < RESIGNED_FOR);
         let is_handicapped = has_resigned || self.is_demoted(me) || self.handicap(me).is_some();
         let leases = if is_handicapped { HANDICAP_LEASES } else { 0 };
         self.contact.ends().0 + extension + (self.timing.lease + extension) * leases
@@ -169,15 +173,21 @@ impl Elections {
 
     fn is_demoted(&self, node_id: BrokerId) -> bool {
         self.cluster.read(|image, _| {
-            (image.broker(node_id)).is_some_and(|broker| broker.demotion().is_some())
+            image
+                .broker(node_id)
+                .is_some_and(|broker| broker.demotion().is_some())
         })
     }
 
     /// Returns how a voter's links or metadata disk are worse than those of the others.
     pub(crate) fn handicap(&self, voter: BrokerId) -> Option<String> {
-        let settings =
-            (self.cluster).read(|image, _| image.detector_settings(self.session_timeout));
-        (self.peers.links.lock()).handicap(voter, settings, Instant::now())
+        let settings = self
+            .cluster
+            .read(|image, _| image.detector_settings(self.session_timeout));
+        self.peers
+            .links
+            .lock()
+            .handicap(voter, settings, Instant::now())
     }
 
     /// Returns the current time plus `pause` and jitter.
@@ -295,11 +305,12 @@ impl Elections {
         let responses = BTreeSet::from_iter(responses);
         let (latest, _) = *responses.last()?;
         let lease = self.timing.lease + self.peers.extension();
-        let live = (responses.into_iter())
+        let live = responses
+            .into_iter()
             .filter(|(at, voter)| latest - *at < lease && is_fit(voter.node_id));
         // Among equal logs, the latest response is the best sign of a live voter.
         let (_, successor) = live.max_by_key(|(at, voter)| {
-            let reach = (self.peers.links.lock()).reach(voter.node_id, Instant::now());
+            let reach = self.peers.links.lock().reach(voter.node_id, Instant::now());
             (reach, state.matched.get(voter), *at)
         })?;
         let leads = state.role == Role::Leader && latest.elapsed() < self.quorum.step_down_limit();

@@ -93,7 +93,11 @@ impl Formation {
     /// then the quorum exists, and this controller waits to be added to it.
     async fn warn_of_absent_voters(&self) {
         let me = self.quorum.me().node_id;
-        let others = (self.peers.voters().values()).filter(|voter| voter.node_id != me);
+        let others = self
+            .peers
+            .voters()
+            .values()
+            .filter(|voter| voter.node_id != me);
         let ask = async |voter: &Voter| {
             let address = voter.address();
             let reply = self.identify(voter.node_id, &address).await;
@@ -148,7 +152,8 @@ impl Formation {
     /// Returns the initial membership if every configured voter reports an empty store.
     async fn all_blank(&self) -> Option<BTreeMap<ReplicaKey, Address>> {
         let blank_member = async |voter: &Voter| {
-            let (me, address) = (self.quorum.me(), voter.address());
+            let me = self.quorum.me();
+            let address = voter.address();
             if voter.node_id == me.node_id {
                 return self.quorum.is_blank().await.ok()?.then_some((me, address));
             }

@@ -103,7 +103,9 @@ impl ControllerHandle {
 
     /// Returns when this controller last heard from a leader, or the current time if it is active.
     pub fn last_contact(&self) -> Option<Instant> {
-        (self.is_active().then(Instant::now)).or_else(|| self.contact.renewed_at())
+        self.is_active()
+            .then(Instant::now)
+            .or_else(|| self.contact.renewed_at())
     }
 
     pub fn leader(&self) -> Option<BrokerId> {

@@ -106,18 +106,21 @@ impl Links {
             return;
         };
         if link.is_up {
-            (link.timeout).on_response(Duration::from_millis(link.gauge.read(clock).waiting_ms));
+            link.timeout
+                .on_response(Duration::from_millis(link.gauge.read(clock).waiting_ms));
             link.gauge.end(clock);
         } else {
             // An outage and the setup of a connection say nothing about the latency.
-            (link.gauge, link.is_up) = (Gauge::new(SLOT_MS), true);
+            link.gauge = Gauge::new(SLOT_MS);
+            link.is_up = true;
         }
         link.report = Some((report, now));
     }
 
     pub(crate) fn on_failure(&mut self, voter: BrokerId) {
         if let Some(link) = self.links.get_mut(&voter) {
-            (link.is_up, link.report) = (false, None);
+            link.is_up = false;
+            link.report = None;
         }
     }
 
@@ -159,8 +162,9 @@ impl Links {
     pub(crate) fn reach(&self, voter: BrokerId, now: Instant) -> usize {
         let limit = PING_TIMEOUT_MIN + self.extension(now) + CUT_AFTER;
         let is_cut = |from, to| {
-            let link =
-                (self.report_of(from, now)).and_then(|report| report.links.get(&to).copied());
+            let link = self
+                .report_of(from, now)
+                .and_then(|report| report.links.get(&to).copied());
             link.is_some_and(|link| Duration::from_millis(link.waiting_ms) >= limit)
         };
         let is_connected = |other: &BrokerId| !is_cut(*other, voter) && !is_cut(voter, *other);
@@ -170,7 +174,10 @@ impl Links {
     /// Returns whether another voter reports that it reaches more voters than this one does.
     pub(crate) fn is_outreached(&self, now: Instant) -> bool {
         let own = self.reach(self.me, now);
-        let mut reporting = (self.links.keys()).filter(|id| self.report_of(**id, now).is_some());
+        let mut reporting = self
+            .links
+            .keys()
+            .filter(|id| self.report_of(**id, now).is_some());
         reporting.any(|other| self.reach(*other, now) > own)
     }
 
@@ -185,7 +192,8 @@ impl Links {
         if 2 * self.reach(voter, now) <= self.voters().count() {
             return Some("it is cut off from most voters".to_owned());
         }
-        let (settings, own) = (settings?, self.report_of(voter, now)?);
+        let settings = settings?;
+        let own = self.report_of(voter, now)?;
         let others = self.voters().filter(|other| *other != voter);
         let others = Vec::from_iter(others.filter_map(|other| self.report_of(other, now)));
         if others.is_empty() {
@@ -196,7 +204,9 @@ impl Links {
             return Some(describe("a sync of its metadata disk", finding));
         }
         let links = Vec::from_iter(others.iter().filter_map(VoterReport::majority_link));
-        let finding = (settings.links).judge(own.majority_link()?, Standing::Trusted, &links)?;
+        let finding = settings
+            .links
+            .judge(own.majority_link()?, Standing::Trusted, &links)?;
         Some(describe("a round trip to most voters", finding))
     }
 
@@ -209,7 +219,9 @@ impl Links {
         VoterReport {
             disk: self.disk.read(self.clock(now)),
             has_broker: self.has_broker,
-            links: (links.map(|(id, link)| (*id, link.gauge.read(self.clock(now))))).collect(),
+            links: links
+                .map(|(id, link)| (*id, link.gauge.read(self.clock(now))))
+                .collect(),
         }
     }
 

@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_address_is_written_in_brackets() {
-        let (host, port) = ("::1".to_owned(), 9093);
+        let host = "::1".to_owned();
+        let port = 9093;
         assert_eq!(Address { host, port }.to_string(), "[::1]:9093");
     }
 

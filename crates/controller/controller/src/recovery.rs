@@ -69,7 +69,8 @@ impl Survivor {
                 return Err(RecoveryError::Empty(path));
             }
             let salvage = Salvage::read(&path, config.supported_levels).map_err(store_error)?;
-            let (me, image) = (salvage.me, salvage.metadata.image());
+            let me = salvage.me;
+            let image = salvage.metadata.image();
             let Some(cluster_id) = image.cluster_id.clone() else {
                 return Err(RecoveryError::Empty(path));
             };

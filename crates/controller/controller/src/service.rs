@@ -138,7 +138,11 @@ impl ControllerService {
             (state.matched.get(&key).copied().flatten(), ago)
         };
         let address = self.peers.address(key.node_id).unwrap_or_default();
-        let report = (self.peers.links.lock()).report_of(key.node_id, Instant::now());
+        let report = self
+            .peers
+            .links
+            .lock()
+            .report_of(key.node_id, Instant::now());
         QuorumReplica {
             has_broker: report.as_ref().is_some_and(|report| report.has_broker),
             links: report.map(|report| report.links.into()),
@@ -224,7 +228,10 @@ impl controller_server::Controller for ControllerService {
         let request = balancer::Request::try_from(request.call.unwrap_or_default())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.active().await {
-            Some(_) => (self.balancer.call(request).await)
+            Some(_) => self
+                .balancer
+                .call(request)
+                .await
                 .map(|status| balancer_reply::Result::Status(status.into())),
             None => Some(balancer_reply::Result::NotActive(self.hint())),
         };

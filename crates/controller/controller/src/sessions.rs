@@ -127,7 +127,8 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
-        let (mut handicapped_since, mut outreached_since) = (None, None);
+        let mut handicapped_since = None;
+        let mut outreached_since = None;
         let mut synced_index = None;
         loop {
             let applied = *index.borrow_and_update();
@@ -179,7 +180,10 @@ impl SessionHub {
     fn node(&self) -> ControllerNode {
         ControllerNode {
             node_id: self.quorum.me().node_id,
-            resigned_at: (self.quorum.last_resignation()).map(|last| last.at.into_std()),
+            resigned_at: self
+                .quorum
+                .last_resignation()
+                .map(|last| last.at.into_std()),
         }
     }
 
@@ -295,7 +299,8 @@ impl SessionHub {
         let Some(command) = self.command(due) else {
             return;
         };
-        let (broker_id, action) = (due.broker_id, due.action);
+        let broker_id = due.broker_id;
+        let action = due.action;
         let decided = self.quorum.propose(command, live.clone()).await;
         match &decided {
             Ok((index, outcome)) => {

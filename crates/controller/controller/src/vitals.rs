@@ -125,7 +125,8 @@ pub(crate) async fn probe_disk(quorum: Arc<Quorum>, peers: Arc<Peers>, directory
         peers.links.lock().on_disk_probe(Instant::now());
         #[cfg(test)]
         tokio::time::sleep(quorum.sync_delay()).await;
-        let (open, path) = (file.take(), directory.join(PROBE_FILE));
+        let open = file.take();
+        let path = directory.join(PROBE_FILE);
         let probe = tokio::task::spawn_blocking(move || write_and_sync(open, &path));
         // A disk that fails has responded too, and raft's next write reports the error.
         file = probe.await.ok().and_then(Result::ok);

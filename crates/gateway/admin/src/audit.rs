@@ -61,7 +61,8 @@ impl AuditedChange {
     }
 
     fn record_event(&self) {
-        let (peer, change) = (&self.cx.peer, &self.change);
+        let peer = &self.cx.peer;
+        let change = &self.change;
         let details_at = [": ", ", "]
             .iter()
             .filter_map(|mark| change.find(mark))
@@ -93,7 +94,8 @@ impl AuditedChange {
 
 impl Drop for AuditedChange {
     fn drop(&mut self) {
-        let (peer, header) = (&self.cx.peer, &self.cx.header);
+        let peer = &self.cx.peer;
+        let header = &self.cx.header;
         let had_no_effect = |code| code != ErrorCode::None && !MAY_BE_APPLIED.contains(&code);
         if self.result.is_some_and(had_no_effect)
             && !admit_audit_failure(&peer.tenant, Some(&self.change))

@@ -58,7 +58,8 @@ pub(crate) fn describe(command: &Command, image: &Image) -> Vec<String> {
             format!("{verb} a SCRAM credential of user {user}")
         }),
         Command::AlterPartitionReassignments { reassignments, .. } => each(reassignments, |item| {
-            let (topic, partition) = (&item.topic, item.partition);
+            let topic = &item.topic;
+            let partition = item.partition;
             match &item.replicas {
                 Some(replicas) => format!(
                     "reassign {topic}-{partition} to {}",
@@ -137,7 +138,9 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
     }
     let topic = |name: &str| Subject::Topic(name.to_owned());
     let retained = |deletion: &Deletion| {
-        (image.retained(*deletion)).map_or(Subject::Cluster, |deleted| topic(&deleted.name))
+        image
+            .retained(*deletion)
+            .map_or(Subject::Cluster, |deleted| topic(&deleted.name))
     };
     match command {
         Command::CreateTopics { topics, .. } => each(topics, |request| topic(&request.name)),
@@ -210,7 +213,9 @@ fn deleted(image: &Image, deletion: &Deletion) -> String {
 }
 
 fn configs(ConfigAlteration { resource, ops }: &ConfigAlteration) -> String {
-    let ops = (ops.iter()).filter(|(key, _)| key != ottla_metadata::GROUP_CONFIG_OWNER);
+    let ops = ops
+        .iter()
+        .filter(|(key, _)| key != ottla_metadata::GROUP_CONFIG_OWNER);
     let changes = ops.map(|(key, op)| {
         let (sign, value) = match op {
             AlterConfigOp::Delete => return format!("delete {}", quoted(key)),

@@ -11,7 +11,8 @@ use ottla_gateway::{RequestContext, telemetry::Offer};
 fn offer(cx: &RequestContext, instance_id: Uuid) -> Offer {
     let image = cx.image();
     let subscriptions = image.subscriptions().map(|(_, configs)| configs);
-    (cx.clients()).offer(subscriptions, instance_id, &cx.identity(), &cx.peer.client)
+    cx.clients()
+        .offer(subscriptions, instance_id, &cx.identity(), &cx.peer.client)
 }
 
 /// Returns `telemetry.max.bytes`.

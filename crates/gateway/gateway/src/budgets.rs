@@ -150,8 +150,10 @@ mod tests {
 
     #[tokio::test]
     async fn controller_calls_beyond_the_share_time_out_and_delay_no_other_tenant() {
-        let (budget, now) = (slots("slots", 1), Instant::now());
-        let (greedy, modest) = (Tenant::named("greedy"), Tenant::named("modest"));
+        let budget = slots("slots", 1);
+        let now = Instant::now();
+        let greedy = Tenant::named("greedy");
+        let modest = Tenant::named("modest");
         let mut stuck = Box::pin(in_slot::<()>(&budget, &greedy, now, std::future::pending()));
         assert!((&mut stuck).now_or_never().is_none());
         let call = |tenant| in_slot(&budget, tenant, now, async { Ok(()) });
@@ -165,7 +167,8 @@ mod tests {
     #[test]
     fn a_tenant_gets_its_slots_and_leaves_one_for_another() {
         for share in 1..100 {
-            let (budget, greedy) = (slots("slots", share), Tenant::named("greedy"));
+            let budget = slots("slots", share);
+            let greedy = Tenant::named("greedy");
             let held = Vec::from_iter(std::iter::from_fn(|| budget.try_acquire(&greedy, 1).ok()));
             assert_eq!(held.len(), share);
             assert!(budget.try_acquire(&Tenant::named("modest"), 1).is_ok());

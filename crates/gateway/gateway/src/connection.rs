@@ -187,7 +187,8 @@ impl<S: Service> Connection<S> {
         let taken = self.poll_intake(cx)?;
         let completed = self.poll_responses(cx)?;
         let written = self.poll_write(cx);
-        (self.memory).set_unsent(self.service.tenant(), self.outbox.memory_bytes());
+        self.memory
+            .set_unsent(self.service.tenant(), self.outbox.memory_bytes());
         Ok(taken || completed || written)
     }
 
@@ -229,7 +230,8 @@ impl<S: Service> Connection<S> {
                 Intake::Muted(timer) => {
                     let is_over = timer.as_mut().poll(cx).is_ready();
                     if is_over {
-                        (self.intake, self.received) = (Intake::Reading, Instant::now());
+                        self.intake = Intake::Reading;
+                        self.received = Instant::now();
                     }
                     is_over
                 }
@@ -248,7 +250,8 @@ impl<S: Service> Connection<S> {
                 },
                 Intake::Admitting(bytes, timer, admission) => match admission.as_mut().poll(cx) {
                     Poll::Ready(Admitted { response, permit }) => {
-                        let (bytes, timer) = (*bytes, *timer);
+                        let bytes = *bytes;
+                        let timer = *timer;
                         self.service.on_admitted();
                         self.intake = Intake::Reading;
                         self.admitted(response, bytes, timer, permit);
@@ -281,7 +284,10 @@ impl<S: Service> Connection<S> {
                 self.last_frame_bytes = frame.len();
                 self.frame_clock.stop();
                 let bytes = self.service.decoded_bytes_max(&frame);
-                match (self.memory).complete(self.service.tenant(), frame.len(), bytes) {
+                match self
+                    .memory
+                    .complete(self.service.tenant(), frame.len(), bytes)
+                {
                     Ok(()) => self.call(frame)?,
                     Err(lease) => self.await_memory(Some(frame), lease),
                 }
@@ -295,7 +301,8 @@ impl<S: Service> Connection<S> {
                 missing_bytes: missing,
             } => {
                 self.frame_clock.start(Instant::now());
-                let (tenant, inbox) = (self.service.tenant(), &mut self.inbox);
+                let tenant = self.service.tenant();
+                let inbox = &mut self.inbox;
                 match self.memory.grow(tenant, inbox, reserve_bytes, missing) {
                     Ok(bytes) => self.poll_read(cx, bytes),
                     Err(lease) => {
@@ -360,10 +367,8 @@ impl<S: Service> Connection<S> {
 
     fn call(&mut self, frame: BytesMut) -> Result<(), Closed> {
         let permit = self.memory.take();
-        let (bytes, timer) = (
-            frame.len(),
-            RequestTimer::new(self.received, Instant::now()),
-        );
+        let bytes = frame.len();
+        let timer = RequestTimer::new(self.received, Instant::now());
         match self.service.call(frame, permit.decoded_bytes) {
             Call::Admitted(response) => self.admitted(response, bytes, timer, permit),
             Call::Admitting(admit) => self.intake = Intake::Admitting(bytes, timer, admit(permit)),

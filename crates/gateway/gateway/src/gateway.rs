@@ -84,7 +84,10 @@ impl Gateway {
         let names = listeners.iter().map(|listener| listener.name.clone());
         let gateway = Gateway::new(role, admin, config, names.collect(), shutdown);
         let shared = &gateway.shared;
-        (shared.metrics.gateway).get_or_init(|| Arc::<Shared>::downgrade(shared));
+        shared
+            .metrics
+            .gateway
+            .get_or_init(|| Arc::<Shared>::downgrade(shared));
         let rate = Arc::new(ConnectionRate::default());
         for GatewayListener {
             name,
@@ -189,5 +192,7 @@ impl Gateway {
 
 fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    (limit.and_then(|limit| limit.try_into().ok())).unwrap_or(usize::MAX)
+    limit
+        .and_then(|limit| limit.try_into().ok())
+        .unwrap_or(usize::MAX)
 }

@@ -129,7 +129,10 @@ impl Handlers {
             slot,
             throttle: None,
             share_connection: None,
-            prompts: (shared.role.as_broker()).map(|parts| Prompts::new(&parts.broker)),
+            prompts: shared
+                .role
+                .as_broker()
+                .map(|parts| Prompts::new(&parts.broker)),
             listing: None,
             last_api: None,
             shared,
@@ -143,7 +146,8 @@ impl Handlers {
         if self.peer.is_node || self.login_bytes_max().is_some() {
             return None;
         }
-        let (image, user) = (self.shared.metadata.load_full(), self.peer.principal.name());
+        let image = self.shared.metadata.load_full();
+        let user = self.peer.principal.name();
         self.shared
             .quotas
             .throttle(&image.quotas, user, client_id, &mut self.throttle)
@@ -182,10 +186,12 @@ impl Handlers {
         offload.call(move || {
             let admit = || {
                 (route.admit)(cx.clone(), body).unwrap_or_else(|error| {
-                    let (header, versions) =
-                        (HeaderSummary::from(&*cx.header), Some(route.versions));
+                    let header = HeaderSummary::from(&*cx.header);
+                    let versions = Some(route.versions);
                     let error = format!("decode: {error}");
-                    (cx.shared.rejections).log(&cx.peer, Some(&header), versions, &error);
+                    cx.shared
+                        .rejections
+                        .log(&cx.peer, Some(&header), versions, &error);
                     cx.shared.metrics.requests_refused.fetch_add(1, Relaxed);
                     Call::Rejected
                 })

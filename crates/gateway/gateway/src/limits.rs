@@ -129,7 +129,8 @@ impl Connections {
         let mut open = self.open.lock();
         let count = open.by_address.get(&address).copied().unwrap_or(0);
         if count >= address_limit {
-            (open.address_warning).log("max.connections.per.ip", address_limit, address);
+            open.address_warning
+                .log("max.connections.per.ip", address_limit, address);
             return None;
         }
         open.by_address.insert(address, count + 1);
@@ -192,7 +193,8 @@ impl Pool {
     /// a burst, each login would be evicted just before it finishes.
     fn admit_login(&mut self, slot: &ConnectionSlot, limit: usize) -> bool {
         if self.members.len() >= limit {
-            (self.warning).log("unfinished logins, set by ulimit -n", limit, slot.address);
+            self.warning
+                .log("unfinished logins, set by ulimit -n", limit, slot.address);
             let tenant = &slot.key.0;
             let held = self.ledger.refuse(tenant, 1).held;
             if held == 0
@@ -227,7 +229,9 @@ impl Pool {
         let Some((tenant, _)) = self.ledger.largest() else {
             return;
         };
-        let mut held = (self.members).range((tenant.clone(), 0)..=(tenant.clone(), u64::MAX));
+        let mut held = self
+            .members
+            .range((tenant.clone(), 0)..=(tenant.clone(), u64::MAX));
         let chosen = match age {
             Age::Oldest => held.next(),
             Age::Newest => held.next_back(),
@@ -358,7 +362,8 @@ mod tests {
         }
 
         fn open(&self, address: &str, needs_login: bool) -> Option<ConnectionSlot> {
-            (self.0).try_register(address.parse().unwrap(), "A", self.2, &self.1, needs_login)
+            self.0
+                .try_register(address.parse().unwrap(), "A", self.2, &self.1, needs_login)
         }
 
         fn fill(&self, address: &str, needs_login: bool) -> Vec<ConnectionSlot> {
@@ -373,8 +378,11 @@ mod tests {
 
     #[test]
     fn slots_are_limited_in_total_and_per_address_and_released_on_drop() {
-        let (mut broker, one, two) = (Broker::new(), "10.0.0.1", "10.0.0.2");
-        (broker.1.max_connections, broker.1.max_connections_per_ip) = (3, 2);
+        let mut broker = Broker::new();
+        let one = "10.0.0.1";
+        let two = "10.0.0.2";
+        broker.1.max_connections = 3;
+        broker.1.max_connections_per_ip = 2;
         broker.1.max_connections_per_ip_overrides = BTreeMap::from([(two.parse().unwrap(), 1)]);
         let first = broker.open(one, false).unwrap();
         let _second = broker.open("::ffff:10.0.0.1", false).unwrap();
@@ -408,7 +416,8 @@ mod tests {
 
     #[test]
     fn unfinished_logins_displace_neither_clients_nor_other_addresses() {
-        let (broker, alice) = (Broker::new(), Tenant::named("User:alice"));
+        let broker = Broker::new();
+        let alice = Tenant::named("User:alice");
         let log_in = |mut slot: ConnectionSlot| slot.log_in(&alice).then_some(slot);
         let clients = Vec::from_iter((0..30).filter_map(|_| log_in(broker.open("::1", true)?)));
         let mut slow = broker.open("10.0.0.1", true).unwrap();

@@ -118,7 +118,8 @@ impl LoginGate {
         match result.try_recv() {
             Ok((exchange, Some(login))) => {
                 self.revoked = self.context.shared.revocations.watch(&login);
-                let (principal, lifetime) = (login.principal, login.lifetime);
+                let principal = login.principal;
+                let lifetime = login.lifetime;
                 self.state = State::Authenticated {
                     expires: lifetime.map(|lifetime| Instant::now() + lifetime),
                 };
@@ -168,7 +169,8 @@ impl LoginGate {
         cx: &RequestContext,
         body: &mut BytesMut,
     ) -> Option<Call<File>> {
-        let (api, version) = (cx.header.api, cx.version());
+        let api = cx.header.api;
+        let version = cx.version();
         let handled = match (&self.state, api) {
             (
                 State::AwaitingHandshake { .. } | State::Authenticated { expires: Some(_) },
@@ -176,7 +178,7 @@ impl LoginGate {
             ) => decode_request(version, body.split().freeze())
                 .map(|request| self.handshake(cx, &request)),
             (State::Authenticated { expires }, _) => {
-                let is_revoked = (self.revoked.as_ref()).is_some_and(|flag| flag.load(Relaxed));
+                let is_revoked = self.revoked.as_ref().is_some_and(|flag| flag.load(Relaxed));
                 if !is_revoked {
                     expires.filter(|expires| *expires <= cx.arrived)?;
                 }

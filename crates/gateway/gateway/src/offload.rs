@@ -105,11 +105,13 @@ impl<T> Drop for Started<T> {
         let Some(work) = self.work.take() else {
             return;
         };
-        let (offload, runtime) = (self.offload.clone(), self.runtime.clone());
+        let offload = self.offload.clone();
+        let runtime = self.runtime.clone();
         let discard = async move {
             let slot = offload.slots.acquire(&offload.tenant, 1).await;
             let step = move || {
-                let (_slot, _entered) = (slot, runtime.enter());
+                let _slot = slot;
+                let _entered = runtime.enter();
                 drop(work);
             };
             offload.tasks.spawn_blocking_on(step, background());
@@ -146,7 +148,8 @@ mod tests {
                 self.0.try_send(std::thread::current().id()).unwrap();
             }
         }
-        let (offload, (sender, mut dropped_on)) = (offload(), tokio::sync::mpsc::channel(1));
+        let offload = offload();
+        let (sender, mut dropped_on) = tokio::sync::mpsc::channel(1);
         let waiting = offload.run(Box::pin(async {
             let _witness = Witness(sender);
             std::future::pending::<()>().await;

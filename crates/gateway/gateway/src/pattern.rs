@@ -33,7 +33,8 @@ pub async fn matching<T: Send + 'static>(
         let matched = in_time.filter(|item| regex.is_match(name(item))).collect();
         (Instant::now() < deadline).then_some(matched)
     };
-    (cx.shared.tasks)
+    cx.shared
+        .tasks
         .spawn_blocking_on(job, ottla_budget::background())
         .await
         .map_err(|_| ErrorCode::UnknownServerError)?

@@ -75,7 +75,8 @@ impl QuotaManager {
                 quota.per_client_id.then_some(client_id),
             );
             let limit = self.meters.limit(kind, quota.value, user, group);
-            let (user, client_id) = (group.0.unwrap_or_default(), group.1.unwrap_or_default());
+            let user = group.0.unwrap_or_default();
+            let client_id = group.1.unwrap_or_default();
             let clients = &self.metrics.clients;
             Some((
                 limit,
@@ -94,7 +95,8 @@ impl QuotaManager {
 
     /// Delays a new connection as its address's quota requires. Returns `false` to close it.
     pub async fn admit_connection(&self, quotas: &Quotas, address: IpAddr) -> bool {
-        let (kind, address) = (QuotaKind::ConnectionCreation, address.to_canonical());
+        let kind = QuotaKind::ConnectionCreation;
+        let address = address.to_canonical();
         let Some(value) = quotas.for_address(address) else {
             return true;
         };
@@ -172,7 +174,8 @@ impl Throttle {
         if bytes == 0 {
             return true;
         }
-        let (delay, now) = (self.record(QuotaKind::Fetch, bytes as f64), Instant::now());
+        let delay = self.record(QuotaKind::Fetch, bytes as f64);
+        let now = Instant::now();
         let due = self.connection.lock().fetch_due.take();
         if delay.is_zero() || due.is_some_and(|due| now >= due) {
             return true;

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn warnings_are_limited_per_source_and_in_total() {
-        let (mut limit, now) = (RateLimit::default(), Instant::now());
+        let mut limit = RateLimit::default();
+        let now = Instant::now();
         let source = |version| (IpAddr::from([10, 0, 0, 1]), Some((0, version)));
         assert_eq!(limit.admit(source(0), now), Some(0));
         assert_eq!(limit.admit(source(0), now), None);

@@ -49,7 +49,8 @@ impl Revocations {
     }
 
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let (mut changes, mut users) = (self.metadata.changes(), Arc::default());
+        let mut changes = self.metadata.changes();
+        let mut users = Arc::default();
         while let Some(Ok(())) = shutdown.run_until_cancelled(changes.changed()).await {
             let mut flags = self.flags.lock();
             let image = self.metadata.load_full();

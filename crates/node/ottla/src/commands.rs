@@ -25,7 +25,8 @@ pub(crate) fn run(arguments: Arguments, matches: &ArgMatches) -> ExitCode {
             exit(&result.unwrap_or_else(|error| ExitReason::Start(format!("{error:#}"))))
         }
         Command::DevCredentials(arguments) => {
-            let (directory, per_host) = (&arguments.directory, arguments.per_host.as_deref());
+            let directory = &arguments.directory;
+            let per_host = arguments.per_host.as_deref();
             match DevCredentials::generate(
                 directory,
                 &arguments.listeners,

@@ -18,8 +18,10 @@ pub(crate) async fn follow(
     broker: BrokerHandle,
 ) {
     let mut changes = broker.image_changes();
-    let (mut own, mut cluster) = (BTreeMap::new(), BTreeMap::new());
-    let (resource, none) = (ConfigResource::Broker(config.node_id), BTreeMap::new());
+    let mut own = BTreeMap::new();
+    let mut cluster = BTreeMap::new();
+    let resource = ConfigResource::Broker(config.node_id);
+    let none = BTreeMap::new();
     loop {
         let image = broker.image();
         let current = image.configs_of(&resource).unwrap_or(&none);

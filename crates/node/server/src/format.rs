@@ -49,7 +49,8 @@ pub fn format_storage(file: &Path, options: &FormatOptions) -> Result<String, Ex
         return Err(ExitReason::Config(format!("{id:?} is not a cluster id")));
     }
     let is_sole_voter = is_sole_voter(&config, options.standalone)?;
-    let (mut empty, mut formatted) = (Vec::new(), Vec::new());
+    let mut empty = Vec::new();
+    let mut formatted = Vec::new();
     let has_usable = config.log_dirs.iter().any(|dir| is_usable(dir));
     for dir in directories(&config) {
         // The node starts without such a directory, so formatting must not stand in its way.
@@ -157,7 +158,9 @@ pub struct StorageInfo {
 /// The configuration is invalid.
 pub fn describe_storage(file: &Path) -> Result<StorageInfo, ExitReason> {
     let config = read_config(file, Vec::new())?;
-    let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None::<DirOwner>);
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
+    let mut first = None::<DirOwner>;
     for dir in directories(&config) {
         let name = dir.display();
         if !dir.is_dir() {

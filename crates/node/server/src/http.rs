@@ -105,10 +105,8 @@ async fn serve_connection(
         principal,
     };
     client.record_login(&client.principal);
-    let (router, stream) = (
-        TowerToHyperService::new(router),
-        Watched(stream, Arc::clone(&connection)),
-    );
+    let router = TowerToHyperService::new(router);
+    let stream = Watched(stream, Arc::clone(&connection));
     let service = service_fn(move |mut request: Request<Incoming>| {
         connection.on_request();
         request.extensions_mut().insert(client.clone());
@@ -138,7 +136,8 @@ pub(crate) mod tests {
     pub(crate) async fn get(router: Router, idle: usize, path: &str) -> Result<String, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let shutdown = CancellationToken::new();
         let security = Arc::new(ListenerSecurity::plaintext("HTTP"));
         tasks.spawn(serve(
             listener,
@@ -152,8 +151,8 @@ pub(crate) mod tests {
         for _ in 0..idle {
             connections.push(TcpStream::connect(address).await.unwrap());
         }
-        let (mut stream, mut response) =
-            (TcpStream::connect(address).await.unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut response = String::new();
         stream
             .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
             .await

@@ -151,7 +151,9 @@ impl HttpAuth {
             address: client.address,
         };
         self.authenticate(client, headers).await.is_err()
-            || !(self.access).permits(subject, Operation::Describe, Resource::CLUSTER)
+            || !self
+                .access
+                .permits(subject, Operation::Describe, Resource::CLUSTER)
     }
 
     /// Verifies a console login and returns its session token.
@@ -160,7 +162,8 @@ impl HttpAuth {
         credentials: Credentials,
         address: IpAddr,
     ) -> Result<String, Refusal> {
-        let (users, token) = (self.users()?, random_text());
+        let users = self.users()?;
+        let token = random_text();
         let login = self.log_in(Some(credentials), &users, address).await?;
         self.sessions.open(&token, &login, &users);
         Ok(token)
@@ -178,7 +181,8 @@ impl HttpAuth {
         address: IpAddr,
     ) -> Result<Login, Refusal> {
         let sasl = self.listener.sasl().ok_or(Refusal::InvalidCredentials)?;
-        let (server, users) = (Arc::clone(sasl), Arc::clone(users));
+        let server = Arc::clone(sasl);
+        let users = Arc::clone(users);
         let turn = self.hashing.acquire(&Tenant::address(address), 1).await;
         let verifying = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -207,7 +211,8 @@ pub(crate) async fn check(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let (path, headers) = (request.uri().path(), request.headers());
+    let path = request.uri().path();
+    let headers = request.headers();
     // Load balancers send any host name to these two, which name nothing.
     let is_probe = matches!(path, "/healthz" | "/readyz");
     let is_public =

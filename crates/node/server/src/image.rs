@@ -83,7 +83,8 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
     let configured = Vec::from_iter(configured.map(|dir| resolve(dir)));
     let mut metadata = is_set("metadata.log.dir").then(|| resolve(&config.metadata_log_dir));
     let shares_log_dir = metadata.take_if(|dir| configured.contains(dir)).is_some();
-    let mut dirs = (volumes.choose(&configured, metadata.as_deref()))
+    let mut dirs = volumes
+        .choose(&configured, metadata.as_deref())
         .map_err(|error| ExitReason::Start(format!("{error}; nothing was changed")))?;
     if let ([dir], true) = (&dirs[..], dirs != configured) {
         let path = dir.display();
@@ -97,7 +98,8 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
         }
     }
     dirs.extend(metadata);
-    let (volatile, unused) = (volumes.volatile(&dirs), volumes.unused(&dirs));
+    let volatile = volumes.volatile(&dirs);
+    let unused = volumes.unused(&dirs);
     if !unused.is_empty() {
         warn!(?unused, data = ?dirs,
             "a mounted volume gets no data: to use it, set KAFKA_LOG_DIRS to a path on it");

@@ -40,7 +40,10 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
     }
     if config.roles.controller && with_store.is_empty() {
         let lost = if is_default {
-            (layout.store.as_ref()).filter(|store| !dirs().any(|dir| resolve(dir) == **store))
+            layout
+                .store
+                .as_ref()
+                .filter(|store| !dirs().any(|dir| resolve(dir) == **store))
         } else {
             Some(&config.metadata_log_dir)
                 .filter(|dir| !is_mounted(dir) && !has_store(&dir.join(STORE_DIRECTORY)))
@@ -113,7 +116,8 @@ fn check_paths(dirs: &[PathBuf]) -> Result<(), ExitReason> {
             } else {
                 "is inside"
             };
-            let (inner, outer) = (dirs[at].display(), dirs[outer].display());
+            let inner = dirs[at].display();
+            let outer = dirs[outer].display();
             return Err(ExitReason::Config(format!(
                 "log.dirs: {inner} {relation} {outer}"
             )));

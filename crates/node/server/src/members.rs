@@ -56,7 +56,8 @@ impl Members {
 
     /// Replaces the members file atomically and durably.
     pub(crate) async fn write(&self, directory: &Path) -> io::Result<()> {
-        let (members, directory) = (self.clone(), directory.to_owned());
+        let members = self.clone();
+        let directory = directory.to_owned();
         tokio::task::spawn_blocking(move || members.write_blocking(&directory)).await?
     }
 
@@ -82,7 +83,8 @@ pub(crate) async fn keep_current(config: Arc<ServerConfig>, controller: Controll
     let mut recorded = Members::read(&directory);
     controller.wait_formed().await;
     loop {
-        let (now, voters) = (controller.metrics(), config.quorum.voters().to_vec());
+        let now = controller.metrics();
+        let voters = config.quorum.voters().to_vec();
         let brokers = now.active_brokers + now.fenced_brokers;
         let alone =
             voters.len().max(now.voters) == 1 && brokers <= usize::from(config.roles.broker);

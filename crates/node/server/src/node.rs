@@ -227,7 +227,9 @@ impl Node {
             .peers
             .controller_listeners(&bound, Some(&self.peers.controller))
             .map_err(quorum::listener_error)?;
-        (listeners.iter()).for_each(|listener| self.state.report(listener.gate.usage()));
+        listeners
+            .iter()
+            .for_each(|listener| self.state.report(listener.gate.usage()));
         let (kafka, accepted) = mpsc::channel(controller_gateway::QUEUED_MAX);
         let is_public = !self.peers.has_private_controller();
         if let Some(first) = listeners.first_mut().filter(|_| is_public) {
@@ -247,7 +249,8 @@ impl Node {
             .controller
             .attach(Role::Controller(controller.handle()));
         self.state.controller.get_or_init(|| controller.handle());
-        let (preflight, handle) = (preflight.clone(), controller.handle());
+        let preflight = preflight.clone();
+        let handle = controller.handle();
         let label = move || preflight.clone().label_formed_store(handle.clone());
         self.tasks.spawn(Task::restarted("store_label", label));
         if is_public {
@@ -278,10 +281,12 @@ impl Node {
 
     /// Starts the tasks that apply the broker's metadata to the node's files and listeners.
     fn start_metadata_watchers(&self, broker: &Broker, control: &Handle) {
-        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let server = Arc::clone(&self.config);
+        let handle = broker.handle();
         let record = move || crate::log_dirs::record_layout(Arc::clone(&server), handle.clone());
         self.tasks.spawn(Task::restarted("log_dir_layout", record));
-        let (server, handle) = (Arc::clone(&self.config), broker.handle());
+        let server = Arc::clone(&self.config);
+        let handle = broker.handle();
         let security = Arc::clone(&self.state.security);
         let follow = move || {
             crate::dynamic_configs::follow(
@@ -454,8 +459,10 @@ impl Node {
             return;
         }
         let dirs = self.config.log_dirs.clone();
-        let mark =
-            move || (dirs.iter()).try_for_each(|dir| LogDir::mark_as_copy(Arc::new(OsFiles), dir));
+        let mark = move || {
+            dirs.iter()
+                .try_for_each(|dir| LogDir::mark_as_copy(Arc::new(OsFiles), dir))
+        };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(mark).await {
             tracing::warn!(%error, "failed to mark the log directory as a copy");
         }

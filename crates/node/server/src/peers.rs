@@ -42,7 +42,8 @@ impl Peers {
         } else {
             (None, security.controller.clone())
         };
-        let (properties, listeners) = (config.security_properties(), &config.listeners);
+        let properties = config.security_properties();
+        let listeners = &config.listeners;
         let plaintext = Connector::of_node(security.listeners.values().cloned().collect());
         let others = listeners
             .clients
@@ -104,7 +105,8 @@ impl Peers {
 
 /// Returns a listener that accepts only the returned client, through a random password.
 fn private_login(name: &str) -> Result<(ListenerSecurity, ClientSecurity), SettingError> {
-    let (protocol, password) = (SecurityProtocol::SaslPlaintext, random_text());
+    let protocol = SecurityProtocol::SaslPlaintext;
+    let password = random_text();
     let user = format!("SCRAM-SHA-256=[name=node,password={password}]");
     // A JAAS entry of its own keeps the listener from using the node's JAAS file.
     let jaas = format!("{SCRAM_MODULE} required username=\"node\" password=\"{password}\";");

@@ -103,7 +103,8 @@ impl Preflight {
             };
             for (other, theirs) in &owners {
                 if let Some(conflict) = crate::log_dirs::conflict(&owner, theirs) {
-                    let (dir, other) = (dir.display(), other.display());
+                    let dir = dir.display();
+                    let other = other.display();
                     return Err(ExitReason::Start(format!(
                         "directory {dir} {conflict} {other}; nothing was changed"
                     )));
@@ -208,7 +209,8 @@ impl Preflight {
     }
 
     async fn label_store(&self, cluster_id: Option<String>) {
-        let (store, node_id) = (self.store.clone(), self.node_id);
+        let store = self.store.clone();
+        let node_id = self.node_id;
         let write = move || DirOwner::write(Arc::new(OsFiles), &store, node_id, cluster_id);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
             warn!(%error, "failed to write meta.properties of the controller's store");

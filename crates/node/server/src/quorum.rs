@@ -68,7 +68,8 @@ pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> 
     if has_store(config) {
         return Ok(());
     }
-    let (directory, voters) = (store_directory(config), config.quorum.voters().to_vec());
+    let directory = store_directory(config);
+    let voters = config.quorum.voters().to_vec();
     let members = Members {
         alone: voters.len() == 1,
         voters,
@@ -101,7 +102,8 @@ fn has_store(config: &ServerConfig) -> bool {
 
 /// Rejects running as the only voter if this node may be intended for a larger cluster.
 fn check_sole_voter(config: &ServerConfig, recorded: Option<&Members>) -> Result<(), ExitReason> {
-    let (id, directory) = (config.node_id, config.log_dir.display());
+    let id = config.node_id;
+    let directory = config.log_dir.display();
     let single_node = config.quorum == QuorumConfig::SingleNode;
     if let Some(Members { voters, alone }) = recorded {
         if *alone || (voters.len() == 1 && !single_node) {
@@ -179,7 +181,8 @@ async fn identify(
     servers: &[(String, u16)],
     known: &[Voter],
 ) -> Result<Vec<Voter>, ExitReason> {
-    let (mut voters, mut unknown) = (Vec::new(), Vec::new());
+    let mut voters = Vec::new();
+    let mut unknown = Vec::new();
     for (host, port) in servers {
         match known
             .iter()

@@ -57,10 +57,8 @@ impl Host for BrokerHost {
     }
 
     fn replication_factor(&self) -> Option<Option<i16>> {
-        let (groups, brokers) = (
-            wiring::groups_config(&self.config),
-            self.broker.image().brokers.len(),
-        );
+        let groups = wiring::groups_config(&self.config);
+        let brokers = self.broker.image().brokers.len();
         let is_complete =
             brokers >= groups.brokers_expected || self.started.elapsed() > BROKERS_TIMEOUT;
         let configured = groups.offsets_topic_replication_factor;

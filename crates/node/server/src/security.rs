@@ -28,7 +28,8 @@ pub(crate) struct NodeSecurity {
 impl NodeSecurity {
     /// Reads all stores, JAAS files and token keys, and logs warnings about risky settings.
     pub(crate) async fn load(config: &ServerConfig) -> Result<NodeSecurity, SettingError> {
-        let (properties, listeners) = (config.security_properties(), &config.listeners);
+        let properties = config.security_properties();
+        let listeners = &config.listeners;
         let mut node = NodeSecurity {
             initial_users: scram::initial_users(&properties)?,
             ..NodeSecurity::default()
@@ -185,7 +186,8 @@ impl NodeSecurity {
         else {
             return Ok(());
         };
-        let (listeners, is_single) = (&config.listeners, config.quorum == QuorumConfig::SingleNode);
+        let listeners = &config.listeners;
+        let is_single = config.quorum == QuorumConfig::SingleNode;
         let controller = Some(&listeners.controller.0).filter(|_| !has_private_controller(config));
         let inter_broker = listeners.inter_broker.as_ref().filter(|_| !is_single);
         for (name, client) in [

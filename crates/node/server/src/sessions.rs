@@ -52,7 +52,7 @@ impl Sessions {
         open.retain(|_, session| now < session.expires);
         if open.len() >= SESSIONS_MAX {
             let ledger = self.ledger(&open);
-            let first = (open.iter()).min_by_key(|(_, session)| {
+            let first = open.iter().min_by_key(|(_, session)| {
                 (Reverse(ledger.held(&session.tenant)), session.expires)
             });
             if let Some(hash) = first.map(|(hash, _)| hash.clone()) {
@@ -108,10 +108,8 @@ mod tests {
 
     #[test]
     fn sessions_expire_and_one_user_cannot_evict_another() {
-        let (sessions, users) = (
-            Sessions::new("sessions", Duration::from_secs(600)),
-            ScramUsers::default(),
-        );
+        let sessions = Sessions::new("sessions", Duration::from_secs(600));
+        let users = ScramUsers::default();
         let open = |secret: &str, name: &str, lifetime| {
             sessions.open(
                 secret,

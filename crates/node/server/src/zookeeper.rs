@@ -138,7 +138,8 @@ struct Contact {
 }
 
 fn keep(config: &ZooKeeperConfig, report: &watch::Sender<Standing>, stop: &mpsc::Receiver<()>) {
-    let (mut contact, mut rival_since) = (None, None);
+    let mut contact = None;
+    let mut rival_since = None;
     loop {
         let standing = match is_alone(config, &mut contact) {
             Ok(true) => {
@@ -151,7 +152,8 @@ fn keep(config: &ZooKeeperConfig, report: &watch::Sender<Standing>, stop: &mpsc:
             Ok(false) => Standing::Lost,
             Err(error) => {
                 // A restarted ZooKeeper restores this node's own session, which looks like a rival.
-                (contact, rival_since) = (None, None);
+                contact = None;
+                rival_since = None;
                 Standing::Unknown(error.to_string())
             }
         };

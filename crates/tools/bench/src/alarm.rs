@@ -88,10 +88,8 @@ mod tests {
     async fn alarms_ring_in_order_and_never_early() {
         let alarms = alarms(2).unwrap();
         let now = Instant::now();
-        let (late, soon) = (
-            now + Duration::from_millis(20),
-            now + Duration::from_millis(5),
-        );
+        let late = now + Duration::from_millis(20);
+        let soon = now + Duration::from_millis(5);
         let rung = |alarm: usize, at| {
             let alarm = &alarms[alarm];
             async move {

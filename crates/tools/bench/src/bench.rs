@@ -144,7 +144,8 @@ impl Bench {
             plan.duration,
             plan.written_bytes_max,
         ));
-        let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
+        let mut writers = JoinSet::new();
+        let mut readers = JoinSet::new();
         for receiver in self.receivers.drain(..) {
             let receiving = receiver.receive(Arc::clone(&run));
             readers.spawn(stop_on_error(Arc::clone(&run), receiving));
@@ -168,7 +169,8 @@ impl Bench {
                     writers.spawn(stop_on_error(Arc::clone(&run), committing));
                 }
                 (None, None, Some(replayer)) => {
-                    let (amount, limit) = (plan.request_amount(), plan.in_flight_max);
+                    let amount = plan.request_amount();
+                    let limit = plan.in_flight_max;
                     let replaying = replay(replayer, Arc::clone(&run), pace, amount, limit);
                     writers.spawn(stop_on_error(Arc::clone(&run), replaying));
                 }

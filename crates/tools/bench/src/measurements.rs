@@ -124,7 +124,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_late_response_counts_for_latency_but_not_throughput() {
-        let (run, mut measured) = (run(), Measurements::new());
+        let run = run();
+        let mut measured = Measurements::new();
         measured.add(&run, SECOND / 2, SECOND * 3 / 2, records(1)); // Scheduled during the warm-up.
         measured.add(&run, 2 * SECOND, 2 * SECOND, records(2));
         measured.add(&run, 10 * SECOND, 15 * SECOND, records(4)); // Completed after the run ended.
@@ -137,7 +138,8 @@ mod tests {
 
     #[tokio::test]
     async fn unsent_records_count_as_delayed_until_the_end() {
-        let (run, mut measured) = (run(), Measurements::new());
+        let run = run();
+        let mut measured = Measurements::new();
         let schedule = Schedule {
             rate: NonZeroU64::new(1_000_000).unwrap(),
             clients: 1,

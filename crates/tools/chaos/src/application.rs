@@ -75,8 +75,9 @@ impl Application {
         stdout: Stdio,
         stderr: Stdio,
     ) -> Result<Application> {
-        let (program, arguments) =
-            (command.split_first()).ok_or_else(|| ChaosError("the command is empty".to_owned()))?;
+        let (program, arguments) = command
+            .split_first()
+            .ok_or_else(|| ChaosError("the command is empty".to_owned()))?;
         // A background process group that reads from the terminal is suspended.
         let stdin = if io::stdin().is_terminal() {
             Stdio::null()
@@ -187,7 +188,8 @@ impl Application {
         let Ok(processes) = live_processes() else {
             return matches!(self.child.try_wait(), Ok(None));
         };
-        let (mut members, mut groups) = (BTreeSet::new(), BTreeSet::new());
+        let mut members = BTreeSet::new();
+        let mut groups = BTreeSet::new();
         loop {
             let count = members.len();
             for &[pid, parent, group] in &processes {

@@ -83,7 +83,8 @@ pub(crate) fn diagnose(
 }
 
 fn throughput(history: &History) -> Vec<Series> {
-    let (mut written, mut delivered) = (BTreeMap::<u64, u64>::new(), BTreeMap::new());
+    let mut written = BTreeMap::<u64, u64>::new();
+    let mut delivered = BTreeMap::new();
     for traffic in history.partitions.values() {
         for sent in traffic
             .attempts
@@ -122,7 +123,9 @@ fn untested(history: &History, reports: &[Report<'_>], faults: &[Window]) -> Opt
         || reports.iter().any(|report| report.delivered > 0);
     let mut spans = history.clients.iter().filter_map(|peer| peer.active);
     let meets_fault = |(first, last)| {
-        (faults.iter()).any(|fault| first <= fault.end_ms && fault.start_ms <= last)
+        faults
+            .iter()
+            .any(|fault| first <= fault.end_ms && fault.start_ms <= last)
     };
     if !has_records {
         Some("no record was acknowledged or delivered to any client")

@@ -323,7 +323,8 @@ impl Kind {
     /// The text is not a target, or names one that this kind cannot hit. The message is meant for the
     /// user.
     pub fn target(&self, text: &str) -> Result<Target, String> {
-        let (name, target) = (self.name, text.parse()?);
+        let name = self.name;
+        let target = text.parse()?;
         match (self.scope, &target) {
             (Scope::Application, Target::Application(None)) => Ok(target),
             (Scope::Application, _) => Err(format!("the only target of {name} is app")),

@@ -66,7 +66,8 @@ impl Supply<'_> {
         directory: &Path,
         finish: &CancellationToken,
     ) -> Result {
-        let (feed, seconds) = (self.feed, self.span.as_secs_f64());
+        let feed = self.feed;
+        let seconds = self.span.as_secs_f64();
         let step = &format!("feed {}", feed.topic);
         let lines = feed.lines.as_ref().map(|lines| lines.len() as f64);
         let rate = feed
@@ -78,8 +79,10 @@ impl Supply<'_> {
         let mut list = BufWriter::new(
             File::create_new(directory.join(format!("{}.fed", feed.topic))).context(step)?,
         );
-        let (producer, began) = (producer(direct)?, Instant::now());
-        let (mut number, mut in_flight) = (0, VecDeque::<Delivery>::new());
+        let producer = producer(direct)?;
+        let began = Instant::now();
+        let mut number = 0;
+        let mut in_flight = VecDeque::<Delivery>::new();
         loop {
             let is_last = timeout(TICK, finish.cancelled()).await.is_ok();
             let by_time = began.elapsed().as_secs_f64() * rate;
@@ -119,7 +122,8 @@ impl Supply<'_> {
         let record = ProducerRecord::to(&*self.feed.topic);
         let Some(line) = self.feed.lines.as_ref().map(|lines| &lines[number]) else {
             let id = format!("{:04x}-{number}", self.nonce);
-            let (customer, amount) = (number % 10, number * 37 % 100 + 1);
+            let customer = number % 10;
+            let amount = number * 37 % 100 + 1;
             let value =
                 format!(r#"{{"id":"{id}","customer":"customer-{customer}","amount":{amount}}}"#);
             return (record.key(id.clone()).header("id", id), value.into());
@@ -157,7 +161,8 @@ fn producer(direct: &ClientConfig) -> Result<Producer> {
 
 /// Writes a record that no deserializer accepts, and returns where it is.
 pub(crate) async fn poison(direct: &ClientConfig, topic: &str) -> Result<String> {
-    let (producer, step) = (producer(direct)?, "write a poison record");
+    let producer = producer(direct)?;
+    let step = "write a poison record";
     let record = ProducerRecord::to(topic)
         .key("poison")
         .value(POISON)

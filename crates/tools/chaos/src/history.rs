@@ -461,7 +461,9 @@ impl BatchId {
 /// Identifies the records of one complete batch, by the timestamps that their producer set.
 pub(crate) fn record_ids(batch: &[u8]) -> Result<Vec<RecordId>, BatchError> {
     let mut header = BatchHeader::parse(batch)?;
-    header.attributes = (header.attributes).with_timestamp_type(TimestampType::CreateTime);
+    header.attributes = header
+        .attributes
+        .with_timestamp_type(TimestampType::CreateTime);
     let body = batch.get(BATCH_OVERHEAD..).unwrap_or_default();
     let body = decompress(header.attributes.codec()?, body, BATCH_BYTES_MAX)?;
     let mut ids = Vec::new();

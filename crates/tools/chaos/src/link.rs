@@ -36,7 +36,8 @@ impl Route {
     /// Waits until something that was sent at `sent` reaches the other side. Cancel-safe.
     pub(crate) async fn arrival(&mut self, sent: Instant) {
         loop {
-            let (mut is_cut, mut delay) = (false, Duration::ZERO);
+            let mut is_cut = false;
+            let mut delay = Duration::ZERO;
             for link in &mut self.0 {
                 match *link.borrow_and_update() {
                     Link::Healthy => {}
@@ -110,7 +111,8 @@ mod tests {
     #[tokio::test]
     async fn a_delay_and_a_cut_hold_bytes_and_the_close() {
         let (link, watched) = watch::channel(Link::Delayed(DELAY));
-        let ((mut near, mut from), (mut to, mut far)) = (duplex(64), duplex(64));
+        let (mut near, mut from) = duplex(64);
+        let (mut to, mut far) = duplex(64);
         let check = async {
             let start = Instant::now();
             near.write_u8(1).await.unwrap();

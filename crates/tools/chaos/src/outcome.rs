@@ -296,7 +296,8 @@ impl Outcome {
         let count = self.faults.len();
         let plural = if count == 1 { "" } else { "s" };
         let seed = self.seed.map(|seed| format!(", seed {seed}"));
-        let (time, seed) = (seconds(self.duration_ms), seed.unwrap_or_default());
+        let time = seconds(self.duration_ms);
+        let seed = seed.unwrap_or_default();
         let failed = self.failed_findings();
         let kinds =
             Vec::from_iter(BTreeSet::from_iter(failed.map(|found| found.kind.name()))).join(", ");
@@ -316,7 +317,10 @@ impl Injected {
 
     /// Says which partitions took no write while the fault lasted, if there were any.
     pub(crate) fn stall(&self) -> Option<String> {
-        let progress = (self.progress.as_ref()).filter(|found| !found.stalled.is_empty())?;
+        let progress = self
+            .progress
+            .as_ref()
+            .filter(|found| !found.stalled.is_empty())?;
         Some(format!(
             "{} took no write for {}, although only one node had a fault (guarantee majority-stays-writable): {}",
             progress.stalled.join(", "),

@@ -128,7 +128,10 @@ impl Proxy {
         }
         let shared = Arc::new(Shared {
             clock,
-            ports: (brokers.iter().map(|(id, _, port)| (id.0, port.number()))).collect(),
+            ports: brokers
+                .iter()
+                .map(|(id, _, port)| (id.0, port.number()))
+                .collect(),
             recorder: Mutex::new(Recorder::new(clock)),
             owners: Default::default(),
             host: entrance.host,
@@ -138,7 +141,8 @@ impl Proxy {
             connections: TaskTracker::new(),
             stop: Default::default(),
         });
-        let (mut links, listeners) = (BTreeMap::new(), TaskTracker::new());
+        let mut links = BTreeMap::new();
+        let listeners = TaskTracker::new();
         for (node, address, port) in brokers {
             let (link, watched) = watch::channel(Link::Healthy);
             links.insert(node, link);
@@ -244,7 +248,8 @@ impl Proxy {
             !traffic.is_deleted && (traffic.is_used() || !traffic.first_positions.is_empty())
         }));
         partitions.sort_by_key(|(_, traffic)| Reverse(traffic.attempts.len()));
-        let (mut groups, mut ids) = (BTreeSet::new(), BTreeSet::new());
+        let mut groups = BTreeSet::new();
+        let mut ids = BTreeSet::new();
         for client in &history.clients {
             groups.extend(client.groups.iter().chain(&client.share_groups).cloned());
             ids.extend(client.transactional_ids.values().cloned());

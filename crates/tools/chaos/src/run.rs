@@ -247,7 +247,9 @@ fn run_once<'a>(
         );
         direct.client_id = "ottla-chaos".to_owned();
         let run = Run {
-            admin: (Admin::new(direct.clone()).context("find the brokers")?).timeout(ADMIN_TIMEOUT),
+            admin: Admin::new(direct.clone())
+                .context("find the brokers")?
+                .timeout(ADMIN_TIMEOUT),
             plan,
             hooks,
             nonce,
@@ -367,7 +369,8 @@ impl Run<'_> {
 
     /// Starts the proxy, and returns the variables by which an application finds it and `state`.
     async fn start_proxy(&self, clock: Clock, state: &Path) -> Result<(Proxy, Environment)> {
-        let (site, mut environment) = (self.site, Environment::new());
+        let site = self.site;
+        let mut environment = Environment::new();
         let mut entrance = Entrance {
             security: site
                 .credentials
@@ -399,11 +402,9 @@ impl Run<'_> {
 
     /// Runs the clients under faults, and judges them.
     async fn test(&self, outcome: &mut Outcome, evidence: &mut Evidence) -> Result {
-        let (clock, nodes, state) = (
-            Clock::start(),
-            self.cluster.nodes(),
-            self.directory.join("state"),
-        );
+        let clock = Clock::start();
+        let nodes = self.cluster.nodes();
+        let state = self.directory.join("state");
         let (proxy, environment) = self.start_proxy(clock, &state).await?;
         let instances = Instances {
             command: self.plan.command.as_ref(),
@@ -415,7 +416,8 @@ impl Run<'_> {
             clock,
             running: RefCell::default(),
         };
-        let (findings, load) = (RefCell::default(), LoadMeter::default());
+        let findings = RefCell::default();
+        let load = LoadMeter::default();
         let survey = Survey::new(&self.direct, nodes, clock)?;
         let engine = Engine {
             plan: self.plan,
@@ -444,7 +446,8 @@ impl Run<'_> {
             never = survey.track(&proxy) => match never {},
             () = signals => Ok(()),
         };
-        (outcome.duration_ms, outcome.leaders) = (clock.now(), survey.history());
+        outcome.duration_ms = clock.now();
+        outcome.leaders = survey.history();
         outcome.gaps.extend(ran.err().map(|error| error.0));
         outcome.findings.extend(findings.take());
         // A rig overloads its machine on purpose.
@@ -484,7 +487,8 @@ impl Run<'_> {
         engine.progress(&format!("{} at {bootstrap}; {source}", outcome.cluster));
         match course {
             Course::Rounds(rounds) if self.plan.is_built_in() => {
-                let (names, length) = (self.names.clone(), self.plan.duration());
+                let names = self.names.clone();
+                let length = self.plan.duration();
                 let workload =
                     Workload::start(names, bootstrap, self.directory, engine.clock, length)?;
                 if engine.play(rounds, async |_| Ok(false), outcome).await {
@@ -541,7 +545,10 @@ impl Run<'_> {
         }
         if self.plan.is_built_in() {
             // The history shows what the requests cannot.
-            (outcome.clients.iter_mut()).for_each(|client| client.unknowns.clear());
+            outcome
+                .clients
+                .iter_mut()
+                .for_each(|client| client.unknowns.clear());
         }
         Ok(())
     }

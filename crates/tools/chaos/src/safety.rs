@@ -96,11 +96,10 @@ mod tests {
 
     #[test]
     fn a_round_is_refused_only_beyond_a_promise() {
-        let (none, page) = ("a=b", "log.flush.interval.messages=1000");
-        let (single, unclean) = (
-            "default.replication.factor=1",
-            "unclean.leader.election.enable=true",
-        );
+        let none = "a=b";
+        let page = "log.flush.interval.messages=1000";
+        let single = "default.replication.factor=1";
+        let unclean = "unclean.leader.election.enable=true";
         for (line, setting, promise) in [
             ("wipe leader for 1s", none, ""),
             ("power all for 1s", none, ""),

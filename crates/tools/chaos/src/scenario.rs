@@ -18,7 +18,8 @@ const SYNTAX: &str = "expected `FAULT TARGET for DURATION`, such as `kill leader
 
 /// Parses a scenario into its rounds, each with its line number. An error starts with `line N`.
 pub fn parse(text: &str, kinds: &'static [Kind]) -> Result<Vec<(usize, Round)>, String> {
-    let (mut rounds, mut wait) = (Vec::new(), None);
+    let mut rounds = Vec::new();
+    let mut wait = None;
     for (number, line) in (1..).zip(text.lines()) {
         let at_line = |error: String| format!("line {number}: {error}");
         let words = line.split_whitespace();
@@ -63,7 +64,8 @@ fn faults(words: &[&str], kinds: &'static [Kind]) -> Result<Vec<Fault>, String> 
             other.kind.shares_resource(fault.kind) && (is_same_node || has_all)
         };
         if let Some(other) = faults.iter().find(collides) {
-            let (first, second) = (other.kind.name, fault.kind.name);
+            let first = other.kind.name;
+            let second = fault.kind.name;
             return Err(format!("{first} and {second} cannot hit one node together"));
         }
         faults.push(fault);
@@ -126,7 +128,8 @@ impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, fault) in self.faults.iter().enumerate() {
             let and = if index == 0 { "" } else { " and " };
-            let (name, seconds) = (fault.kind.name, fault.duration.as_secs_f64());
+            let name = fault.kind.name;
+            let seconds = fault.duration.as_secs_f64();
             write!(f, "{and}{name} {} for {seconds}s", fault.target)?;
             if fault.latency != fault.kind.latency.unwrap_or_default() {
                 write!(f, " by {}ms", fault.latency.as_millis())?;

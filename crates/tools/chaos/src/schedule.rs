@@ -94,8 +94,9 @@ impl Choice {
             .iter()
             .filter(|choice| choice.kind.loss == Loss::Disk)
             .count();
-        let has_all =
-            (both.iter()).any(|choice| choice.target_or(Target::Controller) == Target::All);
+        let has_all = both
+            .iter()
+            .any(|choice| choice.target_or(Target::Controller) == Target::All);
         let shares = self.kind.shares_resource(other.kind);
         if is_harsh {
             wipes < 2 && !(has_all && shares)
@@ -175,10 +176,11 @@ impl Iterator for Schedule {
             self.deck.clone_from(&self.choices);
             self.deck.shuffle(&mut self.random);
         }
-        let (is_harsh, mut dealt) = (self.is_harsh, vec![self.deck.pop()?]);
+        let is_harsh = self.is_harsh;
+        let mut dealt = vec![self.deck.pop()?];
         while dealt.len() < 2 + usize::from(is_harsh)
             && self.random.random_bool(0.5)
-            && let Some(next) = (self.deck).pop_if(|next| {
+            && let Some(next) = self.deck.pop_if(|next| {
                 dealt
                     .iter()
                     .all(|choice| choice.may_overlap(next, is_harsh))

@@ -65,7 +65,8 @@ impl Credentials {
         if !self.protocol.uses_tls() {
             return Ok(Arc::default());
         }
-        let (step, path) = ("create a certificate", directory.join("ca.pem"));
+        let step = "create a certificate";
+        let path = directory.join("ca.pem");
         let authority = CertificateAuthority::new("ottla chaos").context(step)?;
         let issued = authority
             .issue("localhost", &["localhost", "127.0.0.1"])

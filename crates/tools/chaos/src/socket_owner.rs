@@ -24,7 +24,8 @@ pub(crate) fn socket_owner(
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd"))
             .into_iter()
             .flatten();
-        (descriptors.flatten())
+        descriptors
+            .flatten()
             .any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == *link))
     })
 }
@@ -57,10 +58,8 @@ fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
         &[0; 12 + 4],
         &[0xff; 8],
     ];
-    let (flags, protocol) = (
-        SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
-        netlink::SOCK_DIAG,
-    );
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let protocol = netlink::SOCK_DIAG;
     let socket = socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
@@ -78,10 +77,8 @@ fn query_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
 
 /// The columns are those of proc_net(5): slot, local address, remote address, ..., inode.
 fn find_inode(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u64> {
-    let (from, to) = (
-        format!(":{:04X}", from.port()),
-        format!(":{:04X}", to.port()),
-    );
+    let from = format!(":{:04X}", from.port());
+    let to = format!(":{:04X}", to.port());
     table
         .lines()
         .filter(|line| line.contains(&from))
@@ -104,7 +101,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
         let client = TcpStream::connect(local).unwrap();
-        let (peer, own) = (client.local_addr().unwrap(), std::process::id());
+        let peer = client.local_addr().unwrap();
+        let own = std::process::id();
         assert_eq!(socket_owner(peer, local, [1, own]), Some(own));
         assert_eq!(socket_owner(peer, local, [1]), None);
         let table = fs::read_to_string("/proc/net/tcp").unwrap();

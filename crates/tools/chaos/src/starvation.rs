@@ -46,7 +46,8 @@ impl LoadMeter {
     }
 
     pub(crate) fn load(&self) -> Load {
-        let (samples, elapsed) = (self.samples.get(), self.elapsed.get());
+        let samples = self.samples.get();
+        let elapsed = self.elapsed.get();
         if elapsed < INTERVAL * SAMPLES_MIN {
             return Load::Normal;
         }

@@ -173,7 +173,8 @@ impl Workload {
             stop_writing: CancellationToken::new(),
             stop_reading: CancellationToken::new(),
         });
-        let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
+        let mut writers = JoinSet::new();
+        let mut readers = JoinSet::new();
         for is_keyed in [false, true] {
             writers.spawn(write::write(load.clone(), is_keyed));
         }

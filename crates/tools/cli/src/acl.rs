@@ -159,7 +159,8 @@ pub(crate) async fn run(arguments: AclArguments) -> Outcome {
 }
 
 async fn list(session: &Session, principal: Option<String>, resources: &Resources) -> Outcome {
-    let (mut acls, resources) = (session.admin.acls().await?, resources.all());
+    let mut acls = session.admin.acls().await?;
+    let resources = resources.all();
     acls.retain(|acl| {
         let covers = |name: &str| match acl.pattern_type {
             PatternType::Literal => [name, "*"].contains(&acl.resource_name.as_str()),

@@ -202,7 +202,8 @@ fn to_json(point: &RestorePoint) -> Value {
 }
 
 async fn restore_topic(session: &Session, arguments: &RestoreArguments) -> Outcome {
-    let (source, target) = (&arguments.source, &arguments.target);
+    let source = &arguments.source;
+    let target = &arguments.target;
     let begun = session.admin.restore_topic(source, target, arguments.time);
     let begun = begun.await?;
     let time = show_timestamp(begun.point_time_ms);
@@ -262,9 +263,8 @@ async fn commit_offsets(
     topic: &str,
     rows: &[RestoredOffset],
 ) -> Result<(), AdminError> {
-    let (group, partition) = (rows[0].group.as_str(), |row: &RestoredOffset| {
-        TopicPartition::new(topic, row.partition)
-    });
+    let group = rows[0].group.as_str();
+    let partition = |row: &RestoredOffset| TopicPartition::new(topic, row.partition);
     let results = if rows[0].is_share_group {
         let offsets = BTreeMap::from_iter(rows.iter().map(|row| (partition(row), row.offset)));
         session

@@ -29,7 +29,8 @@ pub(crate) async fn follow(
 ) -> Outcome<BalancerStatus> {
     let mut status = session.admin.describe_balancer(scope).await?;
     check(&status)?;
-    let (mut shown, mut progressed_at) = (String::new(), Instant::now());
+    let mut shown = String::new();
+    let mut progressed_at = Instant::now();
     while wait && status.blocked + status.moving + status.planned > 0 {
         let line = summary(&status);
         if line != shown {
@@ -77,7 +78,9 @@ fn check(status: &BalancerStatus) -> Outcome {
 }
 
 fn summary(status: &BalancerStatus) -> String {
-    let (moving, planned, blocked) = (status.moving, status.planned, status.blocked);
+    let moving = status.moving;
+    let planned = status.planned;
+    let blocked = status.blocked;
     let bytes = show_bytes(status.copy_bytes.unsigned_abs());
     match (moving + planned + blocked, &status.waiting) {
         (0, _) => "nothing to move".to_owned(),

@@ -101,7 +101,9 @@ async fn decommission(session: &Session, arguments: &DecommissionArguments) -> O
     }
     let action = format!("move all replicas off broker {broker} and remove it from the cluster");
     if arguments.force {
-        (arguments.confirm).ask(&format!("{action}, lowering replication factors as needed"))?;
+        arguments
+            .confirm
+            .ask(&format!("{action}, lowering replication factors as needed"))?;
         let (topics, factor) = session.admin.force_decommission(broker).await?;
         for topic in topics {
             let topic = crate::text::one_line(&topic);

@@ -60,7 +60,8 @@ async fn execute(arguments: &ChaosArguments) -> Outcome<Verdict> {
     }
     replace_earlier_report(arguments)?;
     let obeys_hangup = !ignores_hangup();
-    let (mut signals, mut hangup) = (Signals::new()?, signal(SignalKind::hangup())?);
+    let mut signals = Signals::new()?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let (sender, interrupts) = watch::channel(0);
 
     let (server, service) = if arguments.serve {

@@ -119,7 +119,9 @@ fn dump_files(arguments: &DumpLogArguments, out: &mut dyn Write) -> Outcome {
         out,
         problems: 0,
     };
-    let (mut damaged, mut missing, mut skipped) = (0, 0, 0);
+    let mut damaged = 0;
+    let mut missing = 0;
+    let mut skipped = 0;
     for path in &arguments.files {
         dump.problems = 0;
         match dump_file(&mut dump, path) {

@@ -184,7 +184,8 @@ async fn execute(arguments: MirrorArguments, survey: SurveySource) -> Outcome {
         }
         MirrorCommand::Promote(options) => promote::run(&open().await?, &options).await,
         MirrorCommand::Delete { mirror, confirm } => {
-            let (session, name) = (open().await?, &mirror.name);
+            let session = open().await?;
+let name = &mirror.name;
             let found = status::find(&session, name).await?;
             if found.state.parse() != Ok(MirrorStage::Promoted) {
                 confirm.require(&format!(

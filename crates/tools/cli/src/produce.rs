@@ -310,7 +310,8 @@ struct Report<'a> {
 }
 
 fn report(arguments: &ProduceArguments, stats: &DeliveryStats, elapsed: Duration) -> Outcome {
-    let (delivered, failed) = (stats.delivered(), stats.failed());
+    let delivered = stats.delivered();
+    let failed = stats.failed();
     let seconds = elapsed.as_secs_f64();
     if arguments.common.output == Format::Json {
         return print_json(&Report {

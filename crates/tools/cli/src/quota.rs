@@ -142,7 +142,8 @@ pub(crate) async fn run(arguments: QuotaArguments) -> Outcome {
 }
 
 async fn list(session: &Session) -> Outcome {
-    let (mut rows, mut columns) = (Vec::new(), Columns::new(&["ENTITY", "QUOTA", "VALUE#"]));
+    let mut rows = Vec::new();
+    let mut columns = Columns::new(&["ENTITY", "QUOTA", "VALUE#"]);
     for (entity, quotas) in session.admin.quotas().await? {
         rows.push(json!({"entity": entity, "quotas": quotas}));
         for (key, value) in quotas {

@@ -196,7 +196,8 @@ async fn list(
 
 async fn register(registry: &Registry, candidate: &Candidate, format: Format) -> Outcome {
     let body = candidate.body(registry).await?;
-    let (path, query) = (subject_path(&candidate.subject), candidate.query());
+    let path = subject_path(&candidate.subject);
+    let query = candidate.query();
     let mut found: Value = registry
         .call("POST", &format!("{path}/versions?{query}"), &body)
         .await?;
@@ -206,7 +207,9 @@ async fn register(registry: &Registry, candidate: &Candidate, format: Format) ->
             .call("POST", &format!("{path}?{query}"), &body)
             .await?;
     }
-    let (subject, version, id) = (&candidate.subject, &found["version"], &found["id"]);
+    let subject = &candidate.subject;
+    let version = &found["version"];
+    let id = &found["id"];
     let document = json!({"subject": subject, "version": version, "id": id});
     show(
         format,
@@ -222,7 +225,8 @@ async fn check(registry: &Registry, candidate: &Candidate, format: Format) -> Ou
         #[serde(default)]
         messages: Vec<String>,
     }
-    let (path, query) = (subject_path(&candidate.subject), candidate.query());
+    let path = subject_path(&candidate.subject);
+    let query = candidate.query();
     let path = format!("/compatibility{path}/versions?verbose=true&{query}");
     let verdict: Verdict = registry
         .call("POST", &path, &candidate.body(registry).await?)

@@ -79,7 +79,9 @@ pub fn run_script(storage: RunStorage) -> Option<ExitCode> {
 }
 
 fn run(script: &Script, words: Vec<OsString>, storage: RunStorage) -> Result {
-    let words: Vec<String> = (words.into_iter().map(OsString::into_string))
+    let words: Vec<String> = words
+        .into_iter()
+        .map(OsString::into_string)
         .collect::<Result<_, _>>()
         .map_err(|word| Error::Usage(format!("{word:?} is not UTF-8 text")))?;
     let options = Options::parse(script.options, &words)?;

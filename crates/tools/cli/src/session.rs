@@ -83,7 +83,8 @@ impl Session {
 
     /// Does not connect yet. The timeout of a call is the config's request timeout.
     pub(crate) fn with_config(config: ClientConfig, format: Format) -> Outcome<Session> {
-        let (bootstrap, timeout) = (config.bootstrap.join(","), config.request_timeout);
+        let bootstrap = config.bootstrap.join(",");
+        let timeout = config.request_timeout;
         let admin = Admin::new(config).map_err(|error| Failure::usage(error.to_string()))?;
         Ok(Session {
             is_stale: false,

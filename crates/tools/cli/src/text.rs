@@ -86,7 +86,9 @@ pub(crate) fn show_partitions(count: impl Display) -> String {
 
 /// Formats a broker's state with its flags, such as `up, maintenance`.
 pub(crate) fn show_state(state: &str, flags: &[String]) -> String {
-    (flags.iter()).fold(state.to_owned(), |text, flag| format!("{text}, {flag}"))
+    flags
+        .iter()
+        .fold(state.to_owned(), |text, flag| format!("{text}, {flag}"))
 }
 
 #[cfg(test)]

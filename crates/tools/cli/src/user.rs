@@ -105,10 +105,8 @@ pub(crate) async fn run(arguments: UserArguments) -> Outcome {
 }
 
 async fn list(session: &Session) -> Outcome {
-    let (mut rows, mut columns) = (
-        Vec::new(),
-        Columns::new(&["USER", "MECHANISM", "ITERATIONS#"]),
-    );
+    let mut rows = Vec::new();
+    let mut columns = Columns::new(&["USER", "MECHANISM", "ITERATIONS#"]);
     for (user, credentials) in session.admin.scram_users().await? {
         for (mechanism, iterations) in credentials {
             let mechanism = mechanism.name();

@@ -27,7 +27,8 @@ impl Ledger {
         };
         let at = self.batches.partition_point(|b| b.next < last.next);
         if let Some(expected) = self.batches.get(at).filter(|expected| *expected != last) {
-            let (broker, partition) = (leader.broker, leader.partition);
+            let broker = leader.broker;
+            let partition = leader.partition;
             let message =
                 format!("broker {broker} {partition} commits {last:?}, expected {expected:?}");
             violations.push(Violation::new("epoch-fencing", message));
@@ -59,7 +60,8 @@ impl Committed {
                 break;
             }
             if batch.base < ledger.end {
-                let (broker, partition) = (leader.broker, leader.partition);
+                let broker = leader.broker;
+                let partition = leader.partition;
                 let end = ledger.end;
                 violations.push(Violation::new(
                     "epoch-fencing",
@@ -87,9 +89,11 @@ impl Committed {
         let Some(ledger) = self.ledgers.get(&replica.partition) else {
             return;
         };
-        let (broker, partition) = (replica.broker, replica.partition);
+        let broker = replica.broker;
+        let partition = replica.partition;
         if replica.log_end < ledger.end {
-            let (log_end, end) = (replica.log_end, ledger.end);
+            let log_end = replica.log_end;
+            let end = ledger.end;
             violations.push(Violation::new(
                 id,
                 format!("broker {broker} {partition} ends at {log_end}, committed up to {end}"),
@@ -179,7 +183,8 @@ mod tests {
         let expected = [batch(0, 1), batch(1, 2), batch(2, 2)];
         let own = [batch(0, 1), batch(1, 1), batch(2, 1)];
         let check = |deposed: &ReplicaFacts<'_>| {
-            let (mut committed, mut violations) = (Committed::default(), Vec::new());
+            let mut committed = Committed::default();
+            let mut violations = Vec::new();
             committed.observe(&leader(3, &expected), &mut violations);
             committed.observe(deposed, &mut violations);
             violations
@@ -195,7 +200,8 @@ mod tests {
     #[test]
     fn a_member_without_a_committed_batch_is_found() {
         let expected = [batch(0, 1), batch(1, 2)];
-        let (mut committed, mut violations) = (Committed::default(), Vec::new());
+        let mut committed = Committed::default();
+        let mut violations = Vec::new();
         committed.observe(&leader(2, &expected), &mut violations);
         let member = |batches| ReplicaFacts {
             leads: false,

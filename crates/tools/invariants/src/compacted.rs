@@ -95,7 +95,8 @@ impl CommittedRecords {
 pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) {
     let mut report =
         |id, message| violations.push(Violation::new(id, format!("{}: {message}", replica.at())));
-    let (mut previous, mut missing) = (None::<&BatchFacts>, 0);
+    let mut previous = None::<&BatchFacts>;
+    let mut missing = 0;
     // For each producer: its next sequence number, and the count of missing offsets before its last
     // batch.
     let mut producers = BTreeMap::new();
@@ -109,10 +110,8 @@ pub fn check_compacted_batches(replica: &ReplicaFacts<'_>, violations: &mut Vec<
             }
             missing += batch.base - previous.next;
         }
-        let (producer, sequence) = (
-            (batch.producer_id, batch.producer_epoch),
-            i64::from(batch.sequence),
-        );
+        let producer = (batch.producer_id, batch.producer_epoch);
+        let sequence = i64::from(batch.sequence);
         if sequence >= 0
             && let Some((next, missing_before)) =
                 producers.insert(producer, (sequence + batch.count(), missing))

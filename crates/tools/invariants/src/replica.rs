@@ -55,7 +55,8 @@ pub fn check_marks(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) 
         replica.log_end,
     ];
     if !marks.is_sorted() || replica.flushed > replica.log_end {
-        let (at, flushed) = (replica.at(), replica.flushed);
+        let at = replica.at();
+        let flushed = replica.flushed;
         violations.push(Violation::new(
             "monotonic-offsets",
             format!("{at}: marks {marks:?}, flushed {flushed}"),
@@ -79,7 +80,8 @@ fn check_contiguous(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>)
     let last = next.unwrap_or(replica.log_start);
     if first > replica.log_start || last != replica.log_end {
         let at = replica.at();
-        let (start, end) = (replica.log_start, replica.log_end);
+        let start = replica.log_start;
+        let end = replica.log_end;
         violations.push(Violation::new(
             "crash-recovery",
             format!("{at}: reports {start}..{end}, batches are {first}..{last}"),
@@ -136,7 +138,8 @@ fn check_sequences(replica: &ReplicaFacts<'_>, violations: &mut Vec<Violation>) 
         let key = (batch.producer_id, batch.producer_epoch);
         let sequence = i64::from(batch.sequence);
         if next.get(&key).is_some_and(|next| *next != sequence) {
-            let (at, expected) = (replica.at(), next[&key]);
+            let at = replica.at();
+            let expected = next[&key];
             violations.push(Violation::new(
                 "idempotent-writes",
                 format!("{at}: {batch:?}, sequence {expected} was next"),
@@ -155,8 +158,10 @@ pub fn check_pair(
     floor: i64,
     violations: &mut Vec<Violation>,
 ) {
-    let (mut left, mut right) = (one.batches.iter().rev(), other.batches.iter().rev());
-    let (mut a, mut b) = (left.next(), right.next());
+    let mut left = one.batches.iter().rev();
+    let mut right = other.batches.iter().rev();
+    let mut a = left.next();
+    let mut b = right.next();
     let mut joined = false;
     while let (Some(x), Some(y)) = (a, b) {
         if x.next.max(y.next) <= floor {
@@ -183,7 +188,8 @@ pub fn check_pair(
             report(one, other, x, y, violations);
             return;
         }
-        (a, b) = (left.next(), right.next());
+        a = left.next();
+        b = right.next();
     }
 }
 
@@ -194,7 +200,8 @@ fn report(
     y: &BatchFacts,
     violations: &mut Vec<Violation>,
 ) {
-    let (a, b) = (one.at(), other.broker);
+    let a = one.at();
+    let b = other.broker;
     violations.push(Violation::new(
         "log-matching",
         format!("{a} has {x:?} where broker {b} has {y:?}"),

@@ -98,7 +98,8 @@ impl Watch {
             epochs.1.into(),
         );
         if before.leads && now.leads && epochs.0 == epochs.1 {
-            let (from, to) = (before.high_watermark, now.high_watermark);
+            let from = before.high_watermark;
+            let to = now.high_watermark;
             check_monotonic("monotonic-offsets", "high watermark", from, to);
         }
     }
@@ -109,7 +110,9 @@ impl Watch {
         replica: &ReplicaFacts<'_>,
         violations: &mut Vec<Violation>,
     ) {
-        let (broker, partition, epoch) = (replica.broker, replica.partition, replica.leader_epoch);
+        let broker = replica.broker;
+        let partition = replica.partition;
+        let epoch = replica.leader_epoch;
         let named = self.named.get(&(partition, epoch)).copied().flatten();
         if named != Some(broker) {
             violations.push(Violation::new(

@@ -277,7 +277,8 @@ impl History {
     /// Returns the indexes of the records read from a partition, in delivery order.
     pub(crate) fn reads_of(&self, partition: u32) -> &[u32] {
         let partition = partition as usize;
-        let (start, end) = (self.read_starts[partition], self.read_starts[partition + 1]);
+        let start = self.read_starts[partition];
+        let end = self.read_starts[partition + 1];
         &self.reads_of[start as usize..end as usize]
     }
 

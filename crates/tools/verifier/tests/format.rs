@@ -76,10 +76,8 @@ fn the_recorder_writes_what_the_reader_reads() {
     write_rest(&mut writer);
     write_transactions(&mut writer);
     let written = writer.recorder.into_inner();
-    let (written, golden) = (
-        String::from_utf8(written).unwrap(),
-        String::from_utf8(golden()).unwrap(),
-    );
+    let written = String::from_utf8(written).unwrap();
+    let golden = String::from_utf8(golden()).unwrap();
     assert_eq!(
         parse_header(written.lines().next().unwrap().as_bytes()),
         parse_header(golden.lines().next().unwrap().as_bytes())

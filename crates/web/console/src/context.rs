@@ -76,7 +76,9 @@ impl Context {
 
     pub(crate) fn admit(&mut self, principal: Principal, image: Arc<Image>) {
         self.user = (principal != Principal::anonymous()).then(|| principal.name().to_owned());
-        (self.principal, self.image, self.signed_out) = (principal, image, false);
+        self.principal = principal;
+        self.image = image;
+        self.signed_out = false;
         self.check_staleness();
     }
 
@@ -103,7 +105,9 @@ impl Context {
     }
 
     pub(crate) fn is_unreachable(&self, broker: BrokerId) -> bool {
-        (self.unreachable.get()).is_some_and(|ids| ids.contains(&broker.get()))
+        self.unreachable
+            .get()
+            .is_some_and(|ids| ids.contains(&broker.get()))
     }
 
     /// Returns whether the metadata may be wrong about a broker's replicas.

@@ -139,15 +139,19 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, PageError> {
 /// and the order of fields.
 pub(crate) fn indent(json: &str) -> String {
     const INDENT_MAX: usize = 12;
-    let (mut output, mut depth) = (String::new(), 0_usize);
-    let (mut in_string, mut escaped) = (false, false);
+    let mut output = String::new();
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for character in json.chars() {
         if in_string {
-            (in_string, escaped) = (escaped || character != '"', !escaped && character == '\\');
+            in_string = escaped || character != '"';
+            escaped = !escaped && character == '\\';
         } else if character.is_whitespace() {
             continue;
         } else {
-            let (opened, closes) = (output.ends_with(['{', '[']), matches!(character, '}' | ']'));
+            let opened = output.ends_with(['{', '[']);
+            let closes = matches!(character, '}' | ']');
             depth = (depth + usize::from(opened)).saturating_sub(closes.into());
             if (opened != closes || output.ends_with(',')) && depth <= INDENT_MAX {
                 output.push('\n');

@@ -68,7 +68,8 @@ pub(crate) async fn check(
 }
 
 async fn admit(cx: &mut Context, client: &HttpClient, request: &Parts) -> Result<(), PageError> {
-    let (console, headers) = (cx.console.clone(), &request.headers);
+    let console = cx.console.clone();
+    let headers = &request.headers;
     if !request.method.is_safe() && !is_same_origin(headers) {
         return Err(PageError::forbidden(
             "This request came from another site. A proxy must pass on the Host header or set \

@@ -124,7 +124,8 @@ impl Api {
         caller: Arc<dyn Caller>,
         body: Body,
     ) -> Result<Bytes> {
-        let (limits, tenant) = (self.registry.limits(), caller.tenant().clone());
+        let limits = self.registry.limits();
+        let tenant = caller.tenant().clone();
         let routed = routes::find(method, uri, caller).and_then(|(route, request)| {
             route.authorize(&request)?;
             Ok((route, request))
@@ -152,8 +153,10 @@ impl Api {
             }
         }
         // Most registrations are of known schemas, so only an actual write waits for its turn.
-        let (writers, tenant) = (&self.registry.limits().writers, request.caller.tenant());
-        let (mut turn, mut audited) = (None, None);
+        let writers = &self.registry.limits().writers;
+        let tenant = request.caller.tenant();
+        let mut turn = None;
+        let mut audited = None;
         loop {
             let started = Instant::now();
             self.registry.refresh().await?;
@@ -200,11 +203,13 @@ impl Api {
             Some(turn) => turn,
             None => Arc::new(threads.acquire(request.caller.tenant(), 1).await),
         };
-        let (request, snapshot) = (Arc::clone(request), self.registry.cached());
+        let request = Arc::clone(request);
+        let snapshot = self.registry.cached();
         let abandoned = CancellationToken::new();
         let _waiting = abandoned.clone().drop_guard();
         let handled = ottla_budget::background().spawn_blocking(move || -> Result<_> {
-            let (_thread, started) = (thread, Instant::now());
+            let _thread = thread;
+            let started = Instant::now();
             let proceed = || {
                 if abandoned.is_cancelled() {
                     Err(Code::Timeout.with("The client has left."))

@@ -189,8 +189,9 @@ impl<'a> Candidate<'a> {
             let name = group.as_str()?;
             Some(content.metadata.get(&["properties", name]))
         };
-        let (own_group, mut left, mut problems) =
-            (group_of(&self.content), level.depth(), Vec::new());
+        let own_group = group_of(&self.content);
+        let mut left = level.depth();
+        let mut problems = Vec::new();
         while left > 0
             && let Some(version) = versions.next()
         {
@@ -200,7 +201,8 @@ impl<'a> Candidate<'a> {
             }
             left -= 1;
             let is_visible = || self.snapshot.are_references_visible(version, visible);
-            let (old, number) = (self.snapshot.parse(version), version.version);
+            let old = self.snapshot.parse(version);
+            let number = version.version;
             let old = old.map_err(|error| shown(error, is_visible()))?;
             if level.is_backward() {
                 let found = self.schema.incompatibilities(&old, policy).into_iter();
@@ -233,7 +235,8 @@ impl<'a> Candidate<'a> {
         owner: &Tenant,
         visible: &dyn Fn(&str) -> bool,
     ) -> Result<Version> {
-        let (state, subject) = (&self.snapshot.state, self.subject);
+        let state = &self.snapshot.state;
+        let subject = self.subject;
         let context = context_of(subject);
         let exhausted = || Code::NotPermitted.with("No ids or version numbers are left.");
         let last = state
@@ -313,7 +316,8 @@ impl<'a> Candidate<'a> {
     }
 
     fn check_new(&self, visible: &dyn Fn(&str) -> bool) -> Result<()> {
-        let (state, subject) = (&self.snapshot.state, self.subject);
+        let state = &self.snapshot.state;
+        let subject = self.subject;
         for reference in &self.content.references {
             let target = state.version(
                 &qualify(context_of(subject), &reference.subject),

@@ -152,7 +152,8 @@ impl Version {
     pub(crate) fn bytes(&self) -> usize {
         const VERSION_BYTES: usize = 1400;
         const REFERENCE_BYTES: usize = 400;
-        let (content, context) = (&self.content, context_of(&self.subject));
+        let content = &self.content;
+        let context = context_of(&self.subject);
         let references = content.references.iter();
         let references = references
             .map(|to| REFERENCE_BYTES + to.name.len() + 2 * to.subject.len() + context.len());

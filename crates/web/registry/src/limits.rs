@@ -82,7 +82,8 @@ impl Limits {
             Some(_) => return Err(discard(body, too_large()).await),
         };
         let mut memory = self.bodies.acquire(tenant, length).await;
-        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::with_capacity(length));
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::with_capacity(length);
         let read = async {
             while let Some(chunk) = chunks.next().await {
                 let chunk = chunk.map_err(|error| Error::http(StatusCode::BAD_REQUEST, error))?;

@@ -70,10 +70,8 @@ impl State {
                     "The schema has more than {REFERENCES_MAX} references."
                 )));
             }
-            let (subject, number) = (
-                qualify(context_of(subject), &reference.subject),
-                reference.version,
-            );
+            let subject = qualify(context_of(subject), &reference.subject);
+            let number = reference.version;
             seen.insert(reference.name.as_str(), subject.clone());
             let missing = || {
                 Code::InvalidSchema.with(format!(

@@ -211,10 +211,8 @@ impl State {
         if key.encode() != raw_key {
             self.track_variant(&key, raw_key, fields.is_some());
         }
-        let (subject, number) = (
-            key.subject.clone().unwrap_or_default(),
-            key.version.unwrap_or(0),
-        );
+        let subject = key.subject.clone().unwrap_or_default();
+        let number = key.version.unwrap_or(0);
         if matches!(key.keytype, KeyType::Config | KeyType::Mode | KeyType::Noop) {
             let bytes = fields.is_some().then_some(value.len());
             self.charges.set_record(&key, owner, bytes);
@@ -302,10 +300,8 @@ impl State {
         // Records may carry this id even if the schema has a format that is unknown here.
         self.reserve_id(subject, id);
         let json: SchemaJson = serde_json::from_slice(value)?;
-        let (deleted, guid) = (
-            json.deleted == Some(true),
-            json.guid.as_ref().and_then(|guid| guid.parse().ok()),
-        );
+        let deleted = json.deleted == Some(true);
+        let guid = json.guid.as_ref().and_then(|guid| guid.parse().ok());
         let mut content = json.into_content()?;
         content.digest = content.digest();
         content.guid = guid.unwrap_or(content.digest);
@@ -406,7 +402,8 @@ pub(crate) fn scopes(subject: &str) -> [&str; 3] {
 }
 
 fn index_keys(version: &Version) -> impl Iterator<Item = IndexKey> {
-    let (content, context) = (&version.content, context_of(&version.subject));
+    let content = &version.content;
+    let context = context_of(&version.subject);
     let own = [
         Lookup::Id(version.id),
         Lookup::Hash(content.guid),

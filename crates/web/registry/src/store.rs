@@ -118,7 +118,8 @@ impl Registry {
         // A restart keeps the queue. The callers whose read panicked get an error.
         let waiting = Arc::new(tokio::sync::Mutex::new(waiting));
         let task = Task::restarted("schema_reader", move || {
-            let (reader, waiting) = (Arc::clone(&reader), Arc::clone(&waiting));
+            let reader = Arc::clone(&reader);
+            let waiting = Arc::clone(&waiting);
             async move { reader.run(&mut *waiting.lock().await).await }
         });
         (Registry(Arc::new(shared)), task)

@@ -127,7 +127,8 @@ pub(crate) fn check_depth(text: &[u8], limit: usize) -> serde_json::Result<()> {
     if memchr::memchr2_iter(b'[', b'{', text).nth(limit).is_none() {
         return Ok(());
     }
-    let (mut depth, mut in_string) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
     let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {
         match (byte, in_string) {

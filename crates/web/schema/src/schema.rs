@@ -187,7 +187,8 @@ impl Schema {
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.compare(writer),
             (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, policy),
             _ => {
-                let (reader, writer) = (self.format(), writer.format());
+                let reader = self.format();
+                let writer = writer.format();
                 let reason = format!("the reader is {reader} and the writer is {writer}");
                 vec![Incompatibility::new("SCHEMA_TYPE_CHANGED", reason)]
             }

@@ -47,7 +47,8 @@ type Facts = BTreeSet<String>;
 
 #[test]
 fn golden_schema() {
-    let (mut facts, mut released) = (Facts::new(), Facts::new());
+    let mut facts = Facts::new();
+    let mut released = Facts::new();
     read_sources(&root().join("crates"), &mut facts);
     read_sources(&root().join("proto"), &mut facts);
     drop_unused_aliases(&mut facts);
@@ -283,7 +284,8 @@ impl Reader<'_> {
                     self.shape(&format!("{owner}::{name}"), &attributes, rest, false);
                 }
                 (attributes, field @ [_, ..]) => {
-                    let (field, attributes) = (text(field), serde_only(&attributes));
+                    let field = text(field);
+                    let attributes = serde_only(&attributes);
                     self.facts
                         .insert(format!("{owner} field {field}{attributes}"));
                 }

@@ -17,12 +17,14 @@ impl World {
             let Some(leading) = &self.nodes.facts(number).leads else {
                 continue;
             };
-            let (node, committed) = (self.nodes.get(number), self.logs.get(state.committed));
+            let node = self.nodes.get(number);
+            let committed = self.logs.get(state.committed);
             let end = leading.committed;
             let known = end.min(committed.len());
             if node.log[..known] != committed[..known] {
-                let (id, calls, was) =
-                    (node.id, format_log(&node.log[..end]), format_log(committed));
+                let id = node.id;
+                let calls = format_log(&node.log[..end]);
+                let was = format_log(committed);
                 let message =
                     format!("leader {id} commits {calls}, but {was} was committed earlier");
                 return Err(Violation::new("acked-records-survive", message));
@@ -88,7 +90,9 @@ impl World {
         if stored.starts_with(committed) {
             return Ok(());
         }
-        let (broker, stored, committed) = (node.id, format_log(stored), format_log(committed));
+        let broker = node.id;
+        let stored = format_log(stored);
+        let committed = format_log(committed);
         let message =
             format!("broker {broker} may lead and stores {stored}, committed is {committed}");
         Err(Violation::new(id, message))
@@ -101,7 +105,8 @@ impl World {
             let leads = self.nodes.facts(state.nodes[at]).leads.as_ref();
             leads.map(|leading| leading.epoch)
         };
-        let (a, b) = (self.node(state, one), self.node(state, other));
+        let a = self.node(state, one);
+        let b = self.node(state, other);
         if epoch_of(one).is_some() && epoch_of(one) == epoch_of(other) {
             let message = format!("brokers {} and {} lead in one epoch", a.id, b.id);
             return Err(Violation::new("epoch-fencing", message));
@@ -110,7 +115,8 @@ impl World {
         if last.is_none_or(|last| a.log[..=last] == b.log[..=last]) {
             return Ok(());
         }
-        let (x, y) = (format_log(&a.log), format_log(&b.log));
+        let x = format_log(&a.log);
+        let y = format_log(&b.log);
         let message = format!("broker {} has {x}, broker {} has {y}", a.id, b.id);
         Err(Violation::new("log-matching", message))
     }

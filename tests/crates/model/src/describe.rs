@@ -20,10 +20,8 @@ impl World {
                 add(describe(self.node(to, at)));
             }
         }
-        let (before, after) = (
-            self.controllers.get(from.controller).record(),
-            self.controllers.get(to.controller).record(),
-        );
+        let before = self.controllers.get(from.controller).record();
+        let after = self.controllers.get(to.controller).record();
         if before != after {
             let leader = after
                 .leader()
@@ -47,7 +45,9 @@ impl World {
 }
 
 fn describe(node: &Node) -> String {
-    let (id, log, durable) = (node.id, format_log(&node.log), node.durable);
+    let id = node.id;
+    let log = format_log(&node.log);
+    let durable = node.durable;
     let Some(replica) = &node.replica else {
         return format!("broker {id}: down, log {log}");
     };

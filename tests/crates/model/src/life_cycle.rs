@@ -61,7 +61,8 @@ fn search_all<M: Model>(initial: Vec<M>) -> Result<usize, Violation> {
             .settle()
             .map_err(|violation| explain(violation, &path))?;
         for step in state.steps() {
-            let (mut next, path) = (state.clone(), [&path[..], &[step]].concat());
+            let mut next = state.clone();
+            let path = [&path[..], &[step]].concat();
             next.take(step)
                 .map_err(|violation| explain(violation, &path))?;
             if seen.insert(next.clone()) {

@@ -80,7 +80,8 @@ impl fmt::Display for Move {
                 )
             }
             Move::ReplicateLate { follower, leader } => {
-                let (from, to) = (name(leader), name(follower));
+                let from = name(leader);
+                let to = name(follower);
                 write!(f, "broker {from} sends a delayed frame to broker {to}")
             }
             Move::Report { follower, leader } => {
@@ -92,7 +93,8 @@ impl fmt::Display for Move {
                 )
             }
             Move::ReportLate { follower, leader } => {
-                let (from, to) = (name(follower), name(leader));
+                let from = name(follower);
+                let to = name(leader);
                 write!(f, "broker {from} sends a delayed report to broker {to}")
             }
             Move::ArriveLate(at) => write!(f, "a delayed message arrives at broker {}", name(at)),

@@ -231,7 +231,8 @@ impl Node {
             return None;
         }
         self.sessions.remove(&from);
-        let (end, last_epoch) = (offset(self.log.len()), subscribe.last_epoch);
+        let end = offset(self.log.len());
+        let last_epoch = subscribe.last_epoch;
         let kind = match lineage::compare(
             &self.epochs,
             Offset::ZERO,
@@ -294,7 +295,8 @@ impl Node {
             }
             FrameAction::Marks => replica.on_leader_marks(&frame.facts, effects),
             FrameAction::Truncate { to } | FrameAction::RestartAt { offset: to } => {
-                let (id, known) = (self.id, replica.high_watermark());
+                let id = self.id;
+                let known = replica.high_watermark();
                 if to < known {
                     let message =
                         format!("broker {id} truncates to {to}, below high watermark {known}");
@@ -352,7 +354,9 @@ impl Node {
             Loss::Disk => 0,
         };
         self.log.truncate(kept);
-        (self.durable, self.flushed, self.generation) = (kept, kept, 0);
+        self.durable = kept;
+        self.flushed = kept;
+        self.generation = 0;
         self.kept_high_watermark = known.unwrap_or_default().min(offset(kept));
         self.replica = None;
         self.sessions.clear();
@@ -371,7 +375,8 @@ impl Node {
             min_insync_replicas: 2,
             replica_lag_time_ms_max: 1_000,
         };
-        let (marks, known) = (self.marks(), std::mem::take(&mut self.kept_high_watermark));
+        let marks = self.marks();
+        let known = std::mem::take(&mut self.kept_high_watermark);
         // Use new subscription ids, so that frames for an earlier incarnation are ignored.
         let first_subscription = incarnation.get().unsigned_abs() << 32;
         let mut replica = Replica::new(self.id, settings, marks, known, first_subscription);
@@ -427,7 +432,8 @@ fn pretend_committed(replica: &mut Replica, proposal: &IsrProposal) {
 /// `monotonic-offsets`), and that no high watermark exceeds the log end (guarantee
 /// `monotonic-offsets`).
 fn check_marks(id: BrokerId, before: &Replica, after: &Replica) -> Result<(), Violation> {
-    let (from, to) = (before.high_watermark(), after.high_watermark());
+    let from = before.high_watermark();
+    let to = after.high_watermark();
     let same_leader = after.leader().is_some() && before.leader().is_some();
     if same_leader && before.leader_epoch() == after.leader_epoch() && to < from {
         let message = format!("the high watermark of leader {id} falls from {from} to {to}");

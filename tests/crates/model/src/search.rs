@@ -37,7 +37,9 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (states, moves, depth) = (self.states, self.moves, self.depth);
+        let states = self.states;
+        let moves = self.moves;
+        let depth = self.depth;
         let [brokers, controllers, runs] = self.parts;
         write!(
             f,
@@ -94,12 +96,16 @@ pub fn search(rules: Rules) -> Report {
 
 impl Search {
     fn run(mut self) -> Report {
-        let (mut moves, mut seen, mut at) = (Vec::new(), 0, 0);
-        let (mut depth, mut level_ends) = (0, 1);
+        let mut moves = Vec::new();
+        let mut seen = 0;
+        let mut at = 0;
+        let mut depth = 0;
+        let mut level_ends = 1;
         let states_max = self.world.rules().bounds.states_max;
         while (at as usize) < self.states.len() && self.states.len() < states_max {
             if at as usize == level_ends {
-                (depth, level_ends) = (depth + 1, self.states.len());
+                depth = depth + 1;
+                level_ends = self.states.len();
             }
             let from = *self.states.get(at);
             moves.clear();
@@ -144,7 +150,8 @@ impl Search {
         path.reverse();
         let mut steps = Vec::new();
         for pair in path.windows(2) {
-            let (from, to) = (*self.states.get(pair[0]), *self.states.get(pair[1]));
+            let from = *self.states.get(pair[0]);
+            let to = *self.states.get(pair[1]);
             let mut moves = Vec::new();
             let _ = self.world.moves(&from, &mut moves);
             let taken = moves.iter().find(|(_, next)| *next == to);

@@ -263,7 +263,8 @@ impl World {
         {
             return None;
         }
-        let (same_epoch, leader) = (before.leader_epoch == after.leader_epoch, after.leader);
+        let same_epoch = before.leader_epoch == after.leader_epoch;
+        let leader = after.leader;
         let same_version = before.partition_epoch == after.partition_epoch;
         let mut next = *from;
         next.controller = result.controller;

@@ -123,7 +123,8 @@ impl World {
                 };
                 let end = self.checks.committed.end(id);
                 if seen.high_watermark != seen.log_end || seen.log_end != end {
-                    let (hw, log_end) = (seen.high_watermark, seen.log_end);
+                    let hw = seen.high_watermark;
+                    let log_end = seen.log_end;
                     let id = at.id;
                     return Some(format!(
                         "broker {id}: hw {hw}, end {log_end}, committed {end}"

@@ -118,7 +118,8 @@ impl<S: StateMachine> DrivenCoordinator<S> {
     }
 
     fn start(&mut self, work: Work<S>) {
-        let (broker, clock) = (&self.broker, &self.clock);
+        let broker = &self.broker;
+        let clock = &self.clock;
         match work {
             Work::Append(ticket, entry, acks, deadline) => {
                 self.in_flight
@@ -130,7 +131,8 @@ impl<S: StateMachine> DrivenCoordinator<S> {
             }
             Work::Send(ticket, outbound) => self.outbound.push((ticket, outbound)),
             Work::Disk(job) => {
-                let (broker, disks) = (broker.clone(), self.disks.clone());
+                let broker = broker.clone();
+                let disks = self.disks.clone();
                 let (done, result) = oneshot::channel();
                 let run = move || drop(done.send(run_disk_job(&broker, &disks, job)));
                 self.jobs.push_back(Box::new(run));

@@ -45,7 +45,8 @@ impl World {
         let node = *self.faults.plan[number].node.get_or_insert(drawn);
         let id = self.nodes[node].id;
         self.trace.mix(&[6, number as u64, node as u64]);
-        let (kind, lasts) = (fault.kind, fault.lasts);
+        let kind = fault.kind;
+        let lasts = fault.lasts;
         self.trace.line(self.now, || {
             let ms = lasts / MS;
             format!("FAULT {number} {} at broker {id} for {ms} ms", kind.name())
@@ -67,7 +68,8 @@ impl World {
 
     /// Returns `None` if the fault does not apply in the cluster's present state, or not yet.
     fn inject(&mut self, fault: Fault, node: usize, rng: &mut Rng) -> Option<()> {
-        let (kind, lasts) = (fault.kind, fault.lasts);
+        let kind = fault.kind;
+        let lasts = fault.lasts;
         match kind {
             FaultKind::Kill => self.end(node, End::Kill, lasts / 4),
             FaultKind::PowerCut if rng.chance(600) => self.end(node, End::PowerCut, lasts / 2),

@@ -55,10 +55,8 @@ pub(crate) fn hunt(search: &Search) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let fresh = since_epoch.map_or(0, |since| since.as_secs() << 20);
-    let (next, stop) = (
-        AtomicU64::new(search.from.unwrap_or(fresh)),
-        AtomicBool::new(false),
-    );
+    let next = AtomicU64::new(search.from.unwrap_or(fresh));
+    let stop = AtomicBool::new(false);
     let end = next
         .load(Ordering::Relaxed)
         .saturating_add(search.seeds.unwrap_or(u64::MAX));

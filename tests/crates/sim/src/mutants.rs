@@ -320,7 +320,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Silence panic output: each run reports its panics as violations.
     std::panic::set_hook(Box::new(|_| {}));
-    let (mut passed, mut catching) = (true, BTreeSet::new());
+    let mut passed = true;
+    let mut catching = BTreeSet::new();
     for expected in EXPECTED {
         let name = format!("{:?}", expected.mutant);
         if !arguments.mutants.is_empty() && !arguments.mutants.contains(&name) {
@@ -349,8 +350,10 @@ fn main() -> ExitCode {
     reason = "the search itself runs in real time"
 )]
 fn search(name: &str, seeds: &[u64], expected: impl Fn(&str) -> bool + Sync) -> Search {
-    let (next, stop) = (AtomicUsize::new(0), AtomicUsize::new(seeds.len()));
-    let (began, sum) = (Instant::now(), Mutex::new(Search::default()));
+    let next = AtomicUsize::new(0);
+    let stop = AtomicUsize::new(seeds.len());
+    let began = Instant::now();
+    let sum = Mutex::new(Search::default());
     let work = || loop {
         let position = next.fetch_add(1, Ordering::Relaxed);
         if position >= stop.load(Ordering::Relaxed) {

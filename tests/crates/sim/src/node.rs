@@ -197,7 +197,8 @@ impl Node {
         self.set_clock(now);
         self.link = Link::default();
         self.jobs.clear();
-        (self.blocked_shard, self.resigned_at) = (None, None);
+        self.blocked_shard = None;
+        self.resigned_at = None;
         self.calls.clear();
         self.call_not_before.clear();
         self.requests.clear();
@@ -227,11 +228,13 @@ impl Node {
         self.step_at = vec![[None; 2]; broker.shard_count()];
         self.link.commands = Commands::attach(broker.link());
         self.groups = params.groups.as_ref().map(|groups| {
-            let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
+            let clock = Arc::clone(&self.clock);
+            let disks = self.disks.clone();
             DrivenCoordinator::new(broker.handle(), clock, disks, groups.config())
         });
         self.transactions = params.transactions.map(|transactions| {
-            let (clock, disks) = (Arc::clone(&self.clock), self.disks.clone());
+            let clock = Arc::clone(&self.clock);
+            let disks = self.disks.clone();
             DrivenCoordinator::new(broker.handle(), clock, disks, transactions.config())
         });
         let groups = self.groups.as_ref().filter(|_| params.has_share_group());
@@ -305,7 +308,10 @@ impl Node {
     /// Takes the next disk job that the broker or a coordinator has queued.
     pub(crate) fn take_job(&mut self) -> Option<DiskJob> {
         self.broker.as_ref()?.take_job().or_else(|| {
-            let of_groups = (self.groups.as_mut()).and_then(|groups| groups.jobs.pop_front());
+            let of_groups = self
+                .groups
+                .as_mut()
+                .and_then(|groups| groups.jobs.pop_front());
             let run = of_groups.or_else(|| self.transactions.as_mut()?.jobs.pop_front())?;
             Some(DiskJob { run, syncs: None })
         })
@@ -412,7 +418,8 @@ fn tune_logs(config: &mut BrokerConfig, params: &Params) {
     if params.mix.has(Feature::ProducerLimit) {
         settings.producer_ids_max = params.producers_max;
     }
-    let (compaction, compacts_all) = (params.compaction, !params.mix.has_recovery());
+    let compaction = params.compaction;
+    let compacts_all = !params.mix.has_recovery();
     config.tune_log = Some(Arc::new(move |_, _, log| {
         let compaction = compaction.filter(|_| compacts_all || log.compaction.is_some());
         *log = LogConfig {

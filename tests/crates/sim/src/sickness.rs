@@ -78,7 +78,8 @@ impl Sickness {
         params: &Params,
         rng: &mut Rng,
     ) -> Option<Sickness> {
-        let (me, other) = (Place::Broker(node), Place::Broker(other));
+        let me = Place::Broker(node);
+        let other = Place::Broker(other);
         let brokers = || (0..params.brokers).map(Place::Broker);
         let both = |peer| vec![(me, peer), (peer, me)];
         let peers = brokers().filter(|peer| *peer != me);

@@ -37,7 +37,8 @@ impl Trace {
     /// Appends a trace line. The closure runs only if lines are enabled.
     pub(crate) fn line(&mut self, now: Micros, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
-            let (s, us) = (now / 1_000_000, now % 1_000_000);
+            let s = now / 1_000_000;
+            let us = now % 1_000_000;
             lines.push(format!("{s:>4}.{us:06} {}", line()));
         }
     }

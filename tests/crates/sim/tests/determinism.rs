@@ -26,7 +26,8 @@ fn the_faults_of_an_outcome_repeat_its_run() {
 #[test]
 fn a_seed_twice_in_one_process_leaves_the_same_trace() {
     for seed in SEEDS {
-        let (one, two) = (run(seed, true), run(seed, true));
+        let one = run(seed, true);
+        let two = run(seed, true);
         let apart = one.lines.iter().zip(&two.lines).find(|(a, b)| a != b);
         assert_eq!(apart, None, "seed {seed}");
         assert_eq!((one.hash, one.steps), (two.hash, two.steps), "seed {seed}");

@@ -116,7 +116,8 @@ fn decompresses_too_large(bytes: &[u8]) -> bool {
 
 /// Recomputes the CRC of each batch, so that mutated input reaches the checks after the CRC check.
 pub(crate) fn with_valid_crcs(bytes: &[u8]) -> Vec<u8> {
-    let (mut out, mut at) = (bytes.to_vec(), 0);
+    let mut out = bytes.to_vec();
+    let mut at = 0;
     while let Some(length) = out.get(at + 8..).and_then(<[u8]>::first_chunk::<4>) {
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
         let end = at.saturating_add(12).saturating_add(length);

@@ -36,7 +36,8 @@ fn frames(sent: &[u8], step: usize) -> Vec<Vec<u8>> {
     let mut whole = Vec::new();
     let bound = 6 * sent.len() + PARTIAL_FRAME_BYTES;
     within(bound, || {
-        let (mut inbox, mut pieces) = (BytesMut::new(), sent.chunks(step));
+        let mut inbox = BytesMut::new();
+        let mut pieces = sent.chunks(step);
         loop {
             match next_frame(&mut inbox, LIMIT_BYTES) {
                 Ok(Frame::Whole(frame)) => whole.push(frame.to_vec()),

@@ -10,7 +10,8 @@ use crate::allocations::within;
 pub fn run(input: &[u8]) {
     within(128 * input.len() + (1 << 20), || {
         let _ = subscribed_topics(input);
-        let (mut rest, mut state) = (input, CommittedState::default());
+        let mut rest = input;
+        let mut state = CommittedState::default();
         while let Some((key, value)) = take_record(&mut rest) {
             let Ok(Some(record)) = OffsetsRecord::decode(key, value) else {
                 continue;

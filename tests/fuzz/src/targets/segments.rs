@@ -74,7 +74,8 @@ fn open_and_use(disk: &MemFiles) {
 /// Reads the whole log and asserts that reads return complete batches in offset order.
 fn read_through(log: &Log) {
     let reader = log.reader();
-    let (mut at, end) = (reader.log_start_offset(), reader.log_end_offset());
+    let mut at = reader.log_start_offset();
+    let end = reader.log_end_offset();
     assert!(at <= end);
     while at < end {
         let Ok((bytes, next)) = reader.read(at, end, 700, true) else {

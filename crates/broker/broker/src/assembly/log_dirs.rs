@@ -56,7 +56,9 @@ pub(super) fn open_all(config: &mut BrokerConfig) -> Result<Vec<(LogDir, OpenedD
             }
         }
         if let Some(found) = opened.cluster_id.clone() {
-            let expected = (config.server.cluster_id)
+            let expected = config
+                .server
+                .cluster_id
                 .get_or_insert(found.clone())
                 .clone();
             if expected != found {
@@ -115,7 +117,8 @@ impl Parts {
             recovered.held.remove(&number);
             drop_disk(&self.shared, &self.disks[number], true);
         }
-        let (image, parts) = (self.current_image().await, Arc::clone(self));
+        let image = self.current_image().await;
+        let parts = Arc::clone(self);
         let adopt = move || {
             let mut held = std::mem::take(&mut recovered.held);
             parts.set_aside_duplicates(&image, &mut held)?;

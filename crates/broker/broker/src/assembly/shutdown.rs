@@ -33,8 +33,11 @@ impl Parts {
     /// Requests a controlled shutdown and waits until the controller has moved the leaderships.
     pub(crate) async fn hand_over(&self) {
         self.advance_state(BrokerState::PendingControlledShutdown);
-        let (config, clock, link) = (&self.shared.config, &self.shared.clock, &self.shared.link);
-        let (broker_id, mut session) = (config.broker_id, link.session());
+        let config = &self.shared.config;
+        let clock = &self.shared.clock;
+        let link = &self.shared.link;
+        let broker_id = config.broker_id;
+        let mut session = link.session();
         if !session.borrow().unfenced || !can_hand_over(&link.metadata().load(), broker_id) {
             info!("skipping controlled shutdown: no other broker can take over");
             return;
@@ -50,7 +53,8 @@ impl Parts {
             };
             let approved = async { session.wait_for(|state| state.may_shut_down).await.is_ok() };
             let _ = clock.timeout_at(clock.instant() + wait, approved).await;
-            let (state, elapsed) = (*session.borrow(), clock.instant() - started);
+            let state = *session.borrow();
+            let elapsed = clock.instant() - started;
             if state.may_shut_down || has_moved_all {
                 return info!(ms = elapsed.as_millis(), "handed over leaderships");
             }
@@ -69,7 +73,8 @@ impl Parts {
     /// Has the controller fence this broker, and waits until the other brokers no longer list it.
     /// Clients would otherwise be sent to a closed port until the controller notices.
     pub(crate) async fn leave(&self) {
-        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+        let link = &self.shared.link;
+        let broker_id = self.shared.config.broker_id;
         let session = *link.session().borrow();
         let is_alone = link
             .metadata()
@@ -104,7 +109,8 @@ impl Parts {
             group.mailbox(Member::Home).post(Input::Close { done });
             let group = Arc::clone(group);
             async move {
-                let (mut marks, mut others) = (home.await.unwrap_or_default(), Vec::new());
+                let mut marks = home.await.unwrap_or_default();
+                let mut others = Vec::new();
                 group.post_all(&mut || {
                     let (done, closed) = oneshot::channel();
                     others.push(closed);

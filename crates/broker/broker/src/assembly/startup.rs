@@ -72,7 +72,8 @@ impl Parts {
                 will_record: true,
                 stale: false,
             },
-            directory_epochs: (opened().filter(|_| self.disks.len() > 1))
+            directory_epochs: opened()
+                .filter(|_| self.disks.len() > 1)
                 .map(|opened| opened.recorded_broker_epoch)
                 .collect(),
             // The controller link fills this in for each attempt.
@@ -94,7 +95,8 @@ impl Parts {
             ..
         } = &*self.shared;
         self.disks[recovered.disks..].iter().try_for_each(|disk| {
-            let (number, log_dir) = (disk.number, &*disk.log_dir);
+            let number = disk.number;
+            let log_dir = &*disk.log_dir;
             match recovery::recover(config, number, log_dir, router, clock, stop, recovered) {
                 // The other disks go on without this one.
                 Err(_) if log_dir.failed() && self.disks.len() > 1 => {
@@ -140,20 +142,17 @@ impl Parts {
     /// Puts the static settings that other nodes need into the metadata, before any client is served.
     /// Retries until it succeeds.
     async fn declare_settings(&self) {
-        let (link, config) = (&self.shared.link, &self.shared.config);
-        let (image, broker_id, specs) = (
-            self.shared.image.load_full(),
-            config.broker_id,
-            &config.internal_topics,
-        );
+        let link = &self.shared.link;
+        let config = &self.shared.config;
+        let image = self.shared.image.load_full();
+        let broker_id = config.broker_id;
+        let specs = &config.internal_topics;
         if !specs.iter().all(|spec| image.is_declared(broker_id, spec)) {
             self.declare(Command::DeclareInternalTopics(broker_id, specs.clone()))
                 .await;
         }
-        let (file, values) = (
-            ConfigResource::BrokerFile(broker_id),
-            &config.declared_configs,
-        );
+        let file = ConfigResource::BrokerFile(broker_id);
+        let values = &config.declared_configs;
         let alterations = image.declaration(&file, values);
         if alterations.is_empty() {
             return;
@@ -206,7 +205,8 @@ impl Parts {
     /// `stale-disks-detected`). This must precede the first image, for which the shards would
     /// create an empty log in its place.
     async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
-        let (link, broker_id) = (&self.shared.link, self.shared.config.broker_id);
+        let link = &self.shared.link;
+        let broker_id = self.shared.config.broker_id;
         let image = self.current_image().await;
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
         let mut missing = Vec::new();

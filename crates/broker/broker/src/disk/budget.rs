@@ -43,9 +43,10 @@ impl Budget {
         let spend =
             |until: u64| (until.max(begun) + PARTS * (now - begun)).min(now + PAUSE_MICROS_MAX);
         let (Ok(before) | Err(before)) =
-            (self.spent_until).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |until| {
-                Some(spend(until))
-            });
+            self.spent_until
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |until| {
+                    Some(spend(until))
+                });
         Duration::from_micros(spend(before) - now)
     }
 

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn only_flushes_in_flight_are_tracked() {
-        let (flushes, at) = (Flushes::new(2), MonotonicMs);
+        let flushes = Flushes::new(2);
+        let at = MonotonicMs;
         assert_eq!(flushes.longest_ms(at(9_000)), 0);
         flushes.during(at(1_000), || {
             assert_eq!(flushes.longest_ms(at(1_500)), 500);

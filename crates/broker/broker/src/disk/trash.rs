@@ -121,7 +121,9 @@ mod tests {
 
     #[test]
     fn a_full_trash_frees_its_oldest_segments_early() {
-        let (files, root, now) = (MemFiles::new(), Path::new("/data"), WallClockMs(0));
+        let files = MemFiles::new();
+        let root = Path::new("/data");
+        let now = WallClockMs(0);
         let (log_dir, _) = LogDir::open(root, BrokerId(1), Arc::new(files.clone())).unwrap();
         let id = PartitionId {
             topic_id: TopicId::new(uuid::Uuid::from_u128(1)).unwrap(),

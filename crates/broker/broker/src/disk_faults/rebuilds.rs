@@ -58,10 +58,8 @@ pub(super) async fn admit(
     lost: &mut ReportedReplicas,
 ) -> Option<usize> {
     let config = &shared.config;
-    let (request, deadline) = (
-        Request::Sizes(config.broker_id),
-        shared.clock.instant() + REQUEST_TIMEOUT,
-    );
+    let request = Request::Sizes(config.broker_id);
+    let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
     let status = shared.link.call_balancer(&request, deadline).await.ok()?;
     let percent_max = image.balancer_settings().disk_percent_max;
     let mut rooms = Vec::from_iter(disks.iter().map(|disk| {
@@ -74,7 +72,8 @@ pub(super) async fn admit(
             .then(|| Room::new(space, reserve_bytes, percent_max))
     }));
     let (hosted, mut wishes) = (shared.registry.all(), shared.disk_choice.wishes.lock());
-    let (mut waiting, mut chosen) = (Vec::new(), BTreeMap::new());
+    let mut waiting = Vec::new();
+    let mut chosen = BTreeMap::new();
     for (topic_id, partitions) in status.sizes {
         for (partition, bytes) in partitions {
             let id = PartitionId {
@@ -99,7 +98,8 @@ pub(super) async fn admit(
     }
     // The partitions with the fewest copies first, and of those as many as possible.
     waiting.sort_unstable();
-    let (mut credits, mut left_out) = (Vec::new(), 0);
+    let mut credits = Vec::new();
+    let mut left_out = 0;
     for (_, bytes, id) in waiting {
         let weight = |room: &Option<Room>| Some(room.filter(|room| room.fits(bytes))?.free.max(1));
         let weights = Vec::from_iter(rooms.iter().map(weight));

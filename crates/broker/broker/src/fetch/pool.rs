@@ -95,9 +95,14 @@ impl BrokerHandle {
         let disk_of = |at: usize| disks.get(handles[at].as_ref()?.disk());
         let first = planned.first_of_slice();
         // A disk whose writes hang may still read, so it is tried if there is nothing else to return.
-        let has_records =
-            (cached.results.iter().flatten()).any(|fetched| !fetched.records.is_empty());
-        let chosen = (cached.cold.iter())
+        let has_records = cached
+            .results
+            .iter()
+            .flatten()
+            .any(|fetched| !fetched.records.is_empty());
+        let chosen = cached
+            .cold
+            .iter()
             .filter_map(|at| Some((*at, disk_of(*at)?)))
             .filter(|(_, disk)| {
                 !disk.space.stalled() || !(has_records || disk.read_pool.has_backlog())
@@ -118,7 +123,8 @@ impl BrokerHandle {
         });
         let errors = || {
             let ids = request.partitions.iter().map(|partition| partition.id);
-            (ids.zip(&planned.plans)).map(|(id, plan)| self.sends_back(request, id, plan))
+            ids.zip(&planned.plans)
+                .map(|(id, plan)| self.sends_back(request, id, plan))
         };
         let give_up = || {
             let is_stalled = disks.len() > 1 && disk.space.stalled();

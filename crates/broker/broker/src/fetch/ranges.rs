@@ -108,7 +108,11 @@ impl BrokerHandle {
         };
         let is_short_tail = offsets.end >= log.readable.end
             && log.readable.end.since(offsets.start) <= INLINE_RECORDS_MAX
-            && (log.view.reader.as_ref()).is_some_and(|reader| reader.is_newest(offsets.start));
+            && log
+                .view
+                .reader
+                .as_ref()
+                .is_some_and(|reader| reader.is_newest(offsets.start));
         let read = if is_short_tail {
             cached(&log, &offsets)
         } else {

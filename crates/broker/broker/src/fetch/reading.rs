@@ -137,7 +137,9 @@ impl DiskSlice {
 /// Returns whether a read from the cache is cheap enough for a network thread, because it has few
 /// partitions and no CRCs to check.
 pub(super) fn is_inline(plans: &[ReadPlan], limits: &ReadLimits) -> bool {
-    let readers = (plans.iter().zip(&limits.partitions))
+    let readers = plans
+        .iter()
+        .zip(&limits.partitions)
         .filter_map(|(plan, (offset, _))| Some((plan.reader()?, *offset)));
     limits.delivery == Delivery::Sent
         && readers.enumerate().all(|(count, (reader, offset))| {

@@ -71,7 +71,8 @@ impl BrokerHandle {
     }
 
     fn is_long_stale(&self) -> bool {
-        (self.staleness()).is_some_and(|staleness| staleness.age >= STALE_MAX)
+        self.staleness()
+            .is_some_and(|staleness| staleness.age >= STALE_MAX)
     }
 
     /// Sends an idle consumer away from a leader that may have been replaced unawares: it has lost the
@@ -83,7 +84,10 @@ impl BrokerHandle {
         responses: &mut [FetchResult],
     ) {
         let is_idle = |response: &FetchResult| {
-            (response.result.as_ref()).is_ok_and(|fetched| fetched.records.is_empty())
+            response
+                .result
+                .as_ref()
+                .is_ok_and(|fetched| fetched.records.is_empty())
         };
         if matches!(request.reader, Reader::Debug | Reader::LocalReplica)
             || !responses.iter().all(is_idle)
@@ -92,19 +96,22 @@ impl BrokerHandle {
             return;
         }
         let deadline = self.shared.clock.instant() + CONFIRMATION_LIMIT;
-        let checks = (handles.iter().zip(responses)).map(|(handle, response)| async move {
-            let view = handle.as_ref()?.view.load();
-            // Without followers nobody could confirm it, and nobody is likely to have replaced it.
-            let may_be_deposed = view.role == ReplicaRole::Leader && view.isr.len() > 1;
-            if may_be_deposed
-                && !self
-                    .confirm_leadership(response.id, view.leader_epoch, deadline)
-                    .await
-            {
-                response.result = Err(NotServed::NotLeader(None).into());
-            }
-            Some(())
-        });
+        let checks = handles
+            .iter()
+            .zip(responses)
+            .map(|(handle, response)| async move {
+                let view = handle.as_ref()?.view.load();
+                // Without followers nobody could confirm it, and nobody is likely to have replaced it.
+                let may_be_deposed = view.role == ReplicaRole::Leader && view.isr.len() > 1;
+                if may_be_deposed
+                    && !self
+                        .confirm_leadership(response.id, view.leader_epoch, deadline)
+                        .await
+                {
+                    response.result = Err(NotServed::NotLeader(None).into());
+                }
+                Some(())
+            });
         // Boxed, so that this rare case does not enlarge every fetch.
         Box::pin(futures::future::join_all(checks)).await;
     }
@@ -123,7 +130,9 @@ impl BrokerHandle {
             if let (Some(handle), Ok(fetched)) = (handle, &response.result)
                 && fetched.source == FetchSource::Follower
             {
-                (handle.keep_cache_until_ms).store(keep_until.0, Ordering::Relaxed);
+                handle
+                    .keep_cache_until_ms
+                    .store(keep_until.0, Ordering::Relaxed);
                 bytes += fetched.records.len();
                 if is_stale && fetched.records.is_empty() {
                     response.result = Err(NotServed::NotLeader(None).into());
@@ -142,12 +151,16 @@ fn preferred_replica(
 ) -> Option<BrokerId> {
     // The ISR has every record below the high watermark. After compaction it may lack an older
     // epoch, and would then send the consumer back forever.
-    let has_old_epoch =
-        (partition.last_fetched_epoch).is_some_and(|epoch| epoch < view.leader_epoch);
+    let has_old_epoch = partition
+        .last_fetched_epoch
+        .is_some_and(|epoch| epoch < view.leader_epoch);
     if partition.offset > view.high_watermark || has_old_epoch {
         return None;
     }
-    let mut suitable = (view.read_replicas.offers().iter())
+    let mut suitable = view
+        .read_replicas
+        .offers()
+        .iter()
         .filter(|(follower, from)| *from <= partition.offset && view.isr.contains(follower))
         .map(|(follower, _)| *follower)
         .filter(|follower| is_near(*follower));

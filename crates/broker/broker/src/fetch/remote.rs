@@ -119,7 +119,8 @@ pub(super) fn fill(
     at_least_one: bool,
     isolation: Isolation,
 ) {
-    let (mut bytes, mut end) = (0..0, offsets.start);
+    let mut bytes = 0..0;
+    let mut end = offsets.start;
     for (header, batch) in batches(&chunk.batches).map_while(Result::ok) {
         if header.next_offset() <= offsets.start {
             bytes = bytes.end + batch.len()..bytes.end + batch.len();
@@ -132,7 +133,8 @@ pub(super) fn fill(
         if !fits || !is_wanted || header.next_offset() > chunk.end {
             break;
         }
-        (bytes.end, end) = (bytes.end + batch.len(), header.next_offset());
+        bytes.end = bytes.end + batch.len();
+        end = header.next_offset();
     }
     if bytes.is_empty() {
         return;

@@ -110,7 +110,8 @@ impl ShardGroup {
         let mut owners = self.owners.lock();
         match input {
             Input::Adopt { disk, ref logs } => {
-                (logs.iter()).for_each(|log| owners.set(log.id, Member::Disk(disk)));
+                logs.iter()
+                    .for_each(|log| owners.set(log.id, Member::Disk(disk)));
                 self.by_disk[disk].post(input);
             }
             Input::Unopened { disk, id, .. } => {
@@ -177,7 +178,8 @@ impl ShardGroup {
     /// Like [`Mailbox::post_rejected`], to the partition's owner.
     pub(crate) fn post_rejected(&self, id: PartitionId, batch: BatchSequence, is_known: bool) {
         let owners = self.owners.lock();
-        (self.mailbox(owners.of(id))).post_rejected(BatchTarget::Id(id), batch, is_known);
+        self.mailbox(owners.of(id))
+            .post_rejected(BatchTarget::Id(id), batch, is_known);
     }
 
     /// Tells the shards of all disks about a rejected batch, because any may get its partition

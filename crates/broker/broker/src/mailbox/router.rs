@@ -66,7 +66,10 @@ impl Router {
     pub(crate) fn is_blocked(&self, id: PartitionId) -> bool {
         self.has_blocked_shard() && {
             let group = self.of(id);
-            (group.mailbox(group.owner(id)).is_blocked).load(Ordering::SeqCst)
+            group
+                .mailbox(group.owner(id))
+                .is_blocked
+                .load(Ordering::SeqCst)
         }
     }
 

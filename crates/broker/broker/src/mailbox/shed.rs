@@ -24,7 +24,9 @@ pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
     // Every retry is rejected again, and must not crowd out the rejections of other batches
     // (guarantee `idempotent-writes`).
     let mut known = BTreeSet::new();
-    (batch.rejected).retain(|rejection| known.insert(rejection.clone()));
+    batch
+        .rejected
+        .retain(|rejection| known.insert(rejection.clone()));
     let inputs = &mut batch.inputs;
     let mut removed = merge_images(inputs);
     // Frames hold flow-control credit that the partitions of other shards need.

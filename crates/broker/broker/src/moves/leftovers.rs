@@ -44,10 +44,12 @@ pub(super) async fn sweep(
 ) {
     leftovers.retain(|(_, disk), _| !disks[*disk].log_dir.failed());
     let due: BTreeMap<_, _>;
-    (due, *leftovers) = (std::mem::take(leftovers).into_iter())
+    (due, *leftovers) = std::mem::take(leftovers)
+        .into_iter()
         .partition(|((id, disk), _)| !disks[*disk].space.stalled() && is_expendable(shared, *id));
     for ((id, target), Leftover { mut copy, resumes }) in due {
-        let (disk, log_dir) = (&disks[target], Arc::clone(&disks[target].log_dir));
+        let disk = &disks[target];
+        let log_dir = Arc::clone(&disks[target].log_dir);
         // The next move needs to know that the space is free.
         let discard = move || copy.discard().map(|()| log_dir.space().ok());
         match disk.flush_pool.run(discard).await {
@@ -69,7 +71,8 @@ pub(super) async fn sweep(
 }
 
 fn is_expendable(shared: &Shared, id: PartitionId) -> bool {
-    let (image, broker_id) = (shared.image.load_full(), shared.config.broker_id);
+    let image = shared.image.load_full();
+    let broker_id = shared.config.broker_id;
     let record = image.partition(id);
     let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) else {
         // Apache Kafka's copies have a random id in their name, so they never get past this.

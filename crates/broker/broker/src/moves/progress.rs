@@ -24,7 +24,8 @@ impl Progress {
     }
 
     pub(super) fn is_stuck(&self) -> bool {
-        (self.closest).is_some_and(|(_, at)| self.stepped_at.ms_since(at) >= STUCK_MS)
+        self.closest
+            .is_some_and(|(_, at)| self.stepped_at.ms_since(at) >= STUCK_MS)
     }
 }
 

@@ -331,7 +331,8 @@ impl Partition {
         let Some(OpenLog { log, handle, .. }) = self.log.get_open() else {
             return;
         };
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         warn!(topic = %handle.topic, partition = %handle.id.partition, %end, reason, "refilling compacted replica from its leader");
         env.metrics.cleaner_refills.inc();
         let outcome = log.truncate_fully_and_start_at(start);

@@ -99,7 +99,8 @@ impl Partition {
     }
 
     fn check_may_append(&mut self, env: &Env, queued: &ProduceInput) -> Result<(), ProduceError> {
-        let (log, replica) = (&mut self.log, &self.replica);
+        let log = &mut self.log;
+        let replica = &self.replica;
         if !log.is_offline() && replica.leader().is_none() && active(Mutant::EpochNotChecked) {
             return Ok(());
         }
@@ -224,7 +225,8 @@ impl Partition {
             return false;
         };
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
-        let (is_appended, tickets) = (outcome.is_ok(), Vec::new());
+        let is_appended = outcome.is_ok();
+        let tickets = Vec::new();
         self.on_written(env, now, Written { tickets, outcome });
         is_appended
     }
@@ -319,7 +321,8 @@ impl Partition {
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         self.leading.advance(cx, follower);
         if self.leading.is_throttled(follower) {
-            (self.replica).on_follower_throttled(now.at, follower, &mut self.effects);
+            self.replica
+                .on_follower_throttled(now.at, follower, &mut self.effects);
             self.perform(env, now);
         }
     }

@@ -60,7 +60,9 @@ impl Cleaning {
     ) -> bool {
         // Compaction drops records below the log start offset, so that offset must be persisted
         // first.
-        (local.get()).is_some_and(|log| log.log_start_offset() == persisted_start)
+        local
+            .get()
+            .is_some_and(|log| log.log_start_offset() == persisted_start)
             && self.retry_at <= Some(now)
             && !local.disk().space.stalled()
     }
@@ -136,13 +138,15 @@ impl Cleaning {
         else {
             return StepOutcome::Ended;
         };
-        let (topic, partition) = (&handle.topic, handle.id.partition);
+        let topic = &handle.topic;
+        let partition = handle.id.partition;
         changes.view |= matches!(step, Ok(CleanStep::Swap));
         let step = step.and_then(|step| log.apply_cleaning(&mut running.pass).map(|()| step));
         match step {
             Ok(CleanStep::Continue | CleanStep::Swap) => return StepOutcome::Continues,
             Ok(CleanStep::Done) => {
-                let (stats, elapsed_ms) = (running.pass.stats(), now.at.ms_since(running.started));
+                let stats = running.pass.stats();
+                let elapsed_ms = now.at.ms_since(running.started);
                 self.retry_at = None;
                 env.metrics.cleaner_passes.inc();
                 env.metrics.cleaner_micros.add(elapsed_ms * 1_000);

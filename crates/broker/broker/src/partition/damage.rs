@@ -95,7 +95,8 @@ impl DamageState {
         }
         let is_changed = known.is_none_or(|known| known.is_last_copy != is_last_copy);
         if is_changed {
-            let ((topic, partition), offset) = (cx.log.name(), damage.offset);
+            let (topic, partition) = cx.log.name();
+            let offset = damage.offset;
             if is_last_copy {
                 error!(%topic, %partition, %offset,
                     "log is corrupt and no other in-sync replica has the records");

@@ -153,7 +153,8 @@ impl Divergence {
         else {
             return self.set_aside(cx, offset, StrayKind::Truncated).is_none();
         };
-        let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());
+        let broker_id = cx.env.config.broker_id;
+        let (topic, partition) = cx.log.name();
         error!(%topic, %partition, %offset, %error, "removing the records beyond a mirror's cut without a copy");
         let message = format!(
             "broker {broker_id} removed {topic}-{partition} from offset {offset} on for a promotion, and could not keep a copy: {error}"
@@ -234,8 +235,8 @@ impl Divergence {
         log_end_offset: Offset,
         persisted_start: Offset,
     ) {
-        let (leader_epoch, log_start_offset) =
-            (frame.header.leader_epoch, frame.header.log_start_offset);
+        let leader_epoch = frame.header.leader_epoch;
+        let log_start_offset = frame.header.log_start_offset;
         // As the leader, this replica must not bring deleted records back (guarantee
         // `monotonic-offsets`).
         if persisted_start < log_start_offset {
@@ -270,7 +271,8 @@ impl Divergence {
         {
             return Some(POLL_MS);
         }
-        let (generation, offsets) = (log.generation(), tail.offsets());
+        let generation = log.generation();
+        let offsets = tail.offsets();
         let finished = self.tail_copy.take();
         let finished =
             finished.filter(|copy| copy.generation == generation && copy.offsets == offsets);
@@ -358,8 +360,10 @@ pub(super) fn describe_log(cx: Context<'_>, common_epoch: LeaderEpoch) -> rpc::L
 /// Reports that `offsets` are removed on the word of the other replicas. If those were all
 /// restored to one point, they have deleted other records than these.
 fn report_uncompared_removal(cx: Context<'_>, offsets: &Range<Offset>) {
-    let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());
-    let (first, last) = (offsets.start, offsets.end.get() - 1);
+    let broker_id = cx.env.config.broker_id;
+    let (topic, partition) = cx.log.name();
+    let first = offsets.start;
+    let last = offsets.end.get() - 1;
     warn!(%topic, %partition, %first, last,
         "removing records that could not be compared after an outage: the leader has deleted their offsets");
     let message = format!(
@@ -370,8 +374,10 @@ fn report_uncompared_removal(cx: Context<'_>, offsets: &Range<Offset>) {
 }
 
 fn report_set_aside(cx: Context<'_>, copy: &TailCopy, directory: &str) {
-    let (broker_id, (topic, partition)) = (cx.env.config.broker_id, cx.log.name());
-    let (first, last) = (copy.offsets.start, copy.offsets.end.get() - 1);
+    let broker_id = cx.env.config.broker_id;
+    let (topic, partition) = cx.log.name();
+    let first = copy.offsets.start;
+    let last = copy.offsets.end.get() - 1;
     warn!(%topic, %partition, %first, last, directory, kind = copy.kind.name(),
         "truncating records that may have been acknowledged: kept them, see `ottla stray list`");
     let message = format!(

@@ -234,7 +234,8 @@ impl FlushState {
 fn begin(env: &Env, local: &mut LocalLog, new_bytes: &mut usize) -> Option<Progress> {
     let log = local.get_mut()?;
     let job = log.begin_flush()?;
-    let (generation, is_urgent) = (job.generation(), log.is_flush_urgent());
+    let generation = job.generation();
+    let is_urgent = log.is_flush_urgent();
     let task = FlushTask::new(env, local.disk(), local.id(), local.owner().cloned(), job);
     if is_urgent {
         let bytes = std::mem::take(new_bytes);

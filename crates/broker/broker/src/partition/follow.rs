@@ -267,10 +267,8 @@ impl FollowerState {
 /// Logs and counts a truncation that is about to happen.
 pub(super) fn record_truncation(cx: Context<'_>, to: Offset) {
     let (topic, partition) = cx.log.name();
-    let (end, high_watermark) = (
-        cx.replica.marks().log_end_offset,
-        cx.replica.high_watermark(),
-    );
+    let end = cx.replica.marks().log_end_offset;
+    let high_watermark = cx.replica.high_watermark();
     info!(%topic, %partition, %to, %end, "truncating log");
     cx.env.metrics.truncations.inc();
     if to < high_watermark {

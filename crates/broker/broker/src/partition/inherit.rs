@@ -136,7 +136,8 @@ impl Inheritance {
             if began_in.is_some_and(|(epoch, _)| *epoch <= marker.leader_epoch) {
                 // The oldest marker that applies is the transaction's own.
                 batches.entry(marker.producer_id).or_insert_with(|| {
-                    let (id, coordinator) = (marker.producer_id, marker.coordinator_epoch.get());
+                    let id = marker.producer_id;
+                    let coordinator = marker.coordinator_epoch.get();
                     end_transaction_marker(
                         now.0,
                         id,

@@ -111,7 +111,8 @@ impl Leading {
     }
 
     fn accept(&mut self, cx: Context<'_>, now: MonotonicMs, input: &SubscribeInput) {
-        let ((topic, partition), follower) = (cx.log.name(), input.report.broker_id);
+        let (topic, partition) = cx.log.name();
+        let follower = input.report.broker_id;
         debug!(%topic, %partition, %follower, offset = %input.report.log_end_offset, "follower subscribed");
         self.sessions
             .insert(follower, Session::new(cx.env, input, now));
@@ -244,7 +245,8 @@ impl Leading {
         read: ChunkRead,
         is_damage_known: bool,
     ) {
-        let (source, follower) = (self.source(cx), read.follower);
+        let source = self.source(cx);
+        let follower = read.follower;
         let Some(session) = self.sessions.get_mut(&follower) else {
             return;
         };
@@ -326,8 +328,10 @@ impl Leading {
 /// Compares a subscribing follower's log with the leader's.
 fn follower_position(cx: Context<'_>, leader: &Leader, input: &SubscribeInput) -> Position {
     let marks = cx.replica.marks();
-    let (start, end) = (marks.log_start_offset, marks.log_end_offset);
-    let (follower, follower_end) = (input.report.broker_id, input.report.log_end_offset);
+    let start = marks.log_start_offset;
+    let end = marks.log_end_offset;
+    let follower = input.report.broker_id;
+    let follower_end = input.report.log_end_offset;
     // An empty follower log has no epoch to compare. An electable follower must keep its position.
     // Any other restarts at the leader's log start offset, even if that is lower than its own:
     // the leader has applied every acknowledged DeleteRecords (guarantee `monotonic-offsets`).

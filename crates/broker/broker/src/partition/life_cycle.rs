@@ -62,7 +62,8 @@ impl Partition {
         }
         // These two compare the record with the previous metadata.
         if self.damage.is_under_repair() && record.isr().contains(&local) {
-            let (log, replica) = (&mut self.log, &self.replica);
+            let log = &mut self.log;
+            let replica = &self.replica;
             if let Err(error) = self
                 .damage
                 .forget(env, log, replica, &self.metadata, record)

@@ -144,7 +144,8 @@ impl LocalLog {
 
     /// Returns whether appending this batch would create a segment, be it the first or a later one.
     pub(crate) fn needs_segment(&self, header: &BatchHeader, now: Now) -> bool {
-        (self.get()).map_or(self.is_unwritten(), |log| log.would_roll(header, now.wall))
+        self.get()
+            .map_or(self.is_unwritten(), |log| log.would_roll(header, now.wall))
     }
 
     /// Returns whether the log ends at `offset` and lacks the producer state below it (guarantee
@@ -187,8 +188,11 @@ impl LocalLog {
         settings: &TopicSettings,
         imported_epoch: Option<LeaderEpoch>,
     ) -> Result<u64, DiskError> {
-        let (config, now) = (settings.log.clone(), env.link.time().timestamp);
-        let (log_dir, topic, id) = (&self.disk.log_dir, &self.handle.topic, self.id());
+        let config = settings.log.clone();
+        let now = env.link.time().timestamp;
+        let log_dir = &self.disk.log_dir;
+        let topic = &self.handle.topic;
+        let id = self.id();
         match log_dir.open_log(topic, id, config, now) {
             Ok((mut log, found))
                 if log.log_end_offset() == Offset::ZERO && !found.damaged_below_durable =>
@@ -243,10 +247,17 @@ impl LocalLog {
             return Ok(None);
         };
         let source = &*self.disk.log_dir;
-        let switch = || (target.log_dir).take_over(source, log, copy, high_watermark, now.wall);
+        let switch = || {
+            target
+                .log_dir
+                .take_over(source, log, copy, high_watermark, now.wall)
+        };
         // Either disk can block the shard here, which must count as a stall (guarantee
         // `slow-nodes-demoted`).
-        let moved = (self.disk.flushes).during(now.at, || target.flushes.during(now.at, switch));
+        let moved = self
+            .disk
+            .flushes
+            .during(now.at, || target.flushes.during(now.at, switch));
         for disk in [&self.disk, &target]
             .into_iter()
             .filter(|disk| disk.log_dir.failed())
@@ -263,7 +274,8 @@ impl LocalLog {
         }
         let start = log.log_start_offset();
         self.handle.set_disk(target.number);
-        (self.state, self.disk) = (LogState::Open(Box::new(log)), target);
+        self.state = LogState::Open(Box::new(log));
+        self.disk = target;
         Ok(Some(start))
     }
 
@@ -299,7 +311,8 @@ impl LocalLog {
         let Some(log) = self.get_mut() else {
             return Ok(());
         };
-        let (end, last) = (log.log_end_offset(), log.epochs().entries().last());
+        let end = log.log_end_offset();
+        let last = log.epochs().entries().last();
         if last.is_some_and(|entry| entry.start_offset >= end) {
             log.truncate_to(end)?;
         }
@@ -332,7 +345,8 @@ impl LocalLog {
             && self.recorded_removal != Some(removal)
             && !self.disk.space.stalled()
         {
-            let (topic, partition) = (&self.handle.topic, self.handle.id.partition);
+            let topic = &self.handle.topic;
+            let partition = self.handle.id.partition;
             match self.disk.log_dir.record_readded(topic, partition, removal) {
                 Ok(()) => self.recorded_removal = Some(removal),
                 Err(error) => {

@@ -200,7 +200,10 @@ impl Partition {
 
     /// Returns whether compaction has a deadline, or must free space.
     pub(crate) fn is_cleaning_urgent(&self) -> bool {
-        (self.settings.log.compaction).is_some_and(|config| config.max_lag_ms.is_some())
+        self.settings
+            .log
+            .compaction
+            .is_some_and(|config| config.max_lag_ms.is_some())
             || self.disk().space.is_low.load(Ordering::Relaxed)
     }
 
@@ -209,15 +212,18 @@ impl Partition {
     pub(crate) fn plan_cleaning(&mut self, env: &Env, now: Now) -> Option<CleanPlan> {
         let may_plan = self.settings.log.compaction.is_some()
             && self.may_apply_policies()
-            && (self.cleaning).may_plan(now.at, &self.log, self.log_start.persisted());
+            && self
+                .cleaning
+                .may_plan(now.at, &self.log, self.log_start.persisted());
         if !may_plan {
             return None;
         }
         let high_watermark = self.replica.high_watermark();
         let copied_from = self.leading.copied_from(env, now.at);
         let open = self.log.get_open()?;
-        let plan =
-            (self.cleaning).plan(env, now, open, &self.metadata, high_watermark, copied_from);
+        let plan = self
+            .cleaning
+            .plan(env, now, open, &self.metadata, high_watermark, copied_from);
         if self.log.get().is_some_and(Log::has_unflushed_segment) {
             self.flush.start(env, &mut self.log);
         }
@@ -238,7 +244,8 @@ impl Partition {
         running: &mut RunningPass,
         step: Result<CleanStep, CleanError>,
     ) -> bool {
-        let (log, changes) = (&mut self.log, &mut self.changes);
+        let log = &mut self.log;
+        let changes = &mut self.changes;
         match self.cleaning.on_step(env, now, log, running, step, changes) {
             StepOutcome::Continues => return true,
             StepOutcome::Ended => {}

@@ -77,7 +77,9 @@ impl Metadata {
 
     pub(super) fn log_bounds(&self, settings: &TopicSettings) -> LogBounds {
         // Coordinators cannot read the bucket, and go on with their own log.
-        let remote = (self.remote.get())
+        let remote = self
+            .remote
+            .get()
             .filter(|remote| !self.is_internal && !settings.drops_history(&remote.log));
         let bucket_end = remote.map_or(Offset::ZERO, |remote| remote.log.end);
         self.inheritance.log_bounds(bucket_end)

@@ -104,7 +104,8 @@ impl PendingProduces {
         tickets: Vec<(Ticket, BatchHeader)>,
         appended: &[Appended],
     ) {
-        let (log_start_offset, leader_epoch) = (cx.first_offset(), cx.leader_epoch());
+        let log_start_offset = cx.first_offset();
+        let leader_epoch = cx.leader_epoch();
         for ((ticket, _), appended) in tickets.into_iter().zip(appended) {
             let produced = Produced {
                 base_offset: appended.base_offset,

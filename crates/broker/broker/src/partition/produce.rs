@@ -77,7 +77,8 @@ pub(super) fn check_may_append(
         return Err(NotServed::NotLeader(None).into());
     }
     if queued.ticket.acks == Acks::All && !leader.has_min_isr() {
-        let (in_sync, required) = (leader.isr().len(), leader.min_isr());
+        let in_sync = leader.isr().len();
+        let required = leader.min_isr();
         return Err(ProduceError::NotEnoughReplicas { in_sync, required });
     }
     if let Some(log) = local.get_mut() {
@@ -158,7 +159,9 @@ impl BatchChecks {
         continues: bool,
     ) -> Result<(), ProduceError> {
         let log = cx.log.get().ok_or(ProduceError::Storage)?;
-        let checked = (input.condition).check(&input.header, continues, log, cx.leader_epoch());
+        let checked = input
+            .condition
+            .check(&input.header, continues, log, cx.leader_epoch());
         checked.map_err(|unmet| match unmet {
             Unmet::LeaderEpoch => {
                 self.on_rejected(now, &input.header);
@@ -178,7 +181,8 @@ impl BatchChecks {
         condition: AppendCondition,
     ) -> Result<BatchVerdict, ProduceError> {
         let log = cx.log.get().ok_or(ProduceError::Storage)?;
-        let (log_start_offset, rejected) = (cx.first_offset(), &mut self.rejected);
+        let log_start_offset = cx.first_offset();
+        let rejected = &mut self.rejected;
         match (log.check_sequence(header), BatchSequence::new(header)) {
             (SequenceVerdict::New, None) => Ok(BatchVerdict::New(None)),
             (SequenceVerdict::New, Some(batch)) => {

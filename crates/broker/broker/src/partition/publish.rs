@@ -102,7 +102,8 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
         return;
     }
     let marks = cx.replica.marks();
-    let (start, log_end_offset) = (marks.log_start_offset, marks.log_end_offset);
+    let start = marks.log_start_offset;
+    let log_end_offset = marks.log_end_offset;
     let last_epoch = lineage::last_record_epoch(cx.log.epochs(), start, log_end_offset);
     let own_end = (last_epoch, log_end_offset);
     // After a stale leader, the report is repeated as the other replicas report theirs (guarantee
@@ -134,8 +135,10 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
 
 /// Returns `None` for a log that is not open.
 fn known_commits(cx: Context<'_>, record: &PartitionRecord) -> Option<KnownCommits> {
-    let (epochs, marks) = (cx.log.epochs(), cx.replica.marks());
-    let (start, committed) = (marks.log_start_offset, cx.replica.high_watermark());
+    let epochs = cx.log.epochs();
+    let marks = cx.replica.marks();
+    let start = marks.log_start_offset;
+    let committed = cx.replica.high_watermark();
     // Only committed records are compacted, and a gap can make an epoch seem to start earlier.
     let compacted = cx.log.get()?.cleaner_marks().touched;
     let is_protected = lineage::loses_committed_records(

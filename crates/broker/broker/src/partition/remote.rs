@@ -71,7 +71,9 @@ impl Remote {
         let state = is_needed.then(|| RemoteState {
             log,
             verification,
-            expired: (self.get().filter(|_| continues))
+            expired: self
+                .get()
+                .filter(|_| continues)
                 .map_or(Offset::ZERO, |remote| remote.expired),
         });
         if state == self.0.as_deref().copied() {
@@ -109,7 +111,8 @@ impl Remote {
         let Some(remote) = &mut self.0 else {
             return Ok(start);
         };
-        let (total, topic) = (&settings.log, &settings.config);
+        let total = &settings.log;
+        let topic = &settings.config;
         if total.cleanup_delete && is_own && !remote.blocks_clients() {
             // Older records in the bucket may have later timestamps.
             let is_whole = remote.first_offset(start) >= start;

@@ -253,7 +253,8 @@ impl Session {
             return;
         };
         let Some(log) = cx.log.get() else { return };
-        let (reader, generation) = (log.reader(), log.generation());
+        let reader = log.reader();
+        let generation = log.generation();
         let cleaner_marks = log.cleaner_marks();
         self.state = State::Reading {
             until: log_end,
@@ -261,7 +262,9 @@ impl Session {
             pending_bytes: 0,
             overflow: false,
         };
-        let (id, subscription, from) = (cx.log.id(), self.subscription, self.next);
+        let id = cx.log.id();
+        let subscription = self.subscription;
+        let from = self.next;
         let follower = self.follower;
         let mailbox = Arc::clone(&cx.env.mailbox);
         let read = move || reader.read(from, log_end, bytes, true);
@@ -450,7 +453,8 @@ impl Session {
     /// Charges a completed catch-up read to the throttle that granted it.
     fn settle_throttle(&self, cx: Context<'_>, bytes: usize) {
         if let Grant::Reserved(reserved) = self.grant {
-            let (replica, now) = ((cx.log.id(), self.lane.follower), cx.env.clock.now());
+            let replica = (cx.log.id(), self.lane.follower);
+            let now = cx.env.clock.now();
             cx.env.peers.throttle.settle(replica, now, reserved, bytes);
             cx.env.metrics.throttled_replication_bytes.add_len(bytes);
         }

@@ -17,7 +17,8 @@ pub(super) fn keep_lost_files(env: &Env, local: &LocalLog, files: Vec<String>, k
     let Some(log) = local.get().filter(|_| !files.is_empty()) else {
         return;
     };
-    let (topic, partition) = (Arc::clone(&local.handle().topic), local.id().partition);
+    let topic = Arc::clone(&local.handle().topic);
+    let partition = local.id().partition;
     let broker_id = env.config.broker_id;
     let message = format!(
         "broker {broker_id} had corrupt segments of {topic}-{partition} whose records may be \

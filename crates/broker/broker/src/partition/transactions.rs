@@ -124,7 +124,8 @@ impl Transactions {
             last.received_at = now;
             return Ok(MarkerVerdict::Duplicate(last.offset));
         }
-        let (inheritance, epochs) = (&cx.metadata.inheritance, cx.log.epochs());
+        let inheritance = &cx.metadata.inheritance;
+        let epochs = cx.log.epochs();
         // The epochs of another cluster's coordinators say nothing here.
         match log.producer(header.producer_id) {
             Some(producer) if header.producer_epoch < producer.producer_epoch.get() => {

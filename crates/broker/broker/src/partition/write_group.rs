@@ -115,7 +115,8 @@ impl WriteGroup {
         let outcome = log.append_many_as_leader(batches, epoch, now.wall);
         if let Ok(appended) = &outcome {
             for (at, id) in markers {
-                let (producer_id, offset) = (tickets[at].1.producer_id, appended[at].base_offset);
+                let producer_id = tickets[at].1.producer_id;
+                let offset = appended[at].base_offset;
                 transactions.on_marker_appended(now.at, producer_id, id, offset);
             }
         }

@@ -68,7 +68,8 @@ impl Uplink {
     }
 
     pub fn receive(&self, message: LeaderMessage) {
-        let (leader, out) = (self.session.link.leader, &self.session.out);
+        let leader = self.session.link.leader;
+        let out = &self.session.out;
         let received = self.fetchers.receive(leader, out, message);
         received.expect("a simulated network corrupts no message");
     }

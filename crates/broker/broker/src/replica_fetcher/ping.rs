@@ -40,7 +40,8 @@ struct Stream {
 
 impl Pinger {
     pub(crate) fn new(peer: BrokerId) -> Pinger {
-        let (sent, stream) = (0, None);
+        let sent = 0;
+        let stream = None;
         Pinger { peer, sent, stream }
     }
 
@@ -49,8 +50,9 @@ impl Pinger {
         let peer = self.peer;
         if fetchers.runtime.is_some() && self.stream.is_none() {
             let opened = Stream::open(fetchers, peer).await;
-            self.stream =
-                (opened.inspect_err(|error| debug!(%peer, %error, "no ping stream"))).ok();
+            self.stream = opened
+                .inspect_err(|error| debug!(%peer, %error, "no ping stream"))
+                .ok();
         }
     }
 
@@ -63,7 +65,9 @@ impl Pinger {
             return response.await.is_ok();
         }
         let result = self.exchange().await;
-        (result.inspect_err(|error| debug!(%peer, %error, "ping failed"))).is_ok()
+        result
+            .inspect_err(|error| debug!(%peer, %error, "ping failed"))
+            .is_ok()
     }
 
     async fn exchange(&mut self) -> Result<(), super::StreamError> {

@@ -130,7 +130,8 @@ impl Shard {
 
     /// Returns what the current metadata says about this broker's replica.
     pub(super) fn placement(&self, id: PartitionId) -> Placement {
-        let (image, broker_id) = (&self.image, self.env.config.broker_id);
+        let image = &self.image;
+        let broker_id = self.env.config.broker_id;
         let record = image.partition(id);
         if let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) {
             Placement::Assigned(Expectations {

@@ -40,7 +40,8 @@ impl Shard {
             return;
         }
         self.cleaning.last_scan = now.at;
-        let (mut due, mut gauges) = (Vec::new(), CleanerGauges::default());
+        let mut due = Vec::new();
+        let mut gauges = CleanerGauges::default();
         for (id, partition) in self.slots.all_hosted_mut() {
             let plan = partition.plan_cleaning(&self.env, now);
             // Planning may have rolled the log, and a deferred flush needs ticks.
@@ -117,9 +118,12 @@ impl Shard {
         }
         // A pass resumes only at a tick, so it may use the I/O budget of the last two.
         let charged_at = now.saturating_sub(Duration::from_millis(2 * super::TICK_MS));
-        let (mailbox, metrics) = (Arc::clone(&self.env.mailbox), Arc::clone(&self.env.metrics));
+        let mailbox = Arc::clone(&self.env.mailbox);
+        let metrics = Arc::clone(&self.env.metrics);
         let clock = self.env.clock.clone();
-        let budget = (self.slots.hosted(running.id))
+        let budget = self
+            .slots
+            .hosted(running.id)
             .filter(|partition| {
                 !partition.is_cleaning_urgent()
                     && !self.env.cleaner.has_backlog()
@@ -130,7 +134,8 @@ impl Shard {
             let before = running.pass.stats();
             let step = (0..rate.map_or(STEPS_PER_JOB, |_| 1))
                 .map(|_| {
-                    let (begun, step) = (clock.micros(), running.pass.step());
+                    let begun = clock.micros();
+                    let step = running.pass.step();
                     if let Some(budget) = &budget {
                         budget.pause_after(&clock, begun);
                     }
@@ -139,10 +144,8 @@ impl Shard {
                 .find(|step| !matches!(step, Ok(CleanStep::Continue)))
                 .unwrap_or(Ok(CleanStep::Continue));
             let after = running.pass.stats();
-            let (read, written) = (
-                after.read_bytes - before.read_bytes,
-                after.written_bytes - before.written_bytes,
-            );
+            let read = after.read_bytes - before.read_bytes;
+            let written = after.written_bytes - before.written_bytes;
             metrics.cleaner_read_bytes.add(read);
             metrics.cleaner_written_bytes.add(written);
             if let Some(rate) = rate {

@@ -39,7 +39,8 @@ impl Removal {
         if let Some(log) = self.closed.log.take() {
             log_dir.release_log(*log);
         }
-        let (id, topic) = (self.id, &self.topic);
+        let id = self.id;
+        let topic = &self.topic;
         let disposal = self.disposal(log_dir);
         let disposed = disposal.and_then(|disposal| {
             let disposed =
@@ -110,7 +111,8 @@ impl Shard {
             .replace(counts, LogCounts::default());
         // If the partition returns, its subscription ids must not match late frames for the old
         // replica.
-        (self.siblings.first_subscription)
+        self.siblings
+            .first_subscription
             .fetch_max(partition.last_subscription(), Ordering::Relaxed);
         // Appended records survive on other replicas, unless the topic is deleted.
         let error = match self.image.partition(id) {
@@ -211,7 +213,8 @@ mod tests {
         rig.apply(&topic(1, "t", 1, &on(1)));
         drop(rig.produce([batch(id(1, 0), (7, 0))]));
         rig.settle();
-        let (handle, files) = (rig.parts.handle(), rig.files.clone());
+        let handle = rig.parts.handle();
+        let files = rig.files.clone();
         let first = std::path::PathBuf::from(format!("/data/t-0/{:020}.log", 0));
 
         // This batch rolls the segment.

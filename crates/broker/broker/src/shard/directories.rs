@@ -301,7 +301,8 @@ impl Shard {
         let is_coming = (self.directories.has(produce.id)
             || self.leaving.contains_key(&produce.id))
             && self.is_assigned(&self.image, produce.id);
-        let (all, config) = (&mut self.directories, &self.env.config);
+        let all = &mut self.directories;
+        let config = &self.env.config;
         let bytes = all.held_bytes + produce.batch.len();
         if !is_coming
             || bytes > config.admission_bytes_max

@@ -65,7 +65,8 @@ impl Shard {
             mut copy,
             reply,
         } = switch;
-        let (target, mut result) = (Arc::clone(&self.disks[target]), Ok(()));
+        let target = Arc::clone(&self.disks[target]);
+        let mut result = Ok(());
         self.with(id, |partition, env| {
             result = partition.move_to(env, now, target, &mut copy)
         });

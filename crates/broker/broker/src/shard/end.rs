@@ -41,7 +41,8 @@ impl Shard {
             let Some(log) = partition.end(&self.env, &ProduceError::OutcomeUnknown) else {
                 continue;
             };
-            let (closed, disk) = (closed.clone(), partition.disk().number);
+            let closed = closed.clone();
+            let disk = partition.disk().number;
             partition.disk().flush_pool.submit(move || {
                 let end = log.log_end_offset();
                 match log.close() {

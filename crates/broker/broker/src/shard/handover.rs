@@ -80,7 +80,11 @@ impl Shard {
         };
         if self.slots.get(id).is_none() && !self.directories.has(id) {
             self.leaving.insert(id, Departure::Gone);
-        } else if (self.slots.hosted(id)).is_some_and(|hosted| hosted.disk().number != own) {
+        } else if self
+            .slots
+            .hosted(id)
+            .is_some_and(|hosted| hosted.disk().number != own)
+        {
             self.leaving.insert(id, Departure::Moved);
         }
     }
@@ -90,7 +94,10 @@ impl Shard {
         for (id, departure) in std::mem::take(&mut self.leaving) {
             let target = match departure {
                 Departure::New(disk, opening) => {
-                    (self.siblings.in_transit.lock()).insert(id, Arrival::New(opening));
+                    self.siblings
+                        .in_transit
+                        .lock()
+                        .insert(id, Arrival::New(opening));
                     Member::Disk(disk)
                 }
                 Departure::Gone => Member::Home,
@@ -103,14 +110,19 @@ impl Shard {
         }
         for (target, ids) in by_target {
             self.requeue_waiting(&ids);
-            (self.siblings.group).hand_over((self.member, target), &ids, &mut |_| true);
+            self.siblings
+                .group
+                .hand_over((self.member, target), &ids, &mut |_| true);
         }
     }
 
     /// A hosted partition must miss no message that goes to all shards, so it waits for a round
     /// after which none is queued.
     fn hand_over_moved(&mut self, id: PartitionId) {
-        let target = (self.slots.hosted(id)).map(|hosted| Member::Disk(hosted.disk().number));
+        let target = self
+            .slots
+            .hosted(id)
+            .map(|hosted| Member::Disk(hosted.disk().number));
         let Some(target) = target.filter(|target| *target != self.member) else {
             return;
         };
@@ -131,7 +143,9 @@ impl Shard {
 
     /// Returns the subscriptions and batches that wait for these partitions to the mailbox.
     fn requeue_waiting(&mut self, ids: &BTreeSet<PartitionId>) {
-        let parked = (self.parked).extract_if(.., |(input, _)| ids.contains(&input.id));
+        let parked = self
+            .parked
+            .extract_if(.., |(input, _)| ids.contains(&input.id));
         let parked = Vec::from_iter(parked.map(|(input, _)| Input::Subscribe(input)));
         let held = self.directories.take_held_of(ids);
         self.env.mailbox.put_back(parked, held);
@@ -176,7 +190,10 @@ impl Shard {
         else {
             return Some(input);
         };
-        if (input.partition()).is_none_or(|id| group.owner(id) == self.member) {
+        if input
+            .partition()
+            .is_none_or(|id| group.owner(id) == self.member)
+        {
             return Some(input);
         }
         group.post(input);

@@ -84,7 +84,8 @@ impl Shard {
             let header = frame.records.first().map(|batch| BatchHeader::parse(batch));
             matches!(header, Some(Ok(header)) if self.needs_segment(now, frame.id, &header))
         };
-        let (mut budget, mut later) = (Budget::new(&self.image), Vec::new());
+        let mut budget = Budget::new(&self.image);
+        let mut later = Vec::new();
         for input in inputs {
             if let Input::Frames(frames) = input {
                 later.extend(frames.extract_if(.., |frame| {
@@ -100,7 +101,9 @@ impl Shard {
     }
 
     fn needs_segment(&self, now: Now, id: PartitionId, header: &BatchHeader) -> bool {
-        (self.slots.hosted(id)).is_some_and(|partition| partition.log().needs_segment(header, now))
+        self.slots
+            .hosted(id)
+            .is_some_and(|partition| partition.log().needs_segment(header, now))
     }
 }
 
@@ -195,7 +198,8 @@ mod tests {
         let to_all =
             |rig: &Rig, sequence| rig.produce((0..100).map(|at| batch(id(1, at), (7, sequence))));
         for (first, other) in [(0, 1), (2, 2)] {
-            let (before, request) = (segments(&rig), to_all(&rig, first));
+            let before = segments(&rig);
+            let request = to_all(&rig, first);
             let small = rig.produce([batch(id(2, 0), (7, other))]);
             rig.step();
             assert_eq!(segments(&rig) - before, 32);

@@ -59,7 +59,10 @@ impl Opening {
     }
 
     fn try_run(&self, log_dir: &LogDir, now: Now) -> Result<Option<OpenedLog>, LogError> {
-        let (id, topic, image, broker_id) = (self.id, &*self.topic, &self.image, self.broker_id);
+        let id = self.id;
+        let topic = &*self.topic;
+        let image = &self.image;
+        let broker_id = self.broker_id;
         let record = image.partition(id);
         if let Some(stray) = record.and_then(|record| record.inherited().imported_from) {
             log_dir.import_stray(stray, topic, id)?;
@@ -98,7 +101,8 @@ impl Opening {
 impl Shard {
     /// Returns the work for a partition that is assigned to this broker and not hosted yet.
     pub(super) fn plan_opening(&self, id: PartitionId) -> Option<Opening> {
-        let (image, broker_id) = (&self.image, self.env.config.broker_id);
+        let image = &self.image;
+        let broker_id = self.env.config.broker_id;
         if !self.slots.needs_opening(id, self.placement(id)) {
             return None;
         }
@@ -128,7 +132,10 @@ impl Shard {
 
     /// Returns the disk that has parked files of the partition. Otherwise chooses one.
     pub(super) fn choose_disk(&self, id: PartitionId) -> usize {
-        let stray = (self.image.partition(id)).and_then(|record| record.inherited().imported_from);
+        let stray = self
+            .image
+            .partition(id)
+            .and_then(|record| record.inherited().imported_from);
         let has_files = |Disk { log_dir, space, .. }: &Disk| {
             let has_stray = |id| {
                 if space.stalled() {
@@ -140,10 +147,13 @@ impl Shard {
             };
             log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
         };
-        (self.disks.iter())
+        self.disks
+            .iter()
             .position(|disk| !disk.log_dir.failed() && has_files(disk))
             .unwrap_or_else(|| {
-                (self.env.disk_choice).for_new(&self.env.config, &self.image, &self.disks, id)
+                self.env
+                    .disk_choice
+                    .for_new(&self.env.config, &self.image, &self.disks, id)
             })
     }
 

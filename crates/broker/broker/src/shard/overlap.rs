@@ -74,8 +74,11 @@ mod tests {
     /// `end_of` gets the begin of a sync and the end of the one before it.
     fn mean_wait_ms(end_of: impl Fn(u64, u64) -> u64) -> u64 {
         const APPENDS: u64 = 100_000;
-        let (mut overlap, mut syncs) = (Overlap::default(), VecDeque::new());
-        let (mut oldest, mut last_end, mut waited) = (0, 0, 0);
+        let mut overlap = Overlap::default();
+        let mut syncs = VecDeque::new();
+        let mut oldest = 0;
+        let mut last_end = 0;
+        let mut waited = 0;
         for now in 0..APPENDS {
             while let Some(&(begun, end, overlapped)) = syncs.front()
                 && end <= now

@@ -65,7 +65,8 @@ pub(super) fn topic(topic: u128, name: &str, count: i32, state: &PartitionRecord
 
 /// Returns a batch of one record from `producer`, a producer id with a sequence number.
 pub(super) fn batch(id: PartitionId, producer: (i64, i32)) -> ProduceEntry {
-    let (producer_id, epoch) = (ProducerId::new(producer.0).unwrap(), ProducerEpoch::ZERO);
+    let producer_id = ProducerId::new(producer.0).unwrap();
+    let epoch = ProducerEpoch::ZERO;
     let mut builder = BatchBuilder::new(0).producer(producer_id, epoch, producer.1);
     builder.push(0, None, Some(b"value"), &[]);
     let batch = builder.build();
@@ -94,7 +95,8 @@ pub(super) fn run_jobs(pool: &WorkerPool) -> usize {
 
 impl Rig {
     pub(super) fn new(configure: impl FnOnce(&mut BrokerConfig)) -> Rig {
-        let (files, clock) = (MemFiles::new(), Arc::new(DrivenClock::default()));
+        let files = MemFiles::new();
+        let clock = Arc::new(DrivenClock::default());
         let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[]);
         config.log_dirs[0].files = Arc::new(files.clone());
         config.server.threads.shards = 1;
@@ -130,7 +132,10 @@ impl Rig {
         let settings = Arc::new(current.load().next(Arc::new(image), &mut changed));
         current.store(Arc::clone(&settings));
         let changed = Arc::new(changed);
-        (self.shard.env.mailbox).post(Input::Image { settings, changed });
+        self.shard
+            .env
+            .mailbox
+            .post(Input::Image { settings, changed });
     }
 
     /// Runs one round with a metadata update, and none of the jobs that it starts.
@@ -149,7 +154,9 @@ impl Rig {
 
     pub(super) fn produce(&self, entries: impl IntoIterator<Item = ProduceEntry>) -> ProduceFuture {
         let deadline = self.clock.instant_at(MonotonicMs(3_600_000));
-        (self.parts.handle()).produce(Vec::from_iter(entries), Acks::Leader, deadline)
+        self.parts
+            .handle()
+            .produce(Vec::from_iter(entries), Acks::Leader, deadline)
     }
 
     pub(super) fn step(&mut self) {

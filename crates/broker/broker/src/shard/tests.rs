@@ -40,7 +40,8 @@ fn with_isr(leader: i32, isr: Vec<BrokerId>) -> Rig {
 
 /// Sends the follower one record, and returns its log end offset.
 fn replicate(rig: &mut Rig, offset: i32, is_corrupt: bool) -> i64 {
-    let (id, base_offset) = (id(1, 0), Offset::saturating(i64::from(offset)));
+    let id = id(1, 0);
+    let base_offset = Offset::saturating(i64::from(offset));
     let mut bytes = batch(id, (7, offset)).batch;
     ottla_records::stamp(&mut bytes, base_offset, LeaderEpoch::ZERO);
     *bytes.last_mut().unwrap() ^= u8::from(is_corrupt);
@@ -81,7 +82,8 @@ fn send_frame(rig: &mut Rig, kind: FrameKind, records: Vec<bytes::Bytes>, start:
 
 #[test]
 fn an_electable_follower_that_truncates_to_its_log_start_keeps_its_producers() {
-    let (mut rig, end) = (with_isr(2, vec![BrokerId(1), PEER]), Offset::saturating(1));
+    let mut rig = with_isr(2, vec![BrokerId(1), PEER]);
+    let end = Offset::saturating(1);
     assert_eq!([0, 1].map(|at| replicate(&mut rig, at, false)), [1, 2]);
     send_frame(&mut rig, FrameKind::Marks, Vec::new(), end);
     let diverging = FrameKind::Diverging {
@@ -223,7 +225,8 @@ fn a_new_leader_with_less_than_the_bucket_continues_at_its_end() {
 #[test]
 fn a_promoted_leader_cuts_its_log_before_it_serves() {
     let (mut rig, mut later) = leader_with_three_records();
-    let (start, end) = (Offset::ZERO, Offset::saturating(1));
+    let start = Offset::ZERO;
+    let end = Offset::saturating(1);
     later.promotion = Some(Box::new(ottla_metadata::Promotion {
         bounds: ottla_metadata::Bounds {
             start,

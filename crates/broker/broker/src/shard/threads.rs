@@ -28,7 +28,8 @@ impl Shard {
         // Never contended: only the thread that has the mailbox's turn locks it.
         let slot = Arc::new(Mutex::new(Some(self)));
         let spawn = || {
-            let (slot, mailbox) = (Arc::clone(&slot), Arc::clone(&mailbox));
+            let slot = Arc::clone(&slot);
+            let mailbox = Arc::clone(&mailbox);
             std::thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || take_turns(&slot, &mailbox))
@@ -62,7 +63,8 @@ async fn relay(slot: Arc<Mutex<Option<Shard>>>, mailbox: Arc<Mailbox>) {
 }
 
 fn take_turns(slot: &Mutex<Option<Shard>>, mailbox: &Mailbox) {
-    let (mut completion, mut timeout) = (None, Duration::ZERO);
+    let mut completion = None;
+    let mut timeout = Duration::ZERO;
     while let Some(batch) = mailbox.begin_turn(completion.take(), timeout) {
         let mut slot = slot.lock();
         let Some(shard) = &mut *slot else { return };

@@ -145,7 +145,9 @@ mod tests {
 
         let mut rig = Rig::new(|config| config.server.storage.state_bytes_max = 2 * PRODUCER_BYTES);
         rig.apply(&topic(1, "t", 1, &on(1)));
-        let (id, producer, epoch) = (id(1, 0), ProducerId(100), ProducerEpoch::saturating(1));
+        let id = id(1, 0);
+        let producer = ProducerId(100);
+        let epoch = ProducerEpoch::saturating(1);
         let marker = || {
             let end = EndTransaction {
                 commit: true,

@@ -31,7 +31,8 @@ fn sent_after(
         topic_id,
         partition,
     };
-    let (name, owner) = ("t".to_owned(), String::new());
+    let name = "t".to_owned();
+    let owner = String::new();
     let state = ottla_metadata::StoredPartition {
         replicas: ids(&[1, 2, 3, 4]),
         isr: ids(isr),
@@ -58,7 +59,8 @@ fn sent_after(
 
     let mut total = 0;
     for tick in 0..100 {
-        let (replica, now) = ((id, BrokerId(follower)), MonotonicMs(tick as u64 * 100));
+        let replica = (id, BrokerId(follower));
+        let now = MonotonicMs(tick as u64 * 100);
         let log_bytes = 10_000 * MIB + tick * appended_per_second / 10;
         // A byte is appended before each read, which must not pay for the read.
         for trickle in 0..1_000 {

@@ -38,7 +38,8 @@ pub(crate) async fn watch_disk(shared: Arc<Shared>, disk: Arc<Disk>) {
 }
 
 fn start_probe(shared: &Shared, disk: &Arc<Disk>) {
-    let (clock, probed) = (shared.clock.clone(), Arc::downgrade(disk));
+    let clock = shared.clock.clone();
+    let probed = Arc::downgrade(disk);
     {
         let mut gauge = disk.gauge.lock();
         if gauge.is_waiting() {
@@ -59,7 +60,8 @@ fn check(shared: &Shared, disk: &Disk) {
     let waiting_ms = disk.reading(shared.clock.now()).waiting_ms;
     let is_stalled = waiting_ms >= shared.config.server.cluster.broker_session_timeout_ms;
     if is_stalled && is_due_for_repair(shared, disk, waiting_ms) {
-        (disk.log_dir).give_up("stalled for ottla.balancer.repair.delay.ms");
+        disk.log_dir
+            .give_up("stalled for ottla.balancer.repair.delay.ms");
     }
     let is_demoted = is_demoted(shared, disk);
     let was_stalled = disk.space.stalled();
@@ -69,7 +71,10 @@ fn check(shared: &Shared, disk: &Disk) {
     let path = disk.log_dir.path().display();
     let record = |severity, what| {
         let what = format!("{what}: {path}");
-        (shared.config.events).record_own(EventKind::Node, severity, &what);
+        shared
+            .config
+            .events
+            .record_own(EventKind::Node, severity, &what);
     };
     match (was_stalled, is_stalled) {
         (false, true) => {
@@ -92,12 +97,15 @@ fn check(shared: &Shared, disk: &Disk) {
 fn is_demoted(shared: &Shared, disk: &Disk) -> bool {
     let image = shared.image.load();
     let names_disk = |demotion: &Demotion| demotion.directory == Some(disk.opened.directory_id);
-    (image.broker(shared.config.broker_id)).is_some_and(|own| own.demotions.iter().any(names_disk))
+    image
+        .broker(shared.config.broker_id)
+        .is_some_and(|own| own.demotions.iter().any(names_disk))
 }
 
 /// Returns whether a stalled disk should count as failed, so that its replicas are rebuilt on others.
 fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
-    let (image, broker_id) = (shared.image.load(), shared.config.broker_id);
+    let image = shared.image.load();
+    let broker_id = shared.config.broker_id;
     let settings = image.balancer_settings();
     let has_other_leader = |id| {
         let record = image.partition(id);
@@ -107,6 +115,9 @@ fn is_due_for_repair(shared: &Shared, disk: &Disk, stalled_ms: u64) -> bool {
         && Duration::from_millis(stalled_ms) >= settings.repair_delay
         && !disk.log_dir.failed()
         && shared.any_disk(|other| other.number != disk.number && other.accepts_logs())
-        && (shared.registry.all().values())
+        && shared
+            .registry
+            .all()
+            .values()
             .all(|handle| handle.disk() != disk.number || has_other_leader(handle.id))
 }

@@ -31,7 +31,8 @@ struct Peer {
 }
 
 pub(crate) async fn watch_links(shared: Arc<Shared>, fetchers: Arc<Fetchers>) {
-    let (mut watched, mut watches) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut watched = BTreeSet::new();
+    let mut watches = FuturesUnordered::new();
     loop {
         let new_peer = |image: &Image, watched: &BTreeSet<BrokerId>| {
             peers(&shared, image).find(|peer| !watched.contains(&peer.broker_id))
@@ -54,12 +55,17 @@ fn peers<'a>(shared: &'a Shared, image: &'a Image) -> impl Iterator<Item = Peer>
         broker_id: record.broker_id,
         epoch: record.epoch,
     };
-    (image.brokers.values().map(peer)).filter(move |peer| is_watched(shared, image, *peer))
+    image
+        .brokers
+        .values()
+        .map(peer)
+        .filter(move |peer| is_watched(shared, image, *peer))
 }
 
 fn is_watched(shared: &Shared, image: &Image, peer: Peer) -> bool {
     let serves = |broker_id, epoch: Option<BrokerEpoch>| {
-        (image.broker(broker_id))
+        image
+            .broker(broker_id)
             .is_some_and(|record| record.in_service() && Some(record.epoch) == epoch)
     };
     peer.broker_id != shared.config.broker_id

@@ -50,7 +50,8 @@ impl Wait {
     fn check(&mut self, visits: u64) -> Verdict {
         self.checks += 1;
         if visits - self.visits >= BUSY_VISITS_MIN && self.checks <= BUSY_CHECKS_MAX {
-            (self.excused_at, self.visits) = (self.checks, visits);
+            self.excused_at = self.checks;
+            self.visits = visits;
             Verdict::Busy
         } else if self.checks - self.excused_at < CHECKS_MAX {
             Verdict::Waiting
@@ -93,14 +94,16 @@ pub(crate) async fn watch_shard(shared: Arc<Shared>, group: usize, member: Membe
 }
 
 async fn probe(shared: &Shared, group: usize, member: Member, on_check: impl Fn(&Verdict)) {
-    let (clock, mailbox) = (&shared.clock, shared.router.groups()[group].mailbox(member));
+    let clock = &shared.clock;
+    let mailbox = shared.router.groups()[group].mailbox(member);
     let (reply, mut done) = oneshot::channel();
     mailbox.post(Input::Barrier(reply));
     let mut responds = async || {
         let deadline = clock.instant() + CHECK_INTERVAL;
         clock.timeout_at(deadline, &mut done).await.is_ok()
     };
-    let (mut wait, mut verdict) = (Wait::new(mailbox.visits()), Verdict::Waiting);
+    let mut wait = Wait::new(mailbox.visits());
+    let mut verdict = Verdict::Waiting;
     while verdict != Verdict::Blocked {
         if responds().await {
             return;

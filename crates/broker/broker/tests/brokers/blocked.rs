@@ -127,7 +127,8 @@ async fn a_frozen_disk_stops_no_replica_of_the_other_and_loses_nothing() {
     let followed = rig.create("followed", &[2, 1], "/a").await;
     let led = rig.create("led", &[1, 2], "/b").await;
     let stuck = rig.create("stuck", &[1], "/b").await;
-    let (broker, frozen) = (rig.cluster.handle(1), Frozen::new(&rig.b));
+    let broker = rig.cluster.handle(1);
+    let frozen = Frozen::new(&rig.b);
     let idempotent = || vec![entry(stuck, "second", Some((7, 0, 0)))];
     let pending = broker.produce(idempotent(), Acks::All, never());
 
@@ -181,11 +182,14 @@ async fn a_log_whose_creation_hangs_gives_up_its_leadership() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_disk_does_not_stop_the_rebuild_of_a_failed_one() {
     let mut rig = Rig::start().await;
-    let (a, b, c) = (rig.a.clone(), rig.b.clone(), MemFiles::with_seed(4));
+    let a = rig.a.clone();
+    let b = rig.b.clone();
+    let c = MemFiles::with_seed(4);
     rig.restart(&[("/a", &a), ("/b", &b), ("/c", &c)]).await;
     let stuck = rig.create("stuck", &[1], "/b").await;
     let lost = rig.create("lost", &[2, 1], "/c").await;
-    let (broker, _frozen) = (rig.cluster.handle(1), Frozen::new(&b));
+    let broker = rig.cluster.handle(1);
+    let _frozen = Frozen::new(&b);
     let idempotent = vec![entry(stuck, "second", Some((7, 0, 0)))];
     let pending = broker.produce(idempotent, Acks::All, never());
     assert_eq!(answered(pending).await, [Err(ProduceError::TimedOut)]);

@@ -158,7 +158,8 @@ async fn a_fetch_waits_for_records_and_is_woken_by_them() {
         tenant: None,
     };
     let waiting = tokio::spawn({
-        let (leader, request) = (leader.clone(), request.clone());
+        let leader = leader.clone();
+        let request = request.clone();
         async move { leader.fetch(request).await }
     });
     wait_for("the fetch to wait", || {

@@ -75,7 +75,7 @@ impl Rig {
             seed: 0,
             owner: String::new(),
         }];
-        (self.cluster.controller).apply(Command::CreateTopics {
+        self.cluster.controller.apply(Command::CreateTopics {
             topics,
             validate_only: false,
         });
@@ -112,7 +112,9 @@ impl Rig {
 }
 
 pub(crate) fn has_path(disk: &MemFiles, part: &str) -> bool {
-    (disk.paths("/".as_ref()).iter()).any(|path| path.to_string_lossy().contains(part))
+    disk.paths("/".as_ref())
+        .iter()
+        .any(|path| path.to_string_lossy().contains(part))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,7 +167,7 @@ async fn a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
         resource: ConfigResource::ClusterDefault,
         ops: vec![("ottla.balancer.repair.delay.ms".to_owned(), delay)],
     }];
-    (rig.cluster.controller).apply(Command::AlterConfigs {
+    rig.cluster.controller.apply(Command::AlterConfigs {
         alterations,
         validate_only: false,
     });
@@ -179,7 +181,11 @@ async fn a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
     wait_for("the stall", || is_marked() && broker.log_dirs()[1].stalled).await;
     assert!(!broker.log_dirs()[1].failed);
     broker.move_replica("only", 0, "/a").unwrap();
-    let has_ended = || (broker.replica_location(only)).is_some_and(|(_, future)| future.is_none());
+    let has_ended = || {
+        broker
+            .replica_location(only)
+            .is_some_and(|(_, future)| future.is_none())
+    };
     wait_for("the end of the move", has_ended).await;
     assert_eq!(rig.path_of(only).as_deref(), Some("/b"));
     let reassignments = vec![Reassignment {
@@ -187,10 +193,12 @@ async fn a_disk_that_stays_stalled_is_replaced_unless_it_has_a_last_copy() {
         partition: only.partition,
         replicas: Some(vec![BrokerId(2), ONE]),
     }];
-    (rig.cluster.controller).apply(Command::AlterPartitionReassignments {
-        reassignments,
-        allow_replication_factor_change: true,
-    });
+    rig.cluster
+        .controller
+        .apply(Command::AlterPartitionReassignments {
+            reassignments,
+            allow_replication_factor_change: true,
+        });
     rig.wait_rebuilt(shared).await;
     rig.b.set_faults(Faults::default());
 }

@@ -14,9 +14,11 @@ async fn start() -> (Cluster, [PartitionId; 3]) {
         .await;
     cluster.wait_running(1).await;
     let topic = cluster.create_topic("spread", 3, 1, &[]).await;
-    let (broker, mut ids) = (cluster.handle(1), [0, 1, 2].map(|at| partition(topic, at)));
+    let broker = cluster.handle(1);
+    let mut ids = [0, 1, 2].map(|at| partition(topic, at));
     for id in ids {
-        let (before, deadline) = (journal_writes(&broker), soon());
+        let before = journal_writes(&broker);
+        let deadline = soon();
         while journal_writes(&broker) == before {
             assert!(
                 tokio::time::Instant::now() < deadline,
@@ -37,7 +39,8 @@ fn journal_writes(broker: &BrokerHandle) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_syncs_do_not_delay_acknowledgements_on_another_disk() {
     let (cluster, [first, second, healthy]) = start().await;
-    let (broker, disks) = (cluster.handle(1), &cluster.disks[&1]);
+    let broker = cluster.handle(1);
+    let disks = &cluster.disks[&1];
     // Two disks are enough to block both threads of the shard, if each ran a sync.
     let mut blocked = Vec::new();
     for (id, (_, disk)) in [first, second].into_iter().zip(disks) {

@@ -4,23 +4,27 @@ use ottla_coordinator::{GroupChange, Notice, Rebalance, RebalanceCause};
 use ottla_events::{Event, Events, Kind, Severity, Subject};
 
 pub(super) fn record(events: &Events, notice: Notice) {
-    let (group, mut event) = (&notice.group_id, Event::default());
+    let group = &notice.group_id;
+    let mut event = Event::default();
     match &notice.change {
         GroupChange::Rebalance(rebalance) => {
             let (severity, cause) = describe(rebalance);
-            (event.kind, event.severity) = (Kind::Rebalance, severity);
+            event.kind = Kind::Rebalance;
+            event.severity = severity;
             event.message = format!("group {group:.200}: {cause}");
         }
         GroupChange::OffsetsRewound(count) => {
             let plural = if *count == 1 { "" } else { "s" };
-            (event.kind, event.severity) = (Kind::Rebalance, Severity::Warning);
+            event.kind = Kind::Rebalance;
+            event.severity = Severity::Warning;
             event.message = format!(
                 "group {group:.200}: a member moved {count} committed offset{plural} back, so records may be read again"
             );
         }
         GroupChange::OffsetsReset(count) => {
             let plural = if *count == 1 { "" } else { "s" };
-            (event.kind, event.principal) = (Kind::Admin, notice.tenant.to_string());
+            event.kind = Kind::Admin;
+            event.principal = notice.tenant.to_string();
             event.message = format!("reset {count} offset{plural} of group {group:.200}");
         }
     }

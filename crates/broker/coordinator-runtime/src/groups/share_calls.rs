@@ -106,7 +106,9 @@ impl Call<Coordinator> for MirroredShares {
     }
 
     fn serve(self, groups: &mut Coordinator, cx: Context<'_>, token: ReplyToken) -> Outcome<Self> {
-        let (offsets, runs, topics) = (&self.0.offsets, &self.1, ImageTopics(cx.image));
+        let offsets = &self.0.offsets;
+        let runs = &self.1;
+        let topics = ImageTopics(cx.image);
         groups.set_shares(cx.now, &self.0.group_id, offsets, runs, &topics, token);
         deferred!(Reply::AlterShares)
     }

@@ -91,7 +91,8 @@ enum CopyError {
 
 /// Copies and archives at most one batch of a partition's dead letters.
 async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
-    let (env, broker) = (&group.env, &group.env.broker);
+    let env = &group.env;
+    let broker = &group.env.broker;
     let (letters, ticket) = {
         let mut leader = group.leader.lock();
         let letters = leader.with(id, |partition| partition.dead_letters().collect::<Vec<_>>());
@@ -170,7 +171,8 @@ async fn copy(group: &Group, id: PartitionId) -> Result<(), CopyError> {
 }
 
 async fn create(env: &Env, topic: CreateTopic) -> Result<(), CopyError> {
-    let (name, deadline) = (topic.name.clone(), env.call_deadline());
+    let name = topic.name.clone();
+    let deadline = env.call_deadline();
     let command = Command::CreateTopics {
         topics: vec![topic],
         validate_only: false,
@@ -255,7 +257,9 @@ impl Source {
             for record in RecordIter::new(&header, &records) {
                 let mut record = record.ok()?;
                 if !self.copies_record || size_bytes(&record) > RECORD_BYTES_MAX {
-                    (record.key, record.value, record.headers) = (None, None, Vec::new());
+                    record.key = None;
+                    record.value = None;
+                    record.headers = Vec::new();
                 }
                 let offset = Offset::saturating(record.offset);
                 let letters = self.letters_from(offset);
@@ -329,10 +333,8 @@ impl Source {
     }
 
     fn push(&self, builder: &mut BatchBuilder, record: Record<'_>, letters: &DeadLetters) -> bool {
-        let (offset, count) = (
-            record.offset.to_string(),
-            letters.delivery_count.to_string(),
-        );
+        let offset = record.offset.to_string();
+        let count = letters.delivery_count.to_string();
         let message = match letters.cause {
             DeadLetterCause::Rejected => "Offset rejected by client.",
             DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",

@@ -157,12 +157,14 @@ impl Exchange<'_> {
 
     /// Waits until a partition has records or an error, at most until the deadline.
     async fn fetch(&mut self, mut limits: FetchLimits, interrupt: impl Future<Output = ()>) {
-        let (group, ids) = (self.group, std::mem::take(&mut self.session.partitions));
+        let group = self.group;
+        let ids = std::mem::take(&mut self.session.partitions);
         let (clock, watch) = (group.env.broker.clock(), group.env.broker.watch_logs(&ids));
         let mut interrupt = pin!(interrupt);
         self.load(&ids).await;
         loop {
-            let (appended, available) = (watch.changed(), group.available.notified());
+            let appended = watch.changed();
+            let available = group.available.notified();
             let mut is_done = ids.is_empty();
             for id in &ids {
                 match self.acquire(*id, &mut limits).await {
@@ -252,7 +254,8 @@ impl Exchange<'_> {
         id: PartitionId,
         limits: &mut FetchLimits,
     ) -> Result<bool, FetchError> {
-        let (group, log) = (self.group, self.log(id)?);
+        let group = self.group;
+        let log = self.log(id)?;
         let offsets = {
             let mut leader = group.leader.lock();
             let plan = leader.with(id, |partition| {

@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn calls_and_replies_survive_the_conversion() {
         let id = convert::partition_id(&[1; 16], 8).unwrap();
-        let (start, end) = (Offset::saturating(9), Offset::saturating(10));
+        let start = Offset::saturating(9);
+        let end = Offset::saturating(10);
         let load = SyncItem::Load(LeaderEpoch::saturating(11), start);
         for request in [
             PeerRequest::Sync(SyncShareState {

@@ -29,7 +29,8 @@ impl ShareHandle {
         sessions_max: usize,
         config_of: ShareConfigOf,
     ) -> ShareHandle {
-        let (broker, offsets_topic) = (peers.broker.clone(), groups.topic().clone());
+        let broker = peers.broker.clone();
+        let offsets_topic = groups.topic().clone();
         ShareHandle::new(
             broker,
             Arc::new(TokioHost { peers, groups }),

@@ -55,7 +55,8 @@ impl TransactionsHandle {
     ) -> Vec<Result<AppendCondition, TxnError>> {
         let broker = &self.peers.broker;
         let mut results = vec![Ok(AppendCondition::None); partitions.len()];
-        let (mut unverified, mut slots) = (Vec::new(), Vec::new());
+        let mut unverified = Vec::new();
+        let mut slots = Vec::new();
         for (id, result) in partitions.iter().zip(&mut results) {
             if let Some(guard) = broker.verification_guard(*id, producer.id, producer.epoch) {
                 unverified.push(*id);
@@ -84,7 +85,8 @@ impl TransactionsHandle {
 
     /// Sends the request to its coordinator, following a failover until [`VERIFY_TIMEOUT`].
     async fn add_anywhere(&self, request: &AddPartitions) -> Vec<Outcome> {
-        let (broker, count) = (&self.peers.broker, request.partitions.len());
+        let broker = &self.peers.broker;
+        let count = request.partitions.len();
         if request.validate().is_err() {
             return vec![Outcome::InvalidProducerIdMapping; count];
         }

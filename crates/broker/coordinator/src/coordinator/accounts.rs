@@ -103,7 +103,8 @@ impl Coordinator {
             (None, _) => growth + group_cost(group_id),
             (Some(account), Some(caller)) if account.owner.as_ref() != Some(caller) => {
                 let has_members = self.groups.get(group_id).map_or(0, Group::member_count) > 0;
-                let (charges, cost) = (&mut accounts.charges, account.charged);
+                let charges = &mut accounts.charges;
+                let cost = account.charged;
                 if (!has_members || account.owner.is_none())
                     && charges.budget.admits(caller, cost + growth)
                 {
@@ -175,7 +176,8 @@ impl Coordinator {
     /// A standby charges what the members take on the leader, because it may have to load them.
     fn update_account(&mut self, group_id: &str, member_bytes: Option<usize>) {
         let accounts = &mut self.accounts;
-        let (live, stored) = (self.groups.get(group_id), self.committed.group(group_id));
+        let live = self.groups.get(group_id);
+        let stored = self.committed.group(group_id);
         let pending = self.committed.pending.bytes_of(group_id);
         if live.is_none() && stored.is_none() && pending == 0 {
             if let Some(old) = accounts.groups.remove(group_id) {
@@ -212,14 +214,16 @@ impl Coordinator {
         accounts
             .charges
             .replace(charged, Charge::new(owner.as_ref(), cost));
-        (account.owner, account.charged) = (owner, cost);
+        account.owner = owner;
+        account.charged = cost;
     }
 
     /// Drops what only the leader had charged.
     pub(super) fn recharge_all(&mut self) {
         self.accounts.reservations.clear();
         for account in self.accounts.groups.values_mut() {
-            (account.reserved, account.is_writing_owner) = (Cost::default(), false);
+            account.reserved = Cost::default();
+            account.is_writing_owner = false;
         }
         for group_id in Vec::from_iter(self.accounts.groups.keys().cloned()) {
             self.recharge(&group_id);
@@ -248,7 +252,8 @@ impl Coordinator {
         };
         if is_due && !account.is_writing_owner && !group.is_dead() {
             account.is_writing_owner = true;
-            let (group_id, tenant) = (group_id.to_owned(), tenant.clone());
+            let group_id = group_id.to_owned();
+            let tenant = tenant.clone();
             let record = OffsetsRecord::Owner {
                 group_id: group_id.clone(),
                 value: Some(GroupOwner {

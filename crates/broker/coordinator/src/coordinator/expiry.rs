@@ -75,7 +75,10 @@ impl ExpiryPolicy {
         };
         let retention_ms = offset.retention_ms(retention_ms);
         let margin_ms = now.uncertainty_ms.saturating_add(CLOCK_TOLERANCE_MS);
-        let cutoff = (now.wall.0).saturating_sub_unsigned(retention_ms.saturating_add(margin_ms));
+        let cutoff = now
+            .wall
+            .0
+            .saturating_sub_unsigned(retention_ms.saturating_add(margin_ms));
         let is_old = |timestamp: WallClockMs| (1..=cutoff).contains(&timestamp.0);
         let grace_ms = restart_grace_ms(retention_ms);
         now.monotonic.ms_since(since) >= retention_ms

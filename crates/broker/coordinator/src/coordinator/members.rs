@@ -21,11 +21,9 @@ impl Coordinator {
         topics: &dyn Topics,
         token: ReplyToken,
     ) {
-        let (beat, index, default) = (
-            &request.member,
-            self.metadata_index,
-            self.rules.consumer.assignor,
-        );
+        let beat = &request.member;
+        let index = self.metadata_index;
+        let default = self.rules.consumer.assignor;
         self.serve_member(now, beat, topics, token, Reply::Assigned, |group| {
             group.subscribe(now, beat, &request.subscription, index)?;
             if beat.epoch >= JOIN_EPOCH {
@@ -59,7 +57,9 @@ impl Coordinator {
     pub fn update_description(&mut self, update: DescriptionUpdate) -> Result<(), GroupError> {
         let group_id = update.group_id.clone();
         let group = self.membership_mut(&group_id, GroupType::Streams);
-        (group.ok_or(GroupError::GroupIdNotFound)?).update_description(update)?;
+        group
+            .ok_or(GroupError::GroupIdNotFound)?
+            .update_description(update)?;
         self.recharge_members(&group_id);
         Ok(())
     }

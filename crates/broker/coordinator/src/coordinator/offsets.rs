@@ -132,7 +132,9 @@ impl Coordinator {
         topics: &dyn Topics,
     ) -> Result<Cost, GroupError> {
         let stored = self.committed.group(group_id);
-        let (mut growth, mut write_bytes, mut last_topic) = (Cost::default(), 0, None);
+        let mut growth = Cost::default();
+        let mut write_bytes = 0;
+        let mut last_topic = None;
         for (&(topic, index), partition) in offsets {
             if self.check_offset(topic, partition, kind, topics).is_err() {
                 continue;
@@ -189,7 +191,8 @@ impl Coordinator {
         }
         // Clients do not retry after this error, and go back to their committed offsets.
         if matches!(kind, CommitKind::Plain | CommitKind::Transactional)
-            && (topics.pending_cut(topic, partition.partition))
+            && topics
+                .pending_cut(topic, partition.partition)
                 .is_some_and(|cut| partition.offset > cut.get())
         {
             return Err(GroupError::IllegalGeneration);

@@ -43,7 +43,8 @@ impl Group {
             return Ok(empty);
         }
         let may_upgrade = group_type == GroupType::Consumer && rules.consumer.upgrade;
-        let classic = (self.classic())
+        let classic = self
+            .classic()
             .filter(|group| may_upgrade && group.is_consumer_group())
             .ok_or(GroupError::GroupIdNotFound)?;
         if classic.state() != ClassicState::Stable {

@@ -71,7 +71,9 @@ impl Group {
     pub(super) fn collect_changes(&mut self) {
         if let Kind::Managed(group) = &mut self.kind {
             self.writes.add(group.membership.take_changes());
-            (self.writes.rebalances).extend(std::mem::take(&mut group.membership.rebalances));
+            self.writes
+                .rebalances
+                .extend(std::mem::take(&mut group.membership.rebalances));
         }
     }
 
@@ -101,7 +103,8 @@ impl Group {
         for rebalance in std::mem::take(&mut self.writes.rebalances) {
             out.rebalances.push((self.id.clone(), rebalance));
         }
-        let (is_dead, writes) = (self.is_dead(), &mut self.writes);
+        let is_dead = self.is_dead();
+        let writes = &mut self.writes;
         let must_wait = !writes.in_flight.keys.is_empty() || writes.retry_at.is_some();
         if writes.next.keys.is_empty() || must_wait || is_dead {
             return;

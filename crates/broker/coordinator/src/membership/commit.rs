@@ -36,7 +36,8 @@ impl Membership {
             request.topics.iter().all(|topic| {
                 let source = self.source_of(&topic.name, topics);
                 topic.partitions.iter().all(|committed| {
-                    let (role, partition) = (Role::Active, committed.partition.get());
+                    let role = Role::Active;
+                    let partition = committed.partition.get();
                     let since = source.and_then(|source| {
                         member.held_since(&Unit {
                             role,

@@ -179,7 +179,8 @@ fn decode_holding(bytes: &[u8]) -> Option<Holding> {
 fn to_runs(units: &HeldUnits) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (unit, epoch) in units {
-        let (source, entry) = (Uuid::from_u128(unit.source), (unit.partition, *epoch));
+        let source = Uuid::from_u128(unit.source);
+        let entry = (unit.partition, *epoch);
         match runs.last_mut() {
             Some(run) if (run.0, run.1) == (unit.role, source) => run.2.push(entry),
             Some(_) | None => runs.push((unit.role, source, vec![entry])),

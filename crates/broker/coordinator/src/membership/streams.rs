@@ -142,12 +142,14 @@ impl Membership {
         let Some(tasks) = request.tasks.as_ref().filter(|_| is_member) else {
             return Ok(None);
         };
-        let (subtopologies, mut owned) = (&self.header.topology.subtopologies, Units::new());
+        let subtopologies = &self.header.topology.subtopologies;
+        let mut owned = Units::new();
         for (role, id, partitions) in tasks {
             let index = subtopologies.binary_search_by_key(&id, |sub| &sub.id);
             let index = index
                 .map_err(|_| GroupError::InvalidRequest("a task has an unknown subtopology"))?;
-            let (role, source) = (*role, index as u128);
+            let role = *role;
+            let source = index as u128;
             owned.extend(partitions.iter().map(|&partition| Unit {
                 role,
                 source,
@@ -188,7 +190,8 @@ impl Membership {
             self.streams.topology_bytes = topology_bytes(&self.header.topology);
             self.streams.delayed_until = now.monotonic.plus_ms(request.initial_delay_ms);
             // The application may have changed, even if its topics have not.
-            (self.streams.description, self.streams.description_bytes) = (None, 0);
+            self.streams.description = None;
+            self.streams.description_bytes = 0;
             self.streams.request_description_at = now.monotonic;
             self.recheck();
         }
@@ -215,7 +218,8 @@ impl Membership {
                 .layout(&|name| topics.partition_count(name));
             if layout != *self.streams.layout {
                 self.reserve_tasks(&layout)?;
-                (self.streams.layout, self.streams.endpoints) = (Arc::new(layout), None);
+                self.streams.layout = Arc::new(layout);
+                self.streams.endpoints = None;
             }
         }
         if now.monotonic >= self.streams.delayed_until {

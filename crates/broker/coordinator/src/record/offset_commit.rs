@@ -93,7 +93,8 @@ impl OffsetCommitValue {
                 .map(WallClockMs),
             _ => None,
         };
-        let (mut topic_id, mut is_mirrored) = (None, false);
+        let mut topic_id = None;
+        let mut is_mirrored = false;
         read_tags(&mut reader, |tag, mut field| {
             is_mirrored |= tag == TAG_IS_MIRRORED;
             if tag == TAG_TOPIC_ID {

@@ -74,7 +74,8 @@ impl World {
 
     /// Returns members `a`, which was just asked to revoke half of the partitions, and `b`.
     fn handover(&mut self) -> (View, View) {
-        let (a, b) = (self.beat("a", &NEW), self.beat("b", &NEW));
+        let a = self.beat("a", &NEW);
+        let b = self.beat("b", &NEW);
         (self.beat("a", &a), b)
     }
 }
@@ -83,7 +84,8 @@ impl World {
 fn a_failover_of_a_stable_group_changes_and_writes_nothing() {
     let mut world = World::new();
     let (a, b) = world.handover();
-    let (a, b) = (world.beat("a", &a), world.beat("b", &b));
+    let a = world.beat("a", &a);
+    let b = world.beat("b", &b);
     world.beat("b", &b);
     let records = world.log.len();
     world.fail_over();
@@ -111,7 +113,8 @@ fn a_release_whose_write_failed_is_stored_before_the_next_owner_is_told() {
 #[test]
 fn a_member_that_heartbeats_but_does_not_revoke_is_removed() {
     let mut world = World::new();
-    let (a, b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    let a = world.beat("a", &NEW);
+    let b = world.beat("b", &NEW);
     for _ in 0..REBALANCE_MS / 5_000 {
         world.beat("a", &a);
         assert_eq!(world.beat("b", &b).1.len(), 0);
@@ -192,7 +195,8 @@ fn subscribed_offsets_expire_only_after_the_group_has_been_empty() {
     let (epoch, _) = world.beat("a", &NEW);
     for topic in ["t", "u"] {
         let mut request = commit_request(None, topic, 7);
-        (request.member_id, request.generation) = (Some("a".to_owned()), Some(GenerationId(epoch)));
+        request.member_id = Some("a".to_owned());
+        request.generation = Some(GenerationId(epoch));
         world.commit(&request);
     }
     for (ms, kept) in [(1_000, Some(7)), (SESSION_MS - 1, Some(7)), (1, None)] {
@@ -209,7 +213,8 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
     let mut world = World::new();
     let ((epoch, kept), _) = world.handover();
     let mut request = beat("a", epoch, &kept, &["t"]);
-    (request.member.is_full, request.member.owned) = (false, None);
+    request.member.is_full = false;
+    request.member.owned = None;
     assert_eq!(
         world.exchange(&request).unwrap().units.as_ref(),
         Some(&kept)
@@ -233,7 +238,8 @@ fn sync_group_renews_the_session_of_a_classic_member() {
 #[test]
 fn a_member_that_heartbeats_but_does_not_report_is_removed() {
     let mut world = World::new();
-    let ((epoch, _), b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    let (epoch, _) = world.beat("a", &NEW);
+    let b = world.beat("b", &NEW);
     for _ in 0..REBALANCE_MS / 5_000 {
         world.beat("a", &(epoch, Units::new()));
         assert_eq!(world.beat("b", &b).1.len(), 0);
@@ -245,7 +251,8 @@ fn a_member_that_heartbeats_but_does_not_report_is_removed() {
 #[test]
 fn a_report_from_before_an_assignment_does_not_revoke_it_after_a_failover() {
     let mut world = World::new();
-    let (a, b) = (world.beat("a", &NEW), world.beat("b", &NEW));
+    let a = world.beat("a", &NEW);
+    let b = world.beat("b", &NEW);
     world.fail_over();
     assert_eq!(world.beat("a", &(a.0, Units::new())), a);
     let a = world.beat("a", &a);

@@ -9,7 +9,8 @@ fn fail_commit(world: &mut World, topic: &str, offset: i64) -> OffsetsRecord {
     let reply = world.commit(&commit_request(None, topic, offset));
     let (token, mut records) = world.appends.pop_front().unwrap();
     let error = GroupError::CoordinatorNotAvailable;
-    let (coordinator, now) = (&mut world.coordinator, world.now);
+    let coordinator = &mut world.coordinator;
+    let now = world.now;
     coordinator.on_persisted(now, token, Err(error.clone()));
     world.settle();
     assert_eq!(world.committed(reply), Err(error));

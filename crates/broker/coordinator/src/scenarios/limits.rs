@@ -160,11 +160,16 @@ fn pending_member_ids_are_charged() {
 fn pending_offsets_are_charged_until_their_marker() {
     let mut world = limited();
     world.commit_to(GROUP, "t").unwrap();
-    let (before, record) = (world.used(), world.log[0].clone());
+    let before = world.used();
+    let record = world.log[0].clone();
     assert!(matches!(record, OffsetsRecord::Offset { .. }));
-    (world.coordinator).apply_transactional(world.now, ProducerId(1), record);
+    world
+        .coordinator
+        .apply_transactional(world.now, ProducerId(1), record);
     assert!(world.used()[1] > before[1] + 1_000);
-    (world.coordinator).end_transaction(world.now, ProducerId(1), true);
+    world
+        .coordinator
+        .end_transaction(world.now, ProducerId(1), true);
     assert_eq!(world.used(), before);
 }
 
@@ -180,7 +185,9 @@ fn share_partitions_are_charged() {
         });
         let offsets = ids.map(|id| (id, Some(Offset::ZERO))).collect();
         let token = world.token();
-        (world.coordinator).alter_share_offsets(world.now, GROUP, &offsets, &world.topics, token);
+        world
+            .coordinator
+            .alter_share_offsets(world.now, GROUP, &offsets, &world.topics, token);
         world.settle();
         match world.replies.remove(&token) {
             Some(Reply::AlterShares(result)) => result,
@@ -219,7 +226,9 @@ fn streams_tasks_are_charged_before_they_are_assigned() {
             ..StreamsRequest::default()
         };
         let token = world.token();
-        (world.coordinator).streams_heartbeat(world.now, &member, &request, &world.topics, token);
+        world
+            .coordinator
+            .streams_heartbeat(world.now, &member, &request, &world.topics, token);
         world.settle();
         let Some(Reply::Streams(result)) = world.replies.remove(&token) else {
             panic!("no response")

@@ -23,7 +23,8 @@ fn two_new_members_form_the_first_generation_after_the_initial_delay() {
         "the second member prolonged the delay"
     );
     world.advance(DELAY_MS);
-    let (a, b) = (world.joined(a).unwrap(), world.joined(b).unwrap());
+    let a = world.joined(a).unwrap();
+    let b = world.joined(b).unwrap();
     assert_eq!(
         (a.generation, b.generation),
         (GenerationId(1), GenerationId(1))

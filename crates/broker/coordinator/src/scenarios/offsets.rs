@@ -159,7 +159,8 @@ fn a_recreated_topic_does_not_inherit_offsets() {
     world.commit(&commit_request(None, "u", 2));
     world.topics.create("t");
     assert_eq!(world.offset("t"), None, "epoch-fencing");
-    let (coordinator, topics) = (&mut world.coordinator, &world.topics);
+    let coordinator = &mut world.coordinator;
+    let topics = &world.topics;
     coordinator.on_topics_changed(topics);
     world.settle();
     assert!(
@@ -182,7 +183,8 @@ fn topic_deletion_keeps_the_offsets_of_a_recreated_topic() {
     world.auto_commit = false;
     world.commit(&commit_request(None, "t", 2));
     // Some other topic is deleted before the new offset is committed.
-    let (coordinator, topics) = (&mut world.coordinator, &world.topics);
+    let coordinator = &mut world.coordinator;
+    let topics = &world.topics;
     coordinator.on_topics_changed(topics);
     world.auto_commit = true;
     world.settle();

@@ -65,10 +65,12 @@ impl Client {
         let is_join = self.epoch == 0;
         match reply {
             Reply::Assigned(Ok(response)) => {
-                (self.epoch, self.assigned) = (response.epoch, response.units.unwrap());
+                self.epoch = response.epoch;
+                self.assigned = response.units.unwrap();
             }
             Reply::Join(Ok(joined)) => {
-                (self.member_id, self.joined) = (Some(joined.member_id.clone()), Some(joined));
+                self.member_id = Some(joined.member_id.clone());
+                self.joined = Some(joined);
             }
             Reply::Sync(Ok(synced)) => {
                 let indexes = decode_assignment(&synced.assignment)
@@ -144,7 +146,9 @@ impl Client {
                 "{error} for the live {self:?}"
             ),
         }
-        (self.epoch, self.joined, self.synced) = (0, None, false);
+        self.epoch = 0;
+        self.joined = None;
+        self.synced = false;
         self.assigned.clear();
         self.owned.clear();
         self.reconciled.clear();
@@ -173,7 +177,8 @@ fn apply(step: &Step, world: &mut World, clients: &mut [Client]) {
                         .map_or(LEAVE_EPOCH, |_| STATIC_LEAVE_EPOCH),
                 );
             }
-            (clients[client].instance_id, clients[client].classic) = (old.instance_id, classic);
+            clients[client].instance_id = old.instance_id;
+            clients[client].classic = classic;
         }
         Step::Append(outcome) => world.finish_append(outcome),
         Step::FailOver(count) => {

@@ -406,7 +406,8 @@ impl Checked {
             Some(Ok(())) => self.sync(client),
             Some(Err(GroupError::UnknownMemberId | GroupError::FencedInstanceId)) => {
                 let known = &mut self.clients[client];
-                (known.member_id, known.joined) = (None, None);
+                known.member_id = None;
+                known.joined = None;
                 self.join(client, true);
             }
             Some(Err(_)) | None => self.join(client, true),

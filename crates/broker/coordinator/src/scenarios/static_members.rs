@@ -116,7 +116,8 @@ fn a_static_member_that_misses_a_rebalance_is_kept() {
         let _ = world.heartbeat(&joined[1]);
         world.advance(5_000);
     }
-    let (a, c) = (world.joined(a).unwrap(), world.joined(c).unwrap());
+    let a = world.joined(a).unwrap();
+    let c = world.joined(c).unwrap();
     assert_eq!(a.members.len() + c.members.len(), 3);
 }
 

@@ -7,7 +7,8 @@ use crate::{CommitKind, CommitRequest, GenerationId, GroupError, JoinRequest, Re
 
 /// Sends a TxnOffsetCommit request and replicates its records.
 fn send(world: &mut World, producer: i64, request: &CommitRequest) -> Result<(), GroupError> {
-    let (token, now) = (world.token(), world.now);
+    let token = world.token();
+    let now = world.now;
     let kind = CommitKind::Transactional;
     world
         .coordinator

@@ -243,7 +243,8 @@ impl ShareLeader {
             (Some(_), _) => return drop(self.entries.remove(&id)),
             (None, _) => return self.unsynced.extend([id]),
         }
-        (entry.synced_round, entry.synced_at) = (self.round, now);
+        entry.synced_round = self.round;
+        entry.synced_at = now;
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &SharePartition)> {

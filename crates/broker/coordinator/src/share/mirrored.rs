@@ -123,7 +123,8 @@ mod tests {
         assert_eq!(apply(None, update(-1, &[])), None);
         let first = apply(None, update(0, &[(0, 1, 2), (2, 2, 0), (3, 5, 4)]));
         let share = apply(first.as_ref(), update(-1, &[(1, 4, 0)])).unwrap();
-        let (at, runs) = (Offset::saturating, Bytes::from_static);
+        let at = Offset::saturating;
+        let runs = Bytes::from_static;
         assert_eq!(share.up_to(at(9)), (at(2), runs(&[1, 0, 1, 3, 1, 0])));
         assert_eq!(share.up_to(at(4)), (at(2), runs(&[1, 0, 1, 1, 1, 0])));
         assert_eq!(share.up_to(at(1)), (at(1), runs(&[])));

@@ -60,7 +60,8 @@ impl TxnCoordinator {
     }
 
     pub fn apply(&mut self, record: TxnRecord) {
-        let (id, value) = (record.transactional_id, record.value);
+        let id = record.transactional_id;
+        let value = record.value;
         let old = self.committed.get(&id);
         self.charges
             .replace(charge(&id, old.as_deref()), charge(&id, value.as_ref()));

@@ -116,7 +116,8 @@ impl Live {
     pub(super) fn advance(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         let is_orphan = |txn: &TxnMetadata| step.cluster.predates_restore(txn.producer.id);
-        if (self.timeout_at)
+        if self
+            .timeout_at
             .is_some_and(|at| at <= now || self.current.as_ref().is_some_and(is_orphan))
         {
             if let Some(abort) = self.decider(step).time_out() {
@@ -184,7 +185,8 @@ impl Live {
         if self.uncommitted.is_some() && !active(Mutant::MarkerBeforeDecision) {
             return;
         }
-        let (now, outbox) = (step.now.monotonic, &mut *step.outbox);
+        let now = step.now.monotonic;
+        let outbox = &mut *step.outbox;
         let markers = self.markers.get_or_insert_with(|| {
             let sequence = outbox.next_number();
             outbox

@@ -146,7 +146,8 @@ fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
         });
     }
     let producer = Producer::new(reader.buf.try_get_i64()?, reader.buf.try_get_i16()?);
-    let (timeout_ms, code) = (reader.buf.try_get_i32()?, reader.buf.try_get_i8()?);
+    let timeout_ms = reader.buf.try_get_i32()?;
+    let code = reader.buf.try_get_i8()?;
     let state = TxnState::from_code(code);
     let mut partitions = BTreeMap::new();
     for _ in 0..reader.length()?.unwrap_or(0) {
@@ -157,8 +158,12 @@ fn decode_value(bytes: &[u8]) -> Result<TxnMetadata, DecodeError> {
         }
         reader.skip_tags()?;
     }
-    let (updated_at, started_at) = (reader.buf.try_get_i64()?, reader.buf.try_get_i64()?);
-    let (mut previous_id, mut previous_epoch, mut next_id, mut client_version) = (-1, -1, -1, 0);
+    let updated_at = reader.buf.try_get_i64()?;
+    let started_at = reader.buf.try_get_i64()?;
+    let mut previous_id = -1;
+    let mut previous_epoch = -1;
+    let mut next_id = -1;
+    let mut client_version = 0;
     let mut tenant = None;
     read_tags(&mut reader, |tag, mut field| {
         match tag {

@@ -62,7 +62,10 @@ impl Decider<'_> {
         if !(1..=self.rules.timeout_ms_max).contains(&request.timeout_ms) {
             return Err(TxnError::InvalidTimeout);
         }
-        if (request.current).is_some_and(|producer| self.cluster.predates_restore(producer.id)) {
+        if request
+            .current
+            .is_some_and(|producer| self.cluster.predates_restore(producer.id))
+        {
             return Err(TxnError::ProducerFenced);
         }
         let previous = self.current.and_then(|current| current.previous);

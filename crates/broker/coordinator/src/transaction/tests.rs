@@ -113,7 +113,8 @@ fn version_1_keeps_the_epoch_and_accepts_only_identical_retries() {
 
 #[test]
 fn version_2_without_an_open_transaction_follows_kip_890() {
-    let (fenced, invalid) = (|| Err(ProducerFenced), || Err(InvalidState));
+    let fenced = || Err(ProducerFenced);
+    let invalid = || Err(InvalidState);
     for (last, expected) in [
         (None, [fenced(), granted(2), fenced(), invalid()]),
         (Some(ABORT), [granted(1), granted(2), invalid(), invalid()]),
@@ -350,9 +351,11 @@ fn records_have_kafkas_layout_and_truncation_is_detected() {
         value: Some(ongoing(7).committed()),
     };
     let (key, value) = record.encode().unwrap();
-    let (value, one) = (value.unwrap(), &1i64.to_be_bytes()[..]);
+    let value = value.unwrap();
+    let one = &1i64.to_be_bytes()[..];
     assert_eq!(key, &b"\0\0\0\x02tx"[..]);
-    let (epoch_timeout_state, topics) = (b"\0\x07\0\0\x27\x10\x01", b"\x02\x02t\x02\0\0\0\0\0");
+    let epoch_timeout_state = b"\0\x07\0\0\x27\x10\x01";
+    let topics = b"\x02\x02t\x02\0\0\0\0\0";
     assert_eq!(
         value,
         [

@@ -148,7 +148,8 @@ async fn mark_as_copy(link: &Link) {
 
 /// Waits until the controller at `address` is silent and another is active.
 async fn find_successor(link: &Link, address: &str) -> Target {
-    let (controllers, started) = (&link.inner.controllers, Instant::now());
+    let controllers = &link.inner.controllers;
+    let started = Instant::now();
     let overdue_at = || {
         let accepted_at = link.inner.accepted_at.lock().unwrap_or(started);
         accepted_at.max(started) + link.heartbeat_interval() + REPLY_DELAY_MAX
@@ -185,7 +186,8 @@ async fn send_heartbeats(
     (id, address): Target,
     stale_since: &mut Option<Instant>,
 ) -> bool {
-    let (controllers, config) = (&link.inner.controllers, &link.inner.config);
+    let controllers = &link.inner.controllers;
+    let config = &link.inner.config;
     let Some((epoch, incarnation)) = link.inner.registration.current() else {
         return false;
     };
@@ -207,8 +209,10 @@ async fn send_heartbeats(
     let period = link.heartbeat_interval();
     let mut interval = tokio::time::interval_at(Instant::now() + period, period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut index_moved, mut index_reported_at) = (false, Instant::now());
-    let (mut accepted, mut replied_at) = (false, Instant::now());
+    let mut index_moved = false;
+    let mut index_reported_at = Instant::now();
+    let mut accepted = false;
+    let mut replied_at = Instant::now();
     while replied_at.elapsed() <= Duration::from_millis(config.session_timeout_ms) {
         let due = tokio::select! {
             _ = interval.tick() => true,

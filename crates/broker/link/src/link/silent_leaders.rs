@@ -25,7 +25,9 @@ pub struct SilentLeader {
 
 impl SilentLeader {
     pub fn is_fenced(&self, image: &Image) -> bool {
-        (image.broker(self.broker_id)).is_some_and(|broker| broker.fenced)
+        image
+            .broker(self.broker_id)
+            .is_some_and(|broker| broker.fenced)
     }
 }
 
@@ -53,7 +55,10 @@ impl Link {
                 continue;
             }
             let led = |topic: &&Arc<TopicImage>| {
-                (topic.partitions.values()).any(|state| state.leader() == Some(broker_id))
+                topic
+                    .partitions
+                    .values()
+                    .any(|state| state.leader() == Some(broker_id))
             };
             let topics = before.topics.values().filter(led);
             let new = SilentLeader {

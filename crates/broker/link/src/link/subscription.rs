@@ -55,7 +55,8 @@ async fn subscribe(link: &Link) -> bool {
     };
     let image = link.metadata().load_full();
     let formation = link.inner.registration.formation(&image);
-    let (from_index, position) = (image.index, image.history.position(image.index));
+    let from_index = image.index;
+    let position = image.history.position(image.index);
     drop(image);
     let request = SubscribeRequest {
         cluster_id: controllers.cluster_id(),
@@ -141,7 +142,8 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), UpdateError> {
         if !image.quorum.recoveries.starts_with(seen) {
             return Err(UpdateError::OtherRecovery);
         }
-        let (index, topics) = (image.index, image.topics.len());
+        let index = image.index;
+        let topics = image.topics.len();
         if !link.replace_image(image) {
             return Err(UpdateError::OlderImage { index });
         }

@@ -118,7 +118,8 @@ impl Link {
         if let Some(transport) = self.inner.transport.get() {
             return transport.call_balancer(request).await;
         }
-        let (inner, request) = (self.inner.clone(), request.into());
+        let inner = self.inner.clone();
+        let request = request.into();
         self.spawn(async move { inner.controllers.call_balancer(request, deadline).await })
             .await
     }
@@ -133,7 +134,8 @@ impl Link {
     }
 
     async fn run_outbox(&self) {
-        let (inner, start) = (&self.inner, Instant::now());
+        let inner = &self.inner;
+        let start = Instant::now();
         let now = || MonotonicMs(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
         let mut images = self.metadata().changes();
         let mut calls = FuturesUnordered::new();

@@ -54,7 +54,8 @@ impl Monitor {
 #[async_trait::async_trait]
 impl ClusterStats for Monitor {
     async fn throughput(&self) -> Gathered<Vec<ThroughputSample>> {
-        let (history, now_ms) = (&self.state.throughput, wall_ms());
+        let history = &self.state.throughput;
+        let now_ms = wall_ms();
         let query = |id| Query::Throughput(history.lock().newest(id));
         let copy = |(): &mut (), id, report: Report| history.lock().add(id, report.throughput);
         let unreachable = self.gather(query, copy).await.unreachable;

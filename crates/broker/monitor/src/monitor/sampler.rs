@@ -25,7 +25,8 @@ impl Monitor {
 
     /// Samples at multiples of the interval on the wall clock, so that brokers' samples add up.
     async fn sample_throughput(&self) {
-        let (mut meter, mut sampled_at) = (Meter::default(), Instant::now());
+        let mut meter = Meter::default();
+        let mut sampled_at = Instant::now();
         loop {
             let now_ms = wall_ms();
             // Round first, because the previous sleep may have ended just before its multiple.
@@ -94,7 +95,8 @@ impl Monitor {
                         let earlier = sampled.remove(id).unwrap_or_default().history;
                         groups::extend_history(group, earlier, now_ms);
                     }
-                    (*sampled, sampled_at) = (measured, Instant::now());
+                    *sampled = measured;
+                    sampled_at = Instant::now();
                 }
                 Err(_) if sampled_at.elapsed() > interval * STALE_INTERVALS => sampled.clear(),
                 Err(error) => debug!(%error, "cannot measure consumer lag"),

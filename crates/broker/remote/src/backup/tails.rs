@@ -82,8 +82,9 @@ impl Tails {
         let is_intact = self.is_intact(cx).await?;
         next.chains
             .retain(|id, _| is_intact && cx.broker.leads(*id));
-        let (mut writer, mut included, mut unknown) =
-            (DataWriter::default(), Vec::new(), Vec::new());
+        let mut writer = DataWriter::default();
+        let mut included = Vec::new();
+        let mut unknown = Vec::new();
         for (log, live) in logs {
             match next.extend(cx, &log, &live, &mut writer).await {
                 Ok(chain) => included.push((log, chain)),
@@ -150,7 +151,8 @@ impl Tails {
         live: &LogReader,
         writer: &mut DataWriter,
     ) -> Result<Chain, RemoteError> {
-        let (remote, end) = (remote_log(log), log.high_watermark);
+        let remote = remote_log(log);
+        let end = log.high_watermark;
         let is_usable = |chain: &Chain| {
             chain.leader_epoch == log.leader_epoch
                 && chain.base < chain.end

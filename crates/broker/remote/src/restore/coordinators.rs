@@ -36,10 +36,8 @@ pub(super) async fn replay(
     topic: StateTopic,
     visit: impl FnMut(PartitionId, &BatchHeader, &[u8]) -> Result<(), ReplayError> + Send,
 ) -> Result<(), BucketError> {
-    let (topic_id, mut replay) = (
-        point.image.topic_ids.get(topic.name()),
-        Replay { visit, error: None },
-    );
+    let topic_id = point.image.topic_ids.get(topic.name());
+    let mut replay = Replay { visit, error: None };
     for part in &point.parts {
         let own = part
             .partitions

@@ -35,7 +35,8 @@ type Filled = BTreeMap<PartitionId, Offset>;
 
 pub(crate) async fn run(cx: &Context) {
     cx.broker.wait_live().await;
-    let (mut changes, mut backoff) = (cx.broker.image_changes(), BACKOFF);
+    let mut changes = cx.broker.image_changes();
+    let mut backoff = BACKOFF;
     let mut filled = Filled::new();
     loop {
         changes.mark_unchanged();
@@ -99,7 +100,8 @@ async fn restore(
     mut targets: Targets,
     filled: &mut Filled,
 ) -> Result<(), RemoteError> {
-    let (mut again, mut result) = (Vec::new(), Ok(()));
+    let mut again = Vec::new();
+    let mut result = Ok(());
     for (original, target) in targets.clone() {
         let Some(&end) = filled.get(&target) else {
             continue;
@@ -222,7 +224,8 @@ impl Filler<'_> {
         }
         let errors = records::read(&self.cx.bucket, part, &mut cursors, self).await;
         cursors.retain(|_, cursor| cursor.is_complete());
-        let (mut committing, mut filled) = (None::<BTreeSet<i64>>, Vec::new());
+        let mut committing = None::<BTreeSet<i64>>;
+        let mut filled = Vec::new();
         for (id, cursor) in cursors {
             let mut end = cursor.next;
             if let Some(open) = self.open.remove(&id).filter(|open| !open.is_empty()) {

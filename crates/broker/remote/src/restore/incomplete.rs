@@ -76,7 +76,8 @@ async fn held_back(
     base: &Point,
     point: &Point,
 ) -> Result<Option<BTreeSet<PartitionId>>, BucketError> {
-    let (image, missing) = (&point.image, BTreeSet::from_iter(&point.missing));
+    let image = &point.image;
+    let missing = BTreeSet::from_iter(&point.missing);
     let candidates = BTreeMap::from_iter(image.partitions().map(|(id, _)| {
         let reach = if missing.contains(&id) {
             Reach::Stuck
@@ -127,7 +128,8 @@ async fn add_transactions(
     cut: &(impl Fn(PartitionId) -> Offset + Sync),
     ties: &mut Ties<PartitionId>,
 ) -> Result<(), BucketError> {
-    let (image, topic) = (&point.image, StateTopic::Transactions);
+    let image = &point.image;
+    let topic = StateTopic::Transactions;
     let mut add = |log, transaction: &TxnMetadata| {
         ties.add_transaction(
             &log,

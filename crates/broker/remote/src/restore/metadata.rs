@@ -64,8 +64,11 @@ pub async fn prepare_restoration(
         return Err(RemoteError::Refused(reason.to_owned()));
     }
     let random = i64::from(bucket.new_object(0).unique.as_fields().0) << 10;
-    let first_producer_id =
-        (point.image.next_producer_id.get()).saturating_add(SKIPPED_PRODUCER_IDS + random);
+    let first_producer_id = point
+        .image
+        .next_producer_id
+        .get()
+        .saturating_add(SKIPPED_PRODUCER_IDS + random);
     let restored = begun.unwrap_or(Restored {
         point: id,
         era: next_era.filter(|_| config.is_takeover),
@@ -94,7 +97,8 @@ pub async fn prepare_restoration(
 
 /// Only a drill may have fewer replicas than the point, because no later point is made from it.
 fn check_brokers(point: &Point, config: &RestoreConfig) -> Result<(), RemoteError> {
-    let (image, count) = (&point.image, config.broker_ids.len());
+    let image = &point.image;
+    let count = config.broker_ids.len();
     match image
         .partitions()
         .max_by_key(|(_, record)| record.original_replicas().len())
@@ -304,7 +308,10 @@ fn partition(
         }
     }
     let random = i32::try_from(restored.first_producer_id.get() % 99_991).unwrap_or(0);
-    let leader_epoch = (former.leader_epoch().get()).saturating_add(SKIPPED_EPOCHS + random);
+    let leader_epoch = former
+        .leader_epoch()
+        .get()
+        .saturating_add(SKIPPED_EPOCHS + random);
     let source = RestoreSource {
         point: restored.point,
         topic_id: id.topic_id,

@@ -52,12 +52,14 @@ impl Cursor {
         if self.is_dropped || chunk.start > self.next {
             return;
         }
-        let (mut skipped, mut taken) = (0, 0);
+        let mut skipped = 0;
+        let mut taken = 0;
         for (header, batch) in batches(&bytes).map_while(Result::ok) {
             if header.next_offset() <= self.next {
                 skipped += batch.len();
             } else if header.next_offset() <= end {
-                (self.next, taken) = (header.next_offset(), taken + batch.len());
+                self.next = header.next_offset();
+                taken = taken + batch.len();
             }
         }
         self.is_dropped = taken > 0
@@ -91,7 +93,8 @@ pub(super) async fn read(
         .map(|cursor| cursor.partition.first_tail)
         .min();
     let download = |at: usize| {
-        let (wanted, data) = (&wanted, part.tails[at]);
+        let wanted = &wanted;
+        let data = part.tails[at];
         let is_wanted = move |chunk: &Chunk| {
             wanted
                 .get(&chunk.partition)
@@ -132,7 +135,8 @@ async fn read_history(
     sink: &mut dyn Sink,
     errors: &mut Vec<BucketError>,
 ) -> Result<(), BucketError> {
-    let (PartitionPoint { id, remote, .. }, start) = (cursor.partition, cursor.next);
+    let PartitionPoint { id, remote, .. } = cursor.partition;
+    let start = cursor.next;
     if start >= remote.end {
         return Ok(());
     }
@@ -258,7 +262,8 @@ pub async fn verify(bucket: &Bucket, point: &Point) -> (u64, Vec<BucketError>) {
         }
     }
 
-    let (mut counter, mut errors) = (Counter(0), Vec::new());
+    let mut counter = Counter(0);
+    let mut errors = Vec::new();
     for part in &point.parts {
         let mut cursors = part
             .partitions

@@ -55,7 +55,8 @@ pub(crate) async fn begin(
         return Err(refused(&"the bucket is not this cluster's"));
     }
     let point = find_point(&cx.bucket, source, time).await?;
-    let (id, image) = (point.id, &point.image);
+    let id = point.id;
+    let image = &point.image;
     let lacks = || {
         refused(&format!(
             "the restore point has no topic {source}: choose an earlier time"
@@ -199,7 +200,8 @@ fn configs(cx: &Context, then: &Image, topic: &str) -> BTreeMap<String, String> 
                 .filter_map(|entry| Some((entry.name, entry.value?))),
         )
     };
-    let (mut configs, now) = (effective(then), effective(&cx.broker.image()));
+    let mut configs = effective(then);
+    let now = effective(&cx.broker.image());
     configs.retain(|key, value| now.get(key) != Some(value));
     configs.extend(own.cloned().unwrap_or_default());
     let has_no_uploads = ClusterConfigs::new(then, &cx.server)
@@ -248,7 +250,8 @@ impl OpenTransactions {
     ) -> (Bytes, Offset) {
         let mut all = BytesMut::new();
         for (id, epoch) in self.epochs {
-            let (epoch, commit) = (ProducerEpoch::saturating(epoch), committing.contains(&id));
+            let epoch = ProducerEpoch::saturating(epoch);
+            let commit = committing.contains(&id);
             let mut marker = end_transaction_marker(time.0, ProducerId(id), epoch, commit, 0);
             stamp(&mut marker, next, self.last_leader_epoch);
             all.extend_from_slice(&marker);

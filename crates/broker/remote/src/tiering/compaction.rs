@@ -48,7 +48,9 @@ pub(super) async fn plan(
     edit: &Edit<'_>,
     settings: &TopicSettings,
 ) -> Result<Option<Pass>, RemoteError> {
-    let (log, limits, time) = (edit.base, &settings.log, cx.broker.time().bounds);
+    let log = edit.base;
+    let limits = &settings.log;
+    let time = cx.broker.time().bounds;
     let has_expired = edit
         .manifest
         .next_horizon
@@ -122,8 +124,10 @@ impl Pass {
         cx: &Context,
         edit: &mut Edit<'_>,
     ) -> Result<Remaining, RemoteError> {
-        let (version, mut compactor) = (edit.manifest.log.version, self.map(cx).await?);
-        let (end, mut output) = (compactor.end(), Output::default());
+        let version = edit.manifest.log.version;
+        let mut compactor = self.map(cx).await?;
+        let end = compactor.end();
+        let mut output = Output::default();
         let mut replaced = self.segments[0].start..self.segments[0].start;
         for &segment in self
             .segments
@@ -136,11 +140,13 @@ impl Pass {
             if !self.may_merge(&output, segment) {
                 self.flush(cx, version, &mut output).await?;
             }
-            let (mut pieces, mut next) = (Vec::new(), segment.start);
+            let mut pieces = Vec::new();
+            let mut next = segment.start;
             let mut is_kept = segment.data.batch_bytes >= KEPT_BYTES_MIN;
             for part in chunks.chunks(CHUNKS_PER_REQUEST) {
                 for input in cx.bucket.get_chunks(&self.name(segment), part).await? {
-                    let (offsets, batches) = (self.start..segment.end, input.clone());
+                    let offsets = self.start..segment.end;
+                    let batches = input.clone();
                     let piece;
                     (compactor, piece) = self
                         .step(cx, segment, compactor, move |compactor| {
@@ -182,7 +188,8 @@ impl Pass {
 
     /// Reads the keys of the dirty range, as far as they fit.
     async fn map(&self, cx: &Context) -> Result<Compactor, RemoteError> {
-        let (mut dirty, mut aborted) = (Vec::new(), BTreeSet::new());
+        let mut dirty = Vec::new();
+        let mut aborted = BTreeSet::new();
         for &segment in self
             .segments
             .iter()

@@ -35,7 +35,8 @@ impl<'a> Edit<'a> {
         era: u64,
         local: &'a LedLog,
     ) -> Result<Edit<'a>, RemoteError> {
-        let (id, base) = (local.id, remote_log(local));
+        let id = local.id;
+        let base = remote_log(local);
         let loaded = cx
             .bucket
             .manifest(id, &base, &owner_of(&cx.broker.image(), id.topic_id))
@@ -84,7 +85,9 @@ impl<'a> Edit<'a> {
 
     /// Uploads one segment from the start of `offsets`. Returns whether it is full.
     pub(super) async fn append(&mut self, offsets: Range<Offset>) -> Result<bool, RemoteError> {
-        let (cx, local, mut writer) = (self.cx, self.local, DataWriter::default());
+        let cx = self.cx;
+        let local = self.local;
+        let mut writer = DataWriter::default();
         let end = read_into(cx, local, offsets.clone(), &mut writer).await?;
         let aborted = local
             .aborted(offsets.start..end)
@@ -103,7 +106,8 @@ impl<'a> Edit<'a> {
         self.manifest.epochs = local.epochs_after_upload(&self.manifest.epochs, offsets.start..end);
         let log = &mut self.manifest.log;
         log.touched = log.touched.max(local.reader.cleaner_marks().touched);
-        let (is_full, now) = (writer.is_full(), cx.broker.time().bounds.latest);
+        let is_full = writer.is_full();
+        let now = cx.broker.time().bounds.latest;
         let segment = cx
             .bucket
             .put_segment(local.id, log.version, writer, aborted, now)
@@ -117,13 +121,16 @@ impl<'a> Edit<'a> {
     /// records after it. Otherwise each producer's next marker would decide its earlier transaction too.
     /// Fails with a transient error until they are committed, if the ISR is large enough for that.
     pub(super) async fn restore_markers(&self) -> Result<(), RemoteError> {
-        let (broker, local, end) = (&self.cx.broker, self.local, self.base.end);
+        let broker = &self.cx.broker;
+        let local = self.local;
+        let end = self.base.end;
         let shares_records =
             local.local_start == end || local.continues(&self.manifest.epochs, end);
         if !is_blocking(local) || !shares_records || self.manifest.later_markers.is_empty() {
             return Ok(());
         }
-        let (now, image) = (broker.time().timestamp, broker.image());
+        let now = broker.time().timestamp;
+        let image = broker.image();
         let can_commit = image.partition(local.id).is_none_or(|record| {
             record.isr().len()
                 >= image.min_insync_replicas(&local.topic, record.replication_factor())
@@ -150,7 +157,8 @@ impl<'a> Edit<'a> {
 
     /// Removes the segments below the log start offset.
     pub(super) async fn drop_expired(&mut self) -> Result<(), RemoteError> {
-        let (id, start) = (self.local.id, self.base.start);
+        let id = self.local.id;
+        let start = self.base.start;
         // Controllers that go back to an older state learn of a deletion from the manifest.
         self.is_changed |= self.base.manifest.is_some() && self.stored_start < start;
         let tenant = owner_of(&self.cx.broker.image(), id.topic_id);
@@ -167,7 +175,9 @@ impl<'a> Edit<'a> {
     /// Looks for objects that are lost or have a wrong size, and has those uploaded again whose records are local.
     /// Returns the first of the others.
     pub(super) async fn audit(&mut self, turn: usize) -> Result<Option<BucketError>, RemoteError> {
-        let (bucket, id, local_start) = (&self.cx.bucket, self.local.id, self.local.local_start);
+        let bucket = &self.cx.bucket;
+        let id = self.local.id;
+        let local_start = self.local.local_start;
         if self.base.manifest.is_none() || active(Mutant::ObjectsNotAudited) {
             return Ok(None);
         }
@@ -214,10 +224,8 @@ impl<'a> Edit<'a> {
         let Some(segment) = turn.checked_rem(segments.len()).map(|at| segments[at]) else {
             return Ok(false);
         };
-        let (bucket, name) = (
-            &self.cx.bucket,
-            names::segment(self.local.id, segment.data.id),
-        );
+        let bucket = &self.cx.bucket;
+        let name = names::segment(self.local.id, segment.data.id);
         let read = async {
             let chunks = bucket.get_index(&name, segment.data).await?.chunks;
             let sample = chunks
@@ -238,7 +246,8 @@ impl<'a> Edit<'a> {
 
     /// Removes what the local log has too, so that this leader's version of it is uploaded.
     pub(super) async fn drop_foreign(&mut self) -> Result<(), RemoteError> {
-        let (local, start) = (self.local, self.local.local_start);
+        let local = self.local;
+        let start = self.local.local_start;
         warn!(topic = %local.topic, partition = %local.id.partition, from = %start, "uploading the local records again");
         if start < self.manifest.log.end {
             self.manifest.later_markers.clear();
@@ -259,7 +268,9 @@ impl<'a> Edit<'a> {
     /// Uploads a segment with one empty batch if no batch ends at `end`, as after compaction. Without
     /// it, a reader could not get past a cut there.
     async fn filler_before(&self, end: Offset) -> Result<Option<Segment>, RemoteError> {
-        let (cx, id, log) = (self.cx, self.local.id, &self.manifest.log);
+        let cx = self.cx;
+        let id = self.local.id;
+        let log = &self.manifest.log;
         if end
             <= log
                 .start
@@ -276,7 +287,8 @@ impl<'a> Edit<'a> {
         let Some((start, batch)) = filler(&chunk.batches, chunk.start..end) else {
             return Ok(None);
         };
-        let (mut writer, now) = (DataWriter::default(), cx.broker.time().bounds.latest);
+        let mut writer = DataWriter::default();
+        let now = cx.broker.time().bounds.latest;
         writer.push(id, start, batch.into());
         let put = cx
             .bucket
@@ -302,7 +314,8 @@ impl<'a> Edit<'a> {
         if !self.is_changed {
             return Ok(());
         }
-        let (id, replaces) = (self.local.id, self.base.version);
+        let id = self.local.id;
+        let replaces = self.base.version;
         let log = self.cx.bucket.put_manifest(id, self.manifest).await?;
         // The objects may have gone to a directory that is no longer mounted.
         ownership::check(self.cx).await?;
@@ -330,7 +343,8 @@ async fn serve_without_history(
         may_be_outdated: false,
         ..base
     };
-    let (id, replaces) = (local.id, base.version);
+    let id = local.id;
+    let replaces = base.version;
     cx.change(RemoteCommand::Commit { id, replaces, log }).await
 }
 
@@ -355,7 +369,8 @@ pub(super) async fn adopt_newer(
     local: &LedLog,
     base: &RemoteLog,
 ) -> Result<(), RemoteError> {
-    let (id, newest) = (local.id, cx.bucket.newest_manifest(local.id).await?);
+    let id = local.id;
+    let newest = cx.bucket.newest_manifest(local.id).await?;
     // Those of an earlier era are from the future that a takeover has abandoned.
     let floor = base
         .version
@@ -384,9 +399,11 @@ pub(super) async fn adopt_newer(
     }
     warn!(topic = %local.topic, partition = %id.partition, end = %found.log.end, "the bucket has a newer manifest than the metadata, adopting it");
     let is_continued = is_blocking(local) && may_continue(local, &found);
-    (found.log.version, found.log.leader_epoch) = (newest.version + 1, local.leader_epoch);
+    found.log.version = newest.version + 1;
+    found.log.leader_epoch = local.leader_epoch;
     if is_continued {
-        let (replaces, log) = (base.version, found.log);
+        let replaces = base.version;
+        let log = found.log;
         cx.change(RemoteCommand::Adopt { id, replaces, log })
             .await?;
         return Err(has_changed());

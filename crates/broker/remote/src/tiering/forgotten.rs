@@ -24,7 +24,8 @@ pub(crate) async fn run(cx: &Context) {
 /// Goes on after an error in one partition, and returns the first.
 async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), RemoteError> {
     checked.retain(|id, _| cx.broker.leads(*id));
-    let (image, mut logs) = (cx.broker.image(), cx.broker.led_logs(|_| true));
+    let image = cx.broker.image();
+    let mut logs = cx.broker.led_logs(|_| true);
     let pointer = |id| image.remote_log(id).unwrap_or_default();
     logs.retain(|log| {
         log.remote.is_none()
@@ -34,7 +35,8 @@ async fn check_new_leaders(cx: &Context, checked: &mut Checked) -> Result<(), Re
     if logs.is_empty() {
         return Ok(());
     }
-    let (topics, mut result) = (BTreeSet::from_iter(cx.bucket.topics().await?), Ok(()));
+    let topics = BTreeSet::from_iter(cx.bucket.topics().await?);
+    let mut result = Ok(());
     for log in logs {
         if topics.contains(&log.id.topic_id)
             && let Err(error) = adopt_newer(cx, &log, &pointer(log.id)).await

@@ -26,16 +26,15 @@ pub(super) async fn expire(
     log: &LedLog,
     settings: &TopicSettings,
 ) -> Result<(), RemoteError> {
-    let (remote, limits) = (remote_log(log), &settings.log);
+    let remote = remote_log(log);
+    let limits = &settings.log;
     if !limits.cleanup_delete || log.is_mirrored || remote.start >= log.local_start {
         return Ok(());
     }
     let local = remote.end.max(log.local_start)..log.log_end_offset;
     let mut size = remote.size_bytes + bytes_in(cx, log, local).await?;
-    let (now, tenant) = (
-        cx.broker.time().bounds.earliest,
-        owner_of(&cx.broker.image(), log.id.topic_id),
-    );
+    let now = cx.broker.time().bounds.earliest;
+    let tenant = owner_of(&cx.broker.image(), log.id.topic_id);
     let mut start = Offset::ZERO;
     while start < log.local_start
         && let Some(segment) = cx

@@ -45,7 +45,8 @@ impl ActiveSegment {
     }
 
     pub(crate) fn write_indexes(&mut self) -> Result<(), DiskError> {
-        let (offsets, times) = (self.indexes.offset_count(), self.indexes.time_count());
+        let offsets = self.indexes.offset_count();
+        let times = self.indexes.time_count();
         // Write the time index first. Recovery resumes at the last offset entry, so after a crash
         // between the two writes it could otherwise miss the segment's largest timestamp.
         if times > self.times_written {

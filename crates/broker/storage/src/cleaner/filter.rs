@@ -92,7 +92,9 @@ impl Filter {
 
     /// Returns whether a replica needs this batch to derive offsets, epochs or producer state.
     fn needs_header(&self, header: &BatchHeader, ends_segment: bool) -> bool {
-        let ends_epoch = (self.epochs.as_ref())
+        let ends_epoch = self
+            .epochs
+            .as_ref()
             .is_some_and(|epochs| epochs.epoch_at(header.next_offset()) != header.leader_epoch());
         ends_segment || ends_epoch || self.producers.depends_on(header)
     }
@@ -129,7 +131,8 @@ impl Filter {
         header: &BatchHeader,
         batch: &'a [u8],
     ) -> Result<Option<Cow<'a, [u8]>>, BatchError> {
-        let (first, next) = (header.first_offset(), header.next_offset());
+        let first = header.first_offset();
+        let next = header.next_offset();
         let old_horizon = delete_horizon(header);
         let is_clean = next <= self.dirty.start;
         let is_mapped = first >= self.dirty.start && next <= self.dirty.end;
@@ -154,7 +157,8 @@ impl Filter {
         let expired = is_clean && old_horizon.is_some() && old_horizon <= self.expire_until;
         let expired = (expired && next <= self.purge_end) || active(Mutant::TombstoneRemovedEarly);
         let open = OpenBatch::new(header, batch)?;
-        let (mut retained, mut has_tombstone) = (Vec::new(), false);
+        let mut retained = Vec::new();
+        let mut has_tombstone = false;
         for record in open.records() {
             let record = record?;
             let offset = Offset::saturating(record.offset);

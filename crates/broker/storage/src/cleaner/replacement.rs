@@ -81,7 +81,8 @@ impl Replacement {
     /// Writes the buffered batches and returns their size in bytes.
     pub(super) fn write(&mut self, free_bytes_min: u64) -> Result<u64, CleanError> {
         let Shared { state, dir, .. } = &*self.shared;
-        let (len, end) = (self.buffer.len() as u64, self.size_bytes());
+        let len = self.buffer.len() as u64;
+        let end = self.size_bytes();
         if len == 0 {
             return Ok(0);
         }

@@ -33,7 +33,8 @@ impl Transactions {
     }
 
     pub(super) fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let (id, offset) = (header.producer_id, header.first_offset());
+        let id = header.producer_id;
+        let offset = header.first_offset();
         header.attributes.is_transactional()
             && self
                 .aborted

@@ -93,7 +93,8 @@ pub(super) fn decode(id: u64, file: &Bytes, entries: &mut Vec<StoredEntry>) {
 /// Returns the entries of an intact block, and the level of their format.
 fn checked_body(id: u64, block: Bytes) -> Option<(Bytes, Level)> {
     let mut header = block.get(ENVELOPE_BYTES..HEADER_BYTES)?;
-    let (found, end) = (header.get_u64(), HEADER_BYTES + header.get_u32() as usize);
+    let found = header.get_u64();
+    let end = HEADER_BYTES + header.get_u32() as usize;
     let sealed = block.get(..end).filter(|_| found == id)?;
     let mut formats = [JOURNAL_BLOCK_V2, JOURNAL_BLOCK].into_iter();
     let format = formats.find(|format| format.open(sealed).is_ok())?;

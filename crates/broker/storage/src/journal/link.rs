@@ -140,7 +140,9 @@ impl Journal {
     /// Takes the segments below `offset` out of a link. They and the directory must have been synced
     /// since they were sealed. The cleaner syncs the directory before it replaces one of them.
     pub(crate) fn advance(&self, link: &mut Link, offset: Offset) -> io::Result<()> {
-        let count = (link.sealed).partition_point(|segment| segment.key.base_offset < offset);
+        let count = link
+            .sealed
+            .partition_point(|segment| segment.key.base_offset < offset);
         if count > 0 {
             let first = link.sealed.get(count).unwrap_or(&link.newest);
             let path = self.link_path(&first.dir, first.key);

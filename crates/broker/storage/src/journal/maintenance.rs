@@ -33,8 +33,10 @@ impl Journal {
     pub(crate) fn maintain(&self, now: MonotonicMs) -> Result<bool, DiskError> {
         self.dir.ensure_online()?;
         let has_more_tails = self.write_tails(now)?;
-        let (written, synced) = (self.start_writeback(), self.sync_segments(now)?);
-        let (freed, erased) = (self.free_oldest()?, self.erase_expired(now)?);
+        let written = self.start_writeback();
+        let synced = self.sync_segments(now)?;
+        let freed = self.free_oldest()?;
+        let erased = self.erase_expired(now)?;
         Ok(freed || self.grow()? || written || synced || erased || has_more_tails)
     }
 
@@ -154,9 +156,12 @@ impl Journal {
 
     /// Adds a file. Writing it in full now spares syncs the file system's metadata updates.
     fn grow(&self) -> Result<bool, DiskError> {
-        let (dir, size) = (&self.dir, self.config.file_bytes);
+        let dir = &self.dir;
+        let size = self.config.file_bytes;
         let state = self.state.lock();
-        let (is_wanted, number, spare) = (state.is_wanted, state.file_count, state.free.len());
+        let is_wanted = state.is_wanted;
+        let number = state.file_count;
+        let spare = state.free.len();
         drop(state);
         let usable_bytes = || {
             dir.files
@@ -193,7 +198,8 @@ impl Journal {
 
     /// Records durably that the journal, which had `files_before` files, has one more.
     fn record_growth(&self, files_before: usize) -> Result<(), DiskError> {
-        let (dir, file_bytes) = (&self.dir, self.config.file_bytes);
+        let dir = &self.dir;
+        let file_bytes = self.config.file_bytes;
         let name = |files| names::journal_size_file(self.id, JournalSize { files, file_bytes });
         let path = dir.path.join(name(files_before + 1));
         dir.check_read("create", &path, dir.files.open(&path, Access::Create))?;

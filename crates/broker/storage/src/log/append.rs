@@ -126,7 +126,8 @@ impl Log {
         // Start a new log generation, so that earlier flushes do not count for these batches
         // (guarantee `acked-means-replicated`).
         self.enter_new_generation();
-        let (start, flushed) = (self.start.offset(), self.flushed.offset());
+        let start = self.start.offset();
+        let flushed = self.flushed.offset();
         let producers = self.producers.current().clone();
         self.flushed.set_offset(base_offset);
         let appended = self.append_prepared(prepared, now);
@@ -169,7 +170,8 @@ impl Log {
     #[inline]
     fn must_roll(&self, header: &BatchHeader, pending: Pending, now: WallClockMs) -> bool {
         let unsynced = self.flushed.unsynced().len();
-        (self.segments).must_roll(&self.config, header, pending, now, unsynced)
+        self.segments
+            .must_roll(&self.config, header, pending, now, unsynced)
     }
 
     /// Writes batches with assigned offsets, rolling segments as needed.
@@ -179,7 +181,8 @@ impl Log {
         now: WallClockMs,
     ) -> Result<(), AppendError> {
         let start = self.log_end_offset();
-        let (mut from, mut pending) = (0, Pending::default());
+        let mut from = 0;
+        let mut pending = Pending::default();
         // A copy of the producer state for rollback, taken only if the append spans segments.
         let mut before = None;
         for (at, batch) in prepared.iter().enumerate() {
@@ -191,7 +194,8 @@ impl Log {
                     .write_run(&prepared[from..at])
                     .and_then(|()| self.roll(now));
                 written.map_err(|error| self.undo(start, before.take(), error))?;
-                (from, pending) = (at, Pending::default());
+                from = at;
+                pending = Pending::default();
             }
             pending.bytes += batch.header.size_bytes() as u64;
             pending.batches += 1;

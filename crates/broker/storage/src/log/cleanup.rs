@@ -206,7 +206,8 @@ impl Log {
         if config.max_lag_ms.is_some() || config.min_lag_ms > 0 {
             self.planner.observe(&self.segments, marks.clean, now);
         }
-        let (log, active) = (self.view(), &self.segments.active().segment);
+        let log = self.view();
+        let active = &self.segments.active().segment;
         if active.base_offset < marks.touched
             || self.planner.overdue_ms(log, config, active, now.latest)? > 0
         {
@@ -329,7 +330,8 @@ impl Log {
     /// The marks cannot be written, and the batches must not be appended.
     pub fn continue_from(&mut self, source: CleanerMarks) -> Result<bool, DiskError> {
         self.retry_producer_rebuild()?;
-        let (start, end) = (self.start.offset(), self.log_end_offset());
+        let start = self.start.offset();
+        let end = self.log_end_offset();
         self.marks_file()
             .continue_from(source, start, end, self.producers.current())
     }

@@ -65,7 +65,10 @@ impl CleaningPlanner {
         }
 
         let start = marks.clean.max(log.start_offset);
-        let (mut end, mut clean_bytes, mut dirty_bytes, mut overdue_ms) = (start, 0, 0, 0);
+        let mut end = start;
+        let mut clean_bytes = 0;
+        let mut dirty_bytes = 0;
+        let mut overdue_ms = 0;
         for (at, segment) in stable.iter().enumerate() {
             // Either bound can jump ahead alone: the latest after a sleep, and the earliest once the
             // cluster confirms the time.

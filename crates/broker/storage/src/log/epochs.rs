@@ -100,7 +100,8 @@ impl LeaderEpochs {
     /// Returns whether the leader epoch cache matches the batches. Epochs never decrease, so it is
     /// enough to check both ends of the log and both sides of each epoch boundary.
     pub(super) fn matches(&self, log: LogView<'_>) -> Result<bool, LogError> {
-        let (start, end) = (log.start_offset, log.end_offset());
+        let start = log.start_offset;
+        let end = log.end_offset();
         if start >= end {
             return Ok(true);
         }

@@ -399,6 +399,8 @@ impl Log {
             return Ok(());
         }
         let snapshot = self.producers.snapshot(self.log_end_offset());
-        Ok((self.derived).write_snapshot(&self.shared, self.generation, &snapshot)?)
+        Ok(self
+            .derived
+            .write_snapshot(&self.shared, self.generation, &snapshot)?)
     }
 }

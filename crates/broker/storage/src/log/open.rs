@@ -203,7 +203,8 @@ impl OpenLog {
     fn list(&self) -> Result<Listing, LogError> {
         let entries = check_partition_read("list", &self.dir, self.state.files.list(&self.dir))?;
         let mut listing = Listing::default();
-        let (mut offsets, mut times) = (BTreeSet::new(), BTreeSet::new());
+        let mut offsets = BTreeSet::new();
+        let mut times = BTreeSet::new();
         for entry in &entries {
             listing.damaged |= entry.name.ends_with(names::DAMAGED);
             listing.unsaved.on_file_found(&entry.name);

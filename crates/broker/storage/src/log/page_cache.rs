@@ -24,7 +24,7 @@ impl OldPages {
     /// Frees the pages that are already on the disk. It may block.
     pub fn free(self) {
         for (segment, range) in self.0 {
-            (segment.evicted_end).fetch_max(range.end, Ordering::Release);
+            segment.evicted_end.fetch_max(range.end, Ordering::Release);
             segment.file.advise(range, Advice::DontNeed);
         }
     }

@@ -227,7 +227,8 @@ impl<'a> Rebuild<'a> {
     /// Rebuilds the open and the aborted transactions from all batch headers and markers.
     fn rescan_transactions(&mut self) -> Result<(), LogError> {
         tracing::info!(dir = %self.log.dir.path().display(), "rebuilding the transaction index");
-        let (producers, mut aborted) = (self.producers.replace(Producers::default()), Vec::new());
+        let producers = self.producers.replace(Producers::default());
+        let mut aborted = Vec::new();
         let log = self.log;
         let result = log.for_each_batch(log.segments.first_base_offset(), |segment, found, _| {
             aborted.extend(self.replay(segment, found)?);

@@ -173,7 +173,8 @@ pub(super) fn recover_segments(open: &OpenLog, listing: &Listing) -> Result<Reco
             position: candidate.size,
             offset: end_offset,
         };
-        let (file, indexes) = (Arc::clone(&candidate.file), Indexes::in_files(files));
+        let file = Arc::clone(&candidate.file);
+        let indexes = Indexes::in_files(files);
         sealed.push(Arc::new(Segment::new(
             candidate.base_offset,
             file,
@@ -249,7 +250,8 @@ impl SegmentRecovery<'_> {
     /// Returns the file position at which to start verifying a segment: the last indexed batch
     /// below the recovery point, or 0 if the index is invalid.
     fn scan_start(&self, candidate: &Candidate, point: Offset) -> Result<u64, LogError> {
-        let (open, base) = (self.open, candidate.base_offset);
+        let open = self.open;
+        let base = candidate.base_offset;
         let mut known = StoredEntries::read(&*open.state.files, &open.dir, base);
         let below = point.since(base);
         known
@@ -348,7 +350,8 @@ impl SegmentRecovery<'_> {
         end: Offset,
         found_bad: bool,
     ) -> Result<(), LogError> {
-        let (open, later) = (self.open, all.split_off(at + 1));
+        let open = self.open;
+        let later = all.split_off(at + 1);
         let candidate = &mut all[at];
         let lost = candidate.size - good_bytes + later.iter().map(|c| c.size).sum::<u64>();
         self.truncated_bytes += lost;
@@ -386,7 +389,9 @@ impl SegmentRecovery<'_> {
     /// Opens a segment for appending.
     fn reopen(&self, candidate: &Candidate) -> Result<ActiveSegment, ScanError> {
         let open = self.open;
-        let (base_offset, file, size) = (candidate.base_offset, &candidate.file, candidate.size);
+        let base_offset = candidate.base_offset;
+        let file = &candidate.file;
+        let size = candidate.size;
         let mut known = StoredEntries::read(&*open.state.files, &open.dir, base_offset);
         // A power loss may have dropped unsynced time index entries while keeping offset entries.
         if !open.same_boot || known.times.is_empty() {
@@ -430,7 +435,8 @@ impl SegmentRecovery<'_> {
     /// Rebuilds a segment's index files. On a full disk, returns the segment with in-memory indexes
     /// instead, so that the broker can still serve it (guarantee `full-disk-tolerance`).
     fn rebuild_indexes(&self, candidate: &Candidate) -> Result<Option<Arc<Segment>>, LogError> {
-        let (open, base_offset) = (self.open, candidate.base_offset);
+        let open = self.open;
+        let base_offset = candidate.base_offset;
         let mut active = open.check_scan(base_offset, self.reopen(candidate))?;
         active.truncate_index_files()?;
         let in_memory = Arc::clone(&active.segment);

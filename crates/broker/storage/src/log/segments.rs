@@ -199,7 +199,8 @@ impl Segments {
         unsynced: usize,
     ) -> bool {
         let only_by_size = self.holds_early_rolls || unsynced >= UNSYNCED_SEGMENTS_MAX;
-        (self.active).must_roll(config, header, pending, now, only_by_size)
+        self.active
+            .must_roll(config, header, pending, now, only_by_size)
     }
 
     /// Seals the active segment and starts a new one at its end. Returns the sealed segment, or
@@ -327,10 +328,14 @@ impl Segments {
             .filter(|old| *old != base_offset)
             .chain(later)
             .try_for_each(|base| dir.remove_segment(base))
-            .and_then(|()| (dir.state()).check_write("truncate", &path, file.set_size(position)));
+            .and_then(|()| {
+                dir.state()
+                    .check_write("truncate", &path, file.set_size(position))
+            });
         dir.state().check_removal(&path, removed)?;
         dir.state().check_sync("sync", &path, file.sync())?;
-        (dir.state()).check_removal(&path, self.active.truncate_index_files())
+        dir.state()
+            .check_removal(&path, self.active.truncate_index_files())
     }
 
     /// Prepares for the removal of the active segment. The log is detached until

@@ -94,7 +94,8 @@ impl LogView<'_> {
     /// Returns the largest timestamp of segment `at`. Falls back to the file's modification time if
     /// the records have no timestamps or the time index is invalid (guarantee `crash-recovery`).
     pub(super) fn newest_timestamp(&self, at: usize) -> Result<i64, LogError> {
-        let (state, dir) = (self.dir.state(), self.dir.path());
+        let state = self.dir.state();
+        let dir = self.dir.path();
         let known = match self.segments.sealed().get(at) {
             Some(segment) => {
                 let last = segment.indexes.last_time_where(|_| true);
@@ -133,7 +134,8 @@ impl LogView<'_> {
         segment: &Segment,
         offset: Offset,
     ) -> Result<T, LogError> {
-        let (state, dir) = (self.dir.state(), self.dir.path());
+        let state = self.dir.state();
+        let dir = self.dir.path();
         result.map_err(|error| match error {
             ScanError::Io(error) => match state.check_read::<T>("read", dir, Err(error)) {
                 Err(error) => error.into(),

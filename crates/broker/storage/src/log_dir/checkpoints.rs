@@ -50,7 +50,8 @@ pub struct PartitionMarks {
 impl PartitionMarks {
     /// Returns `None` if a truncation has outdated the offsets.
     fn clamped(&self, state: &DirState, key: &Key) -> Option<ClampedOffsets> {
-        let (recovery_point, high_watermark) = (self.recovery_point, self.high_watermark);
+        let recovery_point = self.recovery_point;
+        let high_watermark = self.high_watermark;
         let offsets = Submitted {
             recovery_point,
             high_watermark,
@@ -322,7 +323,8 @@ impl LogDir {
             ..
         } = &mut *checkpoints;
         page_logs.retain(|key| high_watermarks.contains_key(key));
-        let (page_logs, written) = (page_logs.clone(), checkpoints.written_logs());
+        let page_logs = page_logs.clone();
+        let written = checkpoints.written_logs();
         let stale = checkpoints.stale_on_disk.clone();
         let files = [
             (RECOVERY_POINTS, &checkpoints.recovery_points),
@@ -346,7 +348,10 @@ impl LogDir {
             self.new_logs.unmark(&self.state, *id);
         }
         // A partition that was deleted during the write is still in the files.
-        (self.checkpoints.lock().stale_on_disk).retain(|key| !stale.contains(key));
+        self.checkpoints
+            .lock()
+            .stale_on_disk
+            .retain(|key| !stale.contains(key));
         self.write_page_logs(on_disk, page_logs)
     }
 

@@ -115,7 +115,8 @@ impl LogCopy {
     pub fn end_offset(&self, log: &LogReader) -> Offset {
         let snapshot = log.shared().snapshot.load();
         for segment in &snapshot.segments {
-            let (end, bytes) = (segment.end(), self.bytes_of(segment, &snapshot));
+            let end = segment.end();
+            let bytes = self.bytes_of(segment, &snapshot);
             if bytes < end.position {
                 let offsets = end.offset.since(segment.base_offset).unsigned_abs();
                 let copied = i64::try_from(offsets * bytes / end.position).unwrap_or(0);
@@ -198,13 +199,15 @@ impl LogCopy {
         let outdated = outdated.filter(|(base, copied)| !copied.is_prefix_in(**base, &snapshot));
         for base in Vec::from_iter(outdated.map(|(base, _)| *base)) {
             for suffix in INDEXES.into_iter().chain([names::LOG]) {
-                (self.target).remove_file(&self.dir.join(names::segment_file(base, suffix)))?;
+                self.target
+                    .remove_file(&self.dir.join(names::segment_file(base, suffix)))?;
             }
             self.segments.remove(&base);
         }
         let mut bytes = 0;
         for (at, segment) in snapshot.segments.iter().enumerate() {
-            let (base, end) = (segment.base_offset, segment.size_bytes());
+            let base = segment.base_offset;
+            let end = segment.size_bytes();
             let path = self.dir.join(names::segment_file(base, names::LOG));
             if !self.segments.contains_key(&base) {
                 let copied = CopiedSegment {
@@ -221,7 +224,8 @@ impl LogCopy {
             let Some(copied) = self.segments.get_mut(&base) else {
                 continue;
             };
-            (copied.source, copied.generation) = (Arc::downgrade(segment), snapshot.generation);
+            copied.source = Arc::downgrade(segment);
+            copied.generation = snapshot.generation;
             let range =
                 copied.bytes..end.min(copied.bytes.saturating_add(bytes_max.saturating_sub(bytes)));
             copy_range(
@@ -246,7 +250,8 @@ impl LogCopy {
             if !copied.has_indexes && at + 1 < snapshot.segments.len() {
                 let index_bytes = self.copy_indexes(log, base)?;
                 bytes += index_bytes.unwrap_or(0);
-                (self.segments.entry(base))
+                self.segments
+                    .entry(base)
                     .and_modify(|copied| copied.has_indexes = index_bytes.is_some());
             }
         }
@@ -276,7 +281,8 @@ impl LogCopy {
 
     /// Copies a whole file and returns its size, or `None` if the log has no such file.
     fn copy_file(&self, log: &Shared, name: &str, sync: bool) -> Result<Option<u64>, DiskError> {
-        let (from, to) = (log.dir.join(name), self.dir.join(name));
+        let from = log.dir.join(name);
+        let to = self.dir.join(name);
         let source = match log.state.files.open(&from, Access::Read) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return self.target.remove_file(&to).map(|()| None);
@@ -309,7 +315,8 @@ fn copy_range(
     path: &Path,
     range: std::ops::Range<u64>,
 ) -> Result<(), DiskError> {
-    let (mut position, mut buffer) = (range.start, Vec::new());
+    let mut position = range.start;
+    let mut buffer = Vec::new();
     while position < range.end {
         let len = CHUNK_BYTES.min(range.end - position);
         buffer.resize(usize::try_from(len).unwrap_or(0), 0);

@@ -46,7 +46,8 @@ impl LogDir {
             }
             Some(found) if found == cluster_id => return Ok(()),
             Some(found) => {
-                let (expected, found) = (cluster_id.to_owned(), found.clone());
+                let expected = cluster_id.to_owned();
+                let found = found.clone();
                 return Err(LogDirError::ClusterId { expected, found });
             }
             None => {}

@@ -41,7 +41,8 @@ impl LogDir {
 
     /// Checks that no file in a partition directory is above this directory's level.
     pub(super) fn check_level_of(&self, dir: &Path) -> Result<(), ForeignFile> {
-        let (min, max) = (Level::V1, self.level());
+        let min = Level::V1;
+        let max = self.level();
         check_files(&*self.state.files, dir, Levels { min, max }, 0)
     }
 }

@@ -108,7 +108,8 @@ impl LogDir {
         copy.create_file(&copy.dir.join(names::log_start_file(log.log_start_offset())))?;
         self.state.sync_dir(&copy.dir)?;
 
-        let (topic, id) = (log.topic().to_owned(), log.id());
+        let topic = log.topic().to_owned();
+        let id = log.id();
         let (key, _) = self.reserve(&topic, id)?;
         if let Err(error) = self.rename_copy(copy, &topic, id) {
             self.reservations.free(&key);
@@ -157,7 +158,8 @@ impl LogDir {
         now: WallClockMs,
     ) -> Result<Log, LogError> {
         self.state.sync_dir(self.path())?;
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         let key = (log.topic().to_owned(), log.id().partition);
         {
             let mut checkpoints = self.checkpoints.lock();
@@ -192,7 +194,8 @@ impl LogDir {
             let Some((topic, partition)) = names::parse_partition_dir(name) else {
                 continue;
             };
-            let (own, theirs) = (self.path().join(name), other.path().join(name));
+            let own = self.path().join(name);
+            let theirs = other.path().join(name);
             if self.read_partition_file(&own.join(MOVING))?.is_some()
                 && self.topic_id_in(&own)? == other.topic_id_in(&theirs)?
                 && self.extent(topic, partition)? == other.extent(topic, partition)?
@@ -213,7 +216,8 @@ impl LogDir {
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<BTreeSet<(String, u64)>, DiskError> {
-        let (dir, files) = (self.partition_path(topic, partition), &self.state.files);
+        let dir = self.partition_path(topic, partition);
+        let files = &self.state.files;
         let mut extent = BTreeSet::new();
         let mut start = Offset::ZERO;
         for Entry { name, .. } in check_partition_read("list", &dir, files.list(&dir))? {

@@ -218,7 +218,9 @@ impl LogDir {
 
     /// Claims those of `ids` that exist. It accesses the disk, and may wait, only for strays.
     fn claim_parked(&self, ids: &[Parked]) -> Result<Claim<'_>, DiskError> {
-        let (mut dirs, mut changing, mut has_skipped_busy) = (Vec::new(), None, false);
+        let mut dirs = Vec::new();
+        let mut changing = None;
+        let mut has_skipped_busy = false;
         if ids.iter().any(|id| matches!(id, Parked::Stray(_))) {
             changing = Some(self.parking.changing.lock());
             dirs = self.find_strays()?;
@@ -338,10 +340,8 @@ impl LogDir {
     /// Makes a claimed directory the partition's. Returns false if it already has one.
     fn unpark(&self, parked: &ParkedDir, topic: &str, id: PartitionId) -> Result<bool, LogError> {
         let directory = &parked.name;
-        let (from, to) = (
-            self.path().join(directory),
-            self.partition_path(topic, id.partition),
-        );
+        let from = self.path().join(directory);
+        let to = self.partition_path(topic, id.partition);
         match self.topic_id_in(&to)? {
             None => {}
             Some(found) if found == id.topic_id => return Ok(false),

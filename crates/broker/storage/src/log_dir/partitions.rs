@@ -312,7 +312,8 @@ impl LogDir {
     /// Releases and deletes a log in one step.
     #[cfg(test)]
     pub(crate) fn delete_log(&self, log: Log) -> Result<(), LogDirError> {
-        let (topic, id) = (log.topic().to_owned(), log.id());
+        let topic = log.topic().to_owned();
+        let id = log.id();
         self.release_log(log);
         self.dispose(&topic, id, Disposal::Delete).map(drop)
     }

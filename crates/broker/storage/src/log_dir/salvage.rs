@@ -139,7 +139,8 @@ impl Run {
     /// Returns what a stray of this run must record about it.
     fn describe(&self, log: &LogTail) -> LogTail {
         let mut tail = log.clone();
-        (tail.offsets, tail.last_epoch) = (self.offsets.clone(), self.last.leader_epoch());
+        tail.offsets = self.offsets.clone();
+        tail.last_epoch = self.last.leader_epoch();
         if self.has_gaps {
             tail.cleaner_marks.touched = tail.cleaner_marks.touched.max(self.offsets.end);
         }

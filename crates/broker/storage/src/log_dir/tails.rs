@@ -94,7 +94,8 @@ impl LogDir {
     ) -> Result<String, SetAsideError> {
         self.state.ensure_online()?;
         let name = self.stray_name(tail, kind);
-        let (files, stray) = (&self.state.files, self.path().join(&name));
+        let files = &self.state.files;
+        let stray = self.path().join(&name);
 
         if self.topic_id_in(&stray)?.is_none() {
             let space = check_partition_read("stat", self.path(), files.space(self.path()))?;
@@ -146,7 +147,8 @@ impl LogDir {
 
     /// Writes the files that describe a stray, and syncs its directory.
     pub(super) fn write_tail_metadata(&self, tail: &LogTail, dir: &Path) -> Result<(), DiskError> {
-        let (state, start) = (&self.state, tail.offsets.start);
+        let state = &self.state;
+        let start = tail.offsets.start;
         if tail.cleaner_marks.touched > start {
             // Without these marks, the gaps that compaction has left would count as damage.
             let checkpoint = CleanerCheckpoint {
@@ -199,7 +201,8 @@ impl LogDir {
             if next.get() - base_offset.get() > i64::from(i32::MAX) {
                 break;
             }
-            (batches, end) = (more, next);
+            batches = more;
+            end = next;
         }
         state.check_sync("sync", &path, file.sync())?;
         Ok(end)

@@ -59,7 +59,8 @@ impl LogDir {
         let Some(sync) = sync.flatten() else {
             return BTreeSet::new();
         };
-        let (mut reserved, mut created) = (Vec::new(), Vec::new());
+        let mut reserved = Vec::new();
+        let mut created = Vec::new();
         for &(topic, id) in logs {
             let Ok((key, Reservation::Acquired)) = self.reserve(topic, id) else {
                 continue;
@@ -134,7 +135,10 @@ impl LogDir {
     /// shows that it had records. A read error counts as no.
     pub fn is_unwritten(&self, topic: &str, partition: PartitionIndex) -> bool {
         self.is_bare(topic, partition)
-            && !(self.checkpoints.lock()).has_offsets(&(topic.to_owned(), partition))
+            && !self
+                .checkpoints
+                .lock()
+                .has_offsets(&(topic.to_owned(), partition))
     }
 
     fn is_bare(&self, topic: &str, partition: PartitionIndex) -> bool {
@@ -145,7 +149,9 @@ impl LogDir {
         // A reassignment away and back leaves a marker. An undeleted log must have a segment.
         let is_marker = |name: &str| name == READDED && !self.was_undeleted(topic, partition);
         let names = listed.iter().flatten().map(|entry| entry.name.as_str());
-        (names.filter(|name| !is_marker(name))).eq([names::PARTITION_METADATA])
+        names
+            .filter(|name| !is_marker(name))
+            .eq([names::PARTITION_METADATA])
     }
 
     /// Refuses a bare directory while another one holds this partition's log. The two were swapped,
@@ -176,8 +182,9 @@ impl LogDir {
             if !names::is_inactive_dir(&dir.name)
                 && let Some((topic, partition)) = names::parse_partition_dir(&dir.name)
                 && let files = list(&self.path().join(&dir.name))
-                && let Some((held, _)) =
-                    (files.iter()).find_map(|file| names::parse_log_active_file(&file.name))
+                && let Some((held, _)) = files
+                    .iter()
+                    .find_map(|file| names::parse_log_active_file(&file.name))
                 && held != partition
             {
                 misplaced.insert((topic.to_owned(), held), dir.name.clone());
@@ -188,7 +195,8 @@ impl LogDir {
 
     /// Returns a reader without records, which all unwritten logs of this directory can share.
     pub fn empty_reader(&self) -> LogReader {
-        let (position, offset) = (0, Offset::ZERO);
+        let position = 0;
+        let offset = Offset::ZERO;
         let indexes = Indexes::in_memory(Arc::new(MemoryIndexes::new()));
         let end = SegmentEnd { position, offset };
         let segment = Arc::new(Segment::new(offset, Arc::new(NoFile), indexes, end));

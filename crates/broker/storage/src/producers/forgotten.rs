@@ -96,7 +96,8 @@ impl Forgotten {
         let ranges = Vec::from_iter(std::mem::take(&mut self.ranges));
         // Among equal merges the shortest goes first, so that old ranges stop growing and expire.
         let cost_after = |at: usize| {
-            let (range, next) = (ranges[at].0, ranges.get(at + 1)?.0);
+            let range = ranges[at].0;
+            let next = ranges.get(at + 1)?.0;
             Some((range.merge_cost(next)?, next.last - range.first, at))
         };
         let mut merges = Vec::from_iter((0..ranges.len()).filter_map(cost_after));

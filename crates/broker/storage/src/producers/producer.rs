@@ -133,7 +133,8 @@ impl Producer {
     pub(super) fn check(&self, header: &BatchHeader, imported_end: i64) -> SequenceVerdict {
         let is_own = |batch: &WrittenBatch| batch.last_offset >= imported_end;
         if header.producer_epoch == self.epoch {
-            let (first, last) = (header.base_sequence, header.last_sequence());
+            let first = header.base_sequence;
+            let last = header.last_sequence();
             let same = |batch: &&WrittenBatch| {
                 batch.first_sequence() == first && batch.last_sequence == last && is_own(batch)
             };

@@ -21,7 +21,10 @@ impl LogReader {
     /// Predicts [`LogSlice::is_newest`] for a read at `offset`, without I/O.
     pub fn is_newest(&self, offset: Offset) -> bool {
         let snapshot = self.shared.snapshot.load();
-        (snapshot.segments.last()).is_some_and(|active| is_past_evictions(active, offset))
+        snapshot
+            .segments
+            .last()
+            .is_some_and(|active| is_past_evictions(active, offset))
     }
 
     /// Records that a read at `offset` has missed the page cache.
@@ -29,7 +32,9 @@ impl LogReader {
         if let Some(active) = self.shared.snapshot.load().segments.last()
             && is_past_evictions(active, offset)
         {
-            (active.evicted_end).fetch_max(active.size_bytes(), Ordering::Release);
+            active
+                .evicted_end
+                .fetch_max(active.size_bytes(), Ordering::Release);
         }
     }
 
@@ -101,6 +106,8 @@ fn is_past_evictions(active: &Segment, offset: Offset) -> bool {
         return true;
     }
     let relative = offset.since(active.base_offset);
-    let entry = (active.indexes).last_offset_where(|entry| i64::from(entry.relative) <= relative);
+    let entry = active
+        .indexes
+        .last_offset_where(|entry| i64::from(entry.relative) <= relative);
     matches!(entry, Ok(Some(entry)) if u64::from(entry.position) >= evicted_end)
 }

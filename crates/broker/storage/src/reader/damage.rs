@@ -33,7 +33,8 @@ pub(super) struct CorruptBatch {
 
 impl Snapshot {
     pub(crate) fn new(generation: u64, segments: Box<[Arc<Segment>]>, start: Offset) -> Snapshot {
-        let (mut missing, mut covered) = (Vec::new(), start);
+        let mut missing = Vec::new();
+        let mut covered = start;
         for segment in &segments {
             if segment.base_offset > covered {
                 missing.push(covered..segment.base_offset);
@@ -59,7 +60,8 @@ impl LogReader {
     /// Returns the first records that are known to be corrupt or missing. While there are any, only
     /// CRC-checked reads may be served.
     pub fn damage(&self) -> Option<Damage> {
-        let (snapshot, start) = (self.shared.snapshot.load(), self.log_start_offset());
+        let snapshot = self.shared.snapshot.load();
+        let start = self.log_start_offset();
         let missing = snapshot.missing.iter().find(|range| range.end > start);
         let missing = missing.map(|range| Damage {
             offset: range.start.max(start),

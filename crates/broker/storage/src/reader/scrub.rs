@@ -67,10 +67,13 @@ impl LogReader {
             }
             let segment = snapshot.segment_in(slice.segment, &slice.file);
             if let Some(segment) = segment.filter(|_| slice.is_newest) {
-                (segment.evicted_end).fetch_max(segment.size_bytes(), Ordering::Release);
+                segment
+                    .evicted_end
+                    .fetch_max(segment.size_bytes(), Ordering::Release);
             }
             let mut check = StreamCheck::new(slice.first_offset.get());
-            let (mut buffer, mut found) = (vec![0; CHECK_CHUNK.min(slice.len)], Vec::new());
+            let mut buffer = vec![0; CHECK_CHUNK.min(slice.len)];
+            let mut found = Vec::new();
             let mut at = 0;
             while at < slice.len && found.is_empty() {
                 let read = slice.read_at(at, &mut buffer);
@@ -131,7 +134,8 @@ impl LogScrub {
                 continue;
             }
             let len = buffer.len().min(left);
-            let (position, offset) = (open.position, open.check.next_offset());
+            let position = open.position;
+            let offset = open.check.next_offset();
             let read = read_full_at(&*open.file, &mut buffer[..len], position);
             match read {
                 Ok(read) if read == len => {
@@ -155,11 +159,15 @@ impl LogScrub {
 
     /// Lets go of the segments that were deleted, which may block while their space is freed.
     pub fn refresh(&mut self) {
-        let (before, current) = (&self.snapshot, self.reader.shared.snapshot.load_full());
+        let before = &self.snapshot;
+        let current = self.reader.shared.snapshot.load_full();
         if current.generation != before.generation {
             return;
         }
-        let opened = (self.next.checked_sub(1)).and_then(|at| before.segments.get(at));
+        let opened = self
+            .next
+            .checked_sub(1)
+            .and_then(|at| before.segments.get(at));
         if opened.is_none_or(|segment| {
             current
                 .segment_in(segment.base_offset, &segment.file)
@@ -246,7 +254,8 @@ impl LogScrub {
                 Err(error) if is_removed(&error) => continue,
                 // Another process has removed the file. Its records would be gone after a restart.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    let (reader, base) = (&self.reader, segment.base_offset);
+                    let reader = &self.reader;
+                    let base = segment.base_offset;
                     let offset = base.max(reader.log_start_offset());
                     if offset >= segment.end().offset {
                         continue;

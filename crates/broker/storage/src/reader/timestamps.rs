@@ -179,7 +179,8 @@ fn max_timestamp_batch(
         }
     }
     let relative = upper.since(segment.base_offset);
-    let (mut best, mut from) = (None, segment.base_offset.max(start));
+    let mut best = None;
+    let mut from = segment.base_offset.max(start);
     if segment.base_offset >= start
         && let Some(indexed) = segment
             .indexes
@@ -231,7 +232,8 @@ fn first_record(
     if !ottla_records::check_crc(&batch) {
         return Err(bad(BatchError::Crc));
     }
-    let (header, epoch) = (&found.header, found.header.leader_epoch());
+    let header = &found.header;
+    let epoch = found.header.leader_epoch();
     let bytes_max = DECOMPRESSED_BYTES_MAX.max(batch.len());
     match first_record_since(&batch, timestamp, start.get(), bytes_max) {
         Ok(Some((offset, timestamp))) => Ok(Some((Offset::saturating(offset), timestamp, epoch))),

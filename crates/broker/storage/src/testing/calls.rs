@@ -310,10 +310,8 @@ impl File for MemFile {
             return Err(io::Error::from_raw_os_error(ENOSPC));
         }
         let mut bytes = self.bytes.lock();
-        let (old, size) = (
-            bytes.live.len(),
-            usize::try_from(size).unwrap_or(usize::MAX),
-        );
+        let old = bytes.live.len();
+        let size = usize::try_from(size).unwrap_or(usize::MAX);
         if let Some(left) = &mut inner.faults.space_left {
             *left += bytes.allocated().saturating_sub(size) as u64;
         }
@@ -341,7 +339,10 @@ impl File for MemFile {
 
     fn is_cached(&self, _: std::ops::Range<u64>) -> bool {
         let faults = &self.inner.lock().faults;
-        (faults.uncached.as_ref()).is_none_or(|path| !self.path.starts_with(path))
+        faults
+            .uncached
+            .as_ref()
+            .is_none_or(|path| !self.path.starts_with(path))
     }
 
     /// Returns the maximum time, so that in-memory files never expire by modification time.

@@ -253,11 +253,13 @@ pub(super) fn assert_may_wait() {
 
 /// Returns a file's contents after a power loss: each unsynced page is randomly old or new.
 pub(super) fn survive(bytes: &Bytes, seeded: &mut Seeded) -> Vec<u8> {
-    let (live, durable) = (&bytes.live, &bytes.durable);
+    let live = &bytes.live;
+    let durable = &bytes.durable;
     if live == durable {
         return durable.clone();
     }
-    let (short, long) = (live.len().min(durable.len()), live.len().max(durable.len()));
+    let short = live.len().min(durable.len());
+    let long = live.len().max(durable.len());
     let size = match seeded.below(3) {
         0 => durable.len(),
         1 => live.len(),

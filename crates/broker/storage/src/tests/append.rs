@@ -105,7 +105,8 @@ fn leader_epoch_never_decreases() {
 
 #[test]
 fn follower_stores_the_leaders_bytes_unchanged() {
-    let (mut leader, mut follower) = (TestLog::new(config()), TestLog::new(config()));
+    let mut leader = TestLog::new(config());
+    let mut follower = TestLog::new(config());
     let mut stream = Vec::new();
     for n in 0..40 {
         let appended = leader
@@ -304,7 +305,8 @@ fn duplicates_are_detected_and_gaps_rejected() {
     }
     // The last five batches are detected as duplicates, with their offsets. Older ones are not.
     for n in 0..5i32 {
-        let (sequence, base) = (115 + n * 5, i64::from(15 + n * 5));
+        let sequence = 115 + n * 5;
+        let base = i64::from(15 + n * 5);
         let expected = SequenceVerdict::Duplicate {
             base_offset: offset(base),
             last_offset: offset(base + 4),

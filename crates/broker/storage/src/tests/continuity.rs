@@ -30,7 +30,8 @@ impl Stopped {
         let batches = fill(&mut rig, 40);
         rig.flush();
         rig.checkpoint();
-        let (dir, bases) = (rig.partition_dir(), rig.log.reader().segment_bases());
+        let dir = rig.partition_dir();
+        let bases = rig.log.reader().segment_bases();
         assert!(bases.len() >= 4);
         if is_clean {
             rig.log.close().unwrap();
@@ -171,7 +172,8 @@ fn damage_ends_when_the_log_start_passes_the_last_gap() {
     let stopped = Stopped::new(true);
     stopped.files.lose(&stopped.segment(0));
     stopped.files.lose(&stopped.segment(2));
-    let (mut rig, bases) = (stopped.open(), &stopped.bases);
+    let mut rig = stopped.open();
+    let bases = &stopped.bases;
     for (start, damage) in [(2, Some(2)), (bases[1], Some(bases[2])), (bases[3], None)] {
         rig.log.set_log_start_offset(offset(start)).unwrap();
         assert_eq!(rig.log.damage().map(|found| found.offset.get()), damage);
@@ -272,7 +274,8 @@ fn a_persisted_log_start_survives_a_power_loss_even_if_renames_fail() {
 #[test]
 fn damaged_checkpoints_lose_no_records() {
     for name in CHECKPOINTS {
-        let (stopped, path) = (Stopped::new(false), root().join(name));
+        let stopped = Stopped::new(false);
+        let path = root().join(name);
         assert!(stopped.files.content(&path).is_some(), "{name}");
         stopped.files.corrupt(&path, |bytes| bytes.fill(b'x'));
         let rig = stopped.open();

@@ -245,7 +245,8 @@ pub(super) fn flip(rig: &TestLog, base: i64, position: usize) {
 /// Scrubs the whole log in small chunks and returns the number of bytes read.
 pub(super) fn scrub(rig: &TestLog) -> usize {
     let mut scrub = rig.log.reader().scrub(rig.log.flushed_offset());
-    let (mut buffer, mut read) = (vec![0; 333], 0);
+    let mut buffer = vec![0; 333];
+    let mut read = 0;
     while let Some(count) = scrub.step(&mut buffer).unwrap() {
         read += count;
     }
@@ -286,7 +287,8 @@ fn scrub_reads_all_flushed_data_and_finds_corruption() {
     let damage = rig.log.damage().unwrap();
     assert_eq!((damage.segment, damage.offset), (offset(bad), offset(bad)));
     // The batches before and after the corrupt batch are still served.
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let before = usize::try_from(bad / 2).unwrap();
     let mut served = Vec::new();
     let mut at = offset(0);
@@ -306,7 +308,8 @@ fn verified_slice_ends_before_a_corrupt_batch() {
         ..config()
     });
     let all = fill(&mut rig, 10);
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let whole = reader.locate(offset(0), end, 100_000, true).unwrap();
     assert_eq!(reader.checked(&whole).unwrap().len, whole.len);
     flip(&rig, 0, all[..4].concat().len());
@@ -405,7 +408,8 @@ fn bad_sector_affects_one_replica_and_not_the_directory() {
             let mut rig = TestLog::new(config());
             let all = fill(&mut rig, 50);
             rig.flush();
-            let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+            let reader = rig.log.reader();
+            let end = rig.log.log_end_offset();
             let bad = reader.segment_bases()[1];
             lose_segment(&rig, bad, errno);
             if scrubbed {
@@ -457,7 +461,8 @@ fn crash_during_quarantine_loses_no_segment() {
         fill(&mut rig, 50);
         rig.flush();
         rig.checkpoint();
-        let (dir, bases) = (rig.partition_dir(), rig.log.reader().segment_bases());
+        let dir = rig.partition_dir();
+        let bases = rig.log.reader().segment_bases();
         flip(&rig, bases[2], 0);
         scrub(&rig);
         let segment = |base: &i64| rig.files.content(&segment_path(&dir, *base, "log"));

@@ -338,7 +338,8 @@ fn deleted_partitions_checkpoints_are_ignored_after_two_restarts() {
 #[test]
 fn unsynced_entries_follow_a_directory_rename() {
     let files = MemFiles::new();
-    let (old, renamed) = (root().join("t-0"), root().join("t-0.aside"));
+    let old = root().join("t-0");
+    let renamed = root().join("t-0.aside");
     files.create_dir(&old).unwrap();
     files.sync_dir(&root()).unwrap();
     files.open(&old.join("old"), Access::Replace).unwrap();
@@ -437,7 +438,8 @@ fn interrupted_checkpoint_leaves_the_previous_file() {
             let files = rig.files.after_power_cut(seed);
             let path = root().join("recovery-point-offset-checkpoint");
             let text = files.content(&path).unwrap();
-            let (old, new) = (b"0\n1\norders 0 1\n", b"0\n1\norders 0 2\n");
+            let old = b"0\n1\norders 0 1\n";
+            let new = b"0\n1\norders 0 2\n";
             assert!(
                 text == new || (!done && text == old),
                 "calls {calls}, seed {seed}"
@@ -450,7 +452,8 @@ fn interrupted_checkpoint_leaves_the_previous_file() {
 fn startup_succeeds_on_a_full_disk() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 40);
-    let (end, first) = (rig.log.log_end_offset(), rig.partition_dir());
+    let end = rig.log.log_end_offset();
+    let first = rig.partition_dir();
     rig.log.close().unwrap();
     let marks = PartitionMarks {
         topic: TOPIC.to_owned(),

@@ -51,7 +51,11 @@ fn append_on_a_full_disk_is_atomic_and_retriable() {
 fn bytes_that_a_full_disk_cannot_remove_take_the_directory_offline() {
     let removals: [fn(&mut TestLog) -> bool; 2] = [
         |rig| rig.log.truncate_to(offset(2)).is_ok(),
-        |rig| (rig.log.append_as_leader(batch("c", 2), epoch(0), NOW)).is_ok(),
+        |rig| {
+            rig.log
+                .append_as_leader(batch("c", 2), epoch(0), NOW)
+                .is_ok()
+        },
     ];
     for remove in removals {
         let mut rig = TestLog::new(config());
@@ -124,7 +128,8 @@ fn rollback_without_descriptors_does_not_replay_the_log() {
         rig.log.append_as_leader(batch, epoch(0), NOW).unwrap();
     }
     rig.flush();
-    let (all, producers) = (rig.contents(), rig.log.producers());
+    let all = rig.contents();
+    let producers = rig.log.producers();
     assert!(rig.log.segment_count() > 3);
     // Make the oldest segment unreadable, so that a full replay would show up as damage.
     let oldest = FailedReads {
@@ -309,7 +314,8 @@ fn a_truncation_that_fails_half_way_lowers_the_flushed_offset() {
             ..Faults::default()
         });
         let truncated = rig.log.truncate_to(offset(20));
-        let (flushed, end) = (rig.log.flushed_offset(), rig.log.log_end_offset());
+        let flushed = rig.log.flushed_offset();
+        let end = rig.log.log_end_offset();
         assert!(flushed <= end, "after {calls} calls: {flushed} > {end}");
         if truncated.is_ok() {
             break;
@@ -350,7 +356,9 @@ fn a_checkpoint_that_hangs_does_not_block_the_removal_of_a_log() {
     rig.append("a", 1);
     rig.flush();
     let marks = [rig.marks(rig.log.flushed_offset())];
-    let (files, dir, log) = (rig.files, rig.dir, rig.log);
+    let files = rig.files;
+    let dir = rig.dir;
+    let log = rig.log;
     files.set_faults(Faults {
         hold_syncs: true,
         ..Faults::default()

@@ -45,7 +45,8 @@ fn flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
     for n in 0..20 {
         rig.append(&format!("{n}"), 2);
     }
-    let (job, late) = (rig.log.begin_flush().unwrap(), rig.log.begin_flush());
+    let job = rig.log.begin_flush().unwrap();
+    let late = rig.log.begin_flush();
     let done = job.run();
     let mut rig = rig.delete();
     // The late flush finds its files missing or replaced. That must not fail the log directory.
@@ -55,7 +56,8 @@ fn flush_of_a_deleted_log_is_ignored_by_the_recreated_log() {
     assert_eq!(rig.log.flushed_offset(), offset(0));
     assert!(rig.log.needs_flush());
     rig.flush();
-    let (expected, epochs) = (rig.contents(), rig.log.epochs().clone());
+    let expected = rig.contents();
+    let epochs = rig.log.epochs().clone();
     assert_eq!(expected.len(), 1);
     let rig = rig.power_cut(3);
     assert_eq!((rig.contents(), rig.log.epochs()), (expected, &epochs));

@@ -102,7 +102,8 @@ fn a_deletion_on_a_full_disk_leaves_the_producer_ids() {
 
 #[test]
 fn an_emptied_follower_needs_the_producers_until_it_has_stored_them() {
-    let (mut leader, mut follower) = (TestLog::new(config()), TestLog::new(config()));
+    let mut leader = TestLog::new(config());
+    let mut follower = TestLog::new(config());
     send(&mut leader, 1, 0, 0);
     send(&mut follower, 1, 0, 0);
     leader.log.set_log_start_offset(offset(1)).unwrap();

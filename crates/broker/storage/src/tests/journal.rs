@@ -78,8 +78,8 @@ fn one_sync_covers_many_logs() {
         .unwrap()
         .0
     };
-    let (mut logs, mut jobs): (Vec<_>, _) =
-        ((0..20).map(|n| open(&rig.dir, n)).collect(), Vec::new());
+    let mut logs: Vec<_> = (0..20).map(|n| open(&rig.dir, n)).collect();
+    let mut jobs: _ = Vec::new();
     for log in &mut logs {
         log.append_as_leader(batch("links", 1), epoch(0), NOW)
             .unwrap();

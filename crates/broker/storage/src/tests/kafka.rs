@@ -70,7 +70,8 @@ fn write_some(log: &mut Log) {
         log.append_as_leader(idempotent(4242, 3, n * 2, 2), epoch(3), NOW)
             .unwrap();
     }
-    let (producer, producer_epoch) = (ProducerId(4243), ProducerEpoch::ZERO);
+    let producer = ProducerId(4243);
+    let producer_epoch = ProducerEpoch::ZERO;
     let mut open = BatchBuilder::new(NOW.0)
         .producer(producer, producer_epoch, 0)
         .transactional();
@@ -94,7 +95,8 @@ fn kafkas_dump_log_reads_our_directory() {
     write_some(&mut log);
     let flushed = log.begin_flush().unwrap().run();
     log.on_flushed(flushed).unwrap();
-    let (path, end) = (log.path().to_owned(), log.log_end_offset());
+    let path = log.path().to_owned();
+    let end = log.log_end_offset();
     assert!(log.segment_count() > 2);
     log.close().unwrap();
     dir.mark_clean_shutdown(BrokerEpoch::new(1)).unwrap();
@@ -105,7 +107,8 @@ fn kafkas_dump_log_reads_our_directory() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     names.sort();
-    let (mut records, mut entries) = (0, 0);
+    let mut records = 0;
+    let mut entries = 0;
     for name in &names {
         let text = match name.rsplit_once('.').map(|(_, suffix)| suffix) {
             Some("log" | "index" | "timeindex" | "snapshot") => dump(&home, &path.join(name)),

@@ -196,7 +196,8 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
         sequence: 0,
         tag: 0,
     };
-    let (mut flush, mut commits) = (None, Vec::new());
+    let mut flush = None;
+    let mut commits = Vec::new();
     for step in steps {
         rig.log.set_counts_when(counts_when);
         if std::env::var_os("OTTLA_TEST_TRACE").is_some() {
@@ -286,7 +287,8 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                 let _ = rig.log.set_log_start_offset(to).unwrap();
                 rig.dir.write_log_starts().unwrap();
                 rig.dir.write_checkpoints(&[late]).unwrap();
-                (model.log_start, model.kept_start) = (to, to);
+                model.log_start = to;
+                model.kept_start = to;
             }
             Step::Retention => {
                 let end = rig.log.flushed_offset();
@@ -300,7 +302,8 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                 let to = rig.log.log_end_offset().plus(forward);
                 rig.log.truncate_fully_and_start_at(to).unwrap();
                 model.batches.clear();
-                (model.log_start, model.durable) = (to, to);
+                model.log_start = to;
+                model.durable = to;
                 model.kept_start = to;
                 model.epoch += 1;
                 rig.checkpoint();
@@ -310,7 +313,8 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                     space_left: Some(space),
                     ..Faults::default()
                 });
-                let (tag, sequence) = (model.tag, model.sequence);
+                let tag = model.tag;
+                let sequence = model.sequence;
                 let new: Vec<_> = (0..4).map(|_| model.new_batch(3, true)).collect();
                 match rig.log.append_many_as_leader(new, epoch(model.epoch), NOW) {
                     Ok(appended) => model.batches.extend(appended.into_iter().map(|a| a.bytes)),
@@ -319,26 +323,30 @@ fn run(steps: Vec<Step>, config: LogConfig, counts_when: CountsWhen) {
                             matches!(error, crate::AppendError::NoSpace),
                             "full-disk-tolerance: {error}"
                         );
-                        (model.tag, model.sequence) = (tag, sequence);
+                        model.tag = tag;
+                        model.sequence = sequence;
                     }
                 }
                 rig.files.set_faults(Faults::default());
             }
             Step::Restart => {
-                (flush, commits) = (None, Vec::new());
+                flush = None;
+                commits = Vec::new();
                 rig = rig.restart();
                 assert_eq!(rig.recovery.scanned_bytes, 0, "crash-recovery");
                 model.crashed(&mut rig, false);
             }
             Step::Kill => {
-                (flush, commits) = (None, Vec::new());
+                flush = None;
+                commits = Vec::new();
                 let written = rig.log.written_offset();
                 rig = rig.kill();
                 assert!(rig.log.log_end_offset() >= written, "acked-records-survive");
                 model.crashed(&mut rig, counts_when == CountsWhen::Flushed);
             }
             Step::PowerCut { seed, calls } => {
-                (flush, commits) = (None, Vec::new());
+                flush = None;
+                commits = Vec::new();
                 if let Some(calls) = calls {
                     // Lose power at an arbitrary point during an append and its flush.
                     let faults = Faults {

@@ -215,7 +215,8 @@ fn undecodable_batch_with_a_valid_crc_is_not_damage() {
     // Recompute the CRC.
     stamp_max_timestamp(&mut batch, NOW.0 + 50);
     let rig = with_batch(batch);
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let expected = Some((offset(2), NOW.0 + 50, Some(epoch(2))));
     let found = reader.offset_for_timestamp(NOW.0 + 20, end).unwrap();
     assert_eq!(found, expected);
@@ -229,7 +230,8 @@ fn timestamp_lookup_limits_decompression() {
     builder.push(NOW.0 + 10, None, Some(&vec![0; 20 << 20]), &[]);
     builder.push(NOW.0 + 50, None, None, &[]);
     let rig = with_batch(builder.build());
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     // The lookup falls back to the batch's first offset, which skips no matching record.
     let found = reader.offset_for_timestamp(NOW.0 + 20, end).unwrap();
     assert_eq!(found, Some((offset(2), NOW.0 + 50, Some(epoch(2)))));
@@ -243,7 +245,8 @@ fn overstated_max_timestamp_ends_the_lookup() {
     stamp_max_timestamp(&mut batch, NOW.0 + 50);
     let mut rig = with_batch(batch.clone());
     rig.log.append_as_leader(batch, epoch(2), NOW).unwrap();
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let expected = Some((offset(2), NOW.0 + 50, Some(epoch(2))));
     let found = reader.offset_for_timestamp(NOW.0 + 20, end).unwrap();
     assert_eq!(found, expected);

@@ -199,7 +199,8 @@ fn missing_or_corrupt_derived_files_are_rebuilt() {
             }
             rig.flush();
             rig.checkpoint();
-            let (all, epochs) = (rig.contents(), rig.log.epochs().clone());
+            let all = rig.contents();
+            let epochs = rig.log.epochs().clone();
             let producers = rig.log.producers();
             let dir = rig.partition_dir();
             for clean in [false, true] {

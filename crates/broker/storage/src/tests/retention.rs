@@ -127,7 +127,8 @@ fn without_the_delete_policy_only_the_log_start_counts() {
         ..config()
     };
     let (mut rig, all) = timed(kept, 60);
-    let (now, end) = (WallClockMs(NOW.0 + 1_000_000), rig.log.log_end_offset());
+    let now = WallClockMs(NOW.0 + 1_000_000);
+    let end = rig.log.log_end_offset();
     assert!(rig.log.apply_retention(now, end).unwrap().is_empty());
     assert_eq!(rig.contents(), all);
     let deleted = rig.delete_below(offset(33));
@@ -273,7 +274,8 @@ fn retention_frees_space_when_files_cannot_be_created() {
     };
     for faults in [disk_full, no_descriptors] {
         let (mut rig, _) = timed(short.clone(), 60);
-        let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+        let reader = rig.log.reader();
+        let end = rig.log.log_end_offset();
         let bases = reader.segment_bases();
         // A timestamp lookup opens the time indexes before the fault is injected.
         reader.max_timestamp(end).unwrap();
@@ -302,7 +304,8 @@ fn retention_frees_space_when_renames_fail() {
         ..config()
     };
     let (mut rig, all) = timed(short, 60);
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let slice = reader.locate(offset(0), end, 100_000, true).unwrap();
     rig.files.set_faults(Faults {
         fail_renames: true,
@@ -389,7 +392,8 @@ fn a_refreshed_scrub_reads_every_byte_once() {
     let mut rig = TestLog::new(config());
     let all = fill(&mut rig, 50);
     rig.flush();
-    let (mut scrub, mut total) = (rig.log.reader().scrub(rig.log.log_end_offset()), 0);
+    let mut scrub = rig.log.reader().scrub(rig.log.log_end_offset());
+    let mut total = 0;
     while let Some(read) = scrub.step(&mut [0; 300]).unwrap() {
         total += read;
         let later = batch_at(NOW.0, &"x".repeat(300), 1);

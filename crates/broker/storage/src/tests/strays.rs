@@ -102,7 +102,8 @@ fn an_import_does_not_replace_another_topics_log() {
 
 #[test]
 fn a_removal_does_not_apply_to_a_log_that_was_assigned_after_it() {
-    let (rig, partition) = (TestLog::new(config()), id().partition);
+    let rig = TestLog::new(config());
+    let partition = id().partition;
     let after = |rig: &TestLog, n| rig.dir.disposal_after(TOPIC, partition, epoch(n)).unwrap();
     assert_eq!(after(&rig, 3), Disposal::Delete);
     rig.dir.record_readded(TOPIC, partition, epoch(3)).unwrap();

@@ -244,11 +244,9 @@ impl TestLog {
 /// Reads every batch of the log in order.
 pub(super) fn read_all(log: &Log) -> Result<Vec<Bytes>, ReadError> {
     let reader = log.reader();
-    let (mut at, end, mut all) = (
-        reader.log_start_offset(),
-        reader.log_end_offset(),
-        Vec::new(),
-    );
+    let mut at = reader.log_start_offset();
+    let end = reader.log_end_offset();
+    let mut all = Vec::new();
     while at < end {
         let (bytes, next) = reader.read(at, end, 700, true)?;
         assert!(next > at, "no progress at {at} of {end}");

@@ -380,7 +380,8 @@ fn only_an_empty_log_without_a_snapshot_needs_its_leaders_producers() {
         leader.log.append_as_leader(batch, epoch(0), NOW).unwrap();
     }
     leader.log.set_log_start_offset(offset(3)).unwrap();
-    let (below, batches) = (leader.log.producers_below_start(), leader.contents());
+    let below = leader.log.producers_below_start();
+    let batches = leader.contents();
 
     let mut rig = TestLog::new(config());
     rig.log.truncate_fully_and_start_at(offset(3)).unwrap();

@@ -114,7 +114,8 @@ fn logs_created_together_share_one_sync_and_leave_existing_ones_alone() {
     let batch = rig.append("kept", 1).bytes;
     rig.flush();
     let files = rig.files.after_kill();
-    let (dir, syncs) = (open_dir(&files), files.syncs());
+    let dir = open_dir(&files);
+    let syncs = files.syncs();
     let created = dir.create_logs_together(&many());
     assert_eq!((created.len(), files.syncs() - syncs), (127, 1));
     let rig = TestLog::open(files.after_power_cut(0), config());

@@ -126,7 +126,7 @@ impl Admin {
         if let Some(id) = &blocking.transactional_id
             && let Ok(described) = self.describe_transaction(id).await
             // Otherwise the transaction hangs, and the time is that of a later one (KIP-664).
-            && (described.partitions.iter()).any(|key| blocking.partitions.contains_key(key))
+            && described.partitions.iter().any(|key| blocking.partitions.contains_key(key))
         {
             blocking.start_time_ms = described.start_time_ms;
         }

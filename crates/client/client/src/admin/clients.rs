@@ -30,7 +30,8 @@ impl Admin {
     ) -> Result<ConnectedClients, AdminError> {
         let request =
             DescribeClientsRequest::default().with_instance_id(instance_id.unwrap_or_default());
-        let (brokers, request) = (self.brokers(self.deadline()).await?, &request);
+        let brokers = self.brokers(self.deadline()).await?;
+        let request = &request;
         let ask = |broker| async move {
             let response = self.send_to_broker(broker, |_| request.clone()).await?;
             check_response(response.error_code, response.error_message.as_ref())?;
@@ -44,7 +45,8 @@ impl Admin {
         {
             return Err(error.clone());
         }
-        let (mut rows, mut gaps) = (BTreeMap::new(), Vec::new());
+        let mut rows = BTreeMap::new();
+        let mut gaps = Vec::new();
         for (broker, response) in brokers.into_iter().zip(responses) {
             let response = response.unwrap_or_else(|error| {
                 gaps.push(format!(
@@ -65,10 +67,9 @@ impl Admin {
                     &client.software,
                     &client.version,
                 ];
-                (rows
-                    .entry(key.map(Clone::clone))
-                    .and_modify(|row| merge(row, &client)))
-                .or_insert(client);
+                rows.entry(key.map(Clone::clone))
+                    .and_modify(|row| merge(row, &client))
+                    .or_insert(client);
             }
         }
         Ok(ConnectedClients {

@@ -174,7 +174,8 @@ impl Admin {
         let response = self.send_to_broker(broker, build).await?;
         check_response(response.error_code, None)?;
         let dirs = response.results.into_iter().map(|dir| {
-            let (mut replicas, mut future_replicas) = (BTreeMap::new(), BTreeMap::new());
+            let mut replicas = BTreeMap::new();
+            let mut future_replicas = BTreeMap::new();
             for topic in &dir.topics {
                 for row in &topic.partitions {
                     let replica = LogDirReplica {

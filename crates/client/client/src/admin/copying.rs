@@ -104,7 +104,12 @@ impl Admin {
         let mut rows = HashMap::new();
         for topic in &response.responses {
             let key = |index| (topic.topic.as_str(), topic.topic_id, index);
-            rows.extend((topic.partitions.iter()).map(|row| (key(row.partition_index), row)));
+            rows.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|row| (key(row.partition_index), row)),
+            );
         }
         let result = |position: &LogPosition| {
             let (name, id) = topic_key(position, version);
@@ -131,10 +136,10 @@ impl Admin {
         address: &str,
         mut visit: impl FnMut(&[u8]) + Send,
     ) -> Result<(), AdminError> {
-        let connection = (self
+        let connection = self
             .cluster
-            .connect_to(address, Lane::Data, self.deadline()))
-        .await?;
+            .connect_to(address, Lane::Data, self.deadline())
+            .await?;
         let version = connection.version_of::<FetchRequest>(i16::MAX)?;
         let mut position = LogPosition {
             partition: TopicPartition::new(METADATA_TOPIC, 0),
@@ -147,7 +152,8 @@ impl Admin {
             partition_bytes: METADATA_BYTES,
             wait: Duration::ZERO,
         };
-        let (mut epoch, mut end) = (0, i64::MAX);
+        let mut epoch = 0;
+        let mut end = i64::MAX;
         while position.offset < end {
             let request = request(std::slice::from_ref(&position), limits, epoch, version);
             let mut response = connection.call(version, &request, self.deadline()).await?;
@@ -165,8 +171,10 @@ impl Admin {
             let before = position.offset;
             if row.snapshot_id.end_offset > before {
                 let id = row.snapshot_id;
-                (self.read_snapshot(&connection, epoch, &id, &mut visit)).await?;
-                (position.offset, position.last_epoch) = (id.end_offset, Some(id.epoch));
+                self.read_snapshot(&connection, epoch, &id, &mut visit)
+                    .await?;
+                position.offset = id.end_offset;
+                position.last_epoch = Some(id.epoch);
                 continue;
             }
             end = end.min(row.high_watermark);
@@ -192,7 +200,8 @@ impl Admin {
         visit: &mut (impl FnMut(&[u8]) + Send),
     ) -> Result<(), AdminError> {
         let version = connection.version_of::<FetchSnapshotRequest>(i16::MAX)?;
-        let (mut unread, mut position) = (BytesMut::new(), 0);
+        let mut unread = BytesMut::new();
+        let mut position = 0;
         loop {
             let id = fetch_snapshot_request::SnapshotId::default()
                 .with_end_offset(id.end_offset)

@@ -76,10 +76,12 @@ impl Admin {
             // After a failure, the brokers that are already known are asked.
             let _ = self.cluster.refresh(Instant::now() + timeout / 3).await;
             let brokers = self.brokers(self.deadline()).await?;
-            let (request, deadline) = (&request, Instant::now() + timeout);
+            let request = &request;
+            let deadline = Instant::now() + timeout;
             let ask = |broker| async move {
-                let call =
-                    (self.cluster).call(broker, Lane::Control, deadline, |_| request.clone());
+                let call = self
+                    .cluster
+                    .call(broker, Lane::Control, deadline, |_| request.clone());
                 let response = call.await?;
                 check_response(response.error_code, response.error_message.as_ref())?;
                 Ok(response)
@@ -106,7 +108,8 @@ fn merge(
             Ok(response) => {
                 let registered = response.brokers.into_iter().map(BrokerId);
                 let fenced = registered.filter(|id| !asked.contains(id));
-                (history.unreachable)
+                history
+                    .unreachable
                     .extend(fenced.map(|id| (id, "it is down or fenced".to_owned())));
                 let trimmed = Some(response.trimmed_ms).filter(|ms| *ms >= filter.since_ms.max(1));
                 history.trimmed_ms = history.trimmed_ms.max(trimmed);
@@ -121,7 +124,8 @@ fn merge(
         }
     }
     // The best witness of an event is the first one that was in contact with the controller.
-    let (events, mut seen) = (&mut history.events, BTreeSet::new());
+    let events = &mut history.events;
+    let mut seen = BTreeSet::new();
     events.sort_by_key(|event| (event.late, event.time_ms));
     events.retain(|event| seen.insert(event.id.to_string()));
     events.sort_by_key(|event| event.time_ms);
@@ -148,7 +152,8 @@ pub fn limit_events(events: &mut Vec<ClusterEvent>, limit: usize) -> bool {
     let mut order = Vec::from_iter(by_class.into_iter().map(Reverse).zip(order));
     order.sort_unstable();
     order.truncate(events.len().saturating_sub(limit));
-    let (dropped, mut indexes) = (BTreeSet::from_iter(order.iter().map(|(_, at)| *at)), 0..);
+    let dropped = BTreeSet::from_iter(order.iter().map(|(_, at)| *at));
+    let mut indexes = 0..;
     events.retain(|_| indexes.next().is_some_and(|at| !dropped.contains(&at)));
     !dropped.is_empty()
 }
@@ -161,7 +166,8 @@ fn class(event: &ClusterEvent) -> Result<EventClass, &str> {
 
 /// Returns for each key how many later ones are equal to it.
 fn ranks<K: Ord>(keys: impl DoubleEndedIterator<Item = K>) -> Vec<usize> {
-    let (mut counts, mut ranks) = (BTreeMap::new(), Vec::new());
+    let mut counts = BTreeMap::new();
+    let mut ranks = Vec::new();
     for key in keys.rev() {
         let count = counts.entry(key).or_insert(0);
         ranks.push(*count);
@@ -224,7 +230,8 @@ fn name_partitions(event: &mut ClusterEvent) {
     event
         .partitions
         .sort_by_key(|affected| affected.topic.starts_with('_'));
-    let (mut names, mut others) = (Vec::new(), i64::from(event.other_partitions));
+    let mut names = Vec::new();
+    let mut others = i64::from(event.other_partitions);
     for partitions in &event.partitions {
         match partitions.count {
             count if names.len() == NAMED_TOPICS_MAX => others += i64::from(count),
@@ -251,13 +258,13 @@ mod tests {
     fn witnesses_are_merged_and_steps_are_combined() {
         let event = |id: &'static str, time_ms, late| {
             let orders = EventPartitions::default().with_topic("orders".into());
-            (ClusterEvent::default()
+            ClusterEvent::default()
                 .with_id(id.into())
-                .with_kind("isr".into()))
-            .with_message("joined".into())
-            .with_partitions(vec![orders.with_count(1)])
-            .with_time_ms(time_ms)
-            .with_late(late)
+                .with_kind("isr".into())
+                .with_message("joined".into())
+                .with_partitions(vec![orders.with_count(1)])
+                .with_time_ms(time_ms)
+                .with_late(late)
         };
         let response = |events| {
             let response = DescribeEventsResponse::default().with_brokers(vec![1, 2, 3]);

@@ -80,7 +80,8 @@ impl Admin {
     /// report links, hangs, a full disk or a controlled shutdown.
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            let (mut health, began) = (Health::default(), Instant::now());
+            let mut health = Health::default();
+            let began = Instant::now();
             let ids = match self.current_brokers().await {
                 Ok(ids) => ids,
                 Err(error) => {
@@ -172,7 +173,8 @@ impl Admin {
     /// brokers that have not registered. It waits at most `limit` for the links that are not up.
     pub fn add_links<'a>(&'a self, health: &'a mut Health, limit: Duration) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (began, mut seen_up) = (Instant::now(), BTreeMap::new());
+            let began = Instant::now();
+            let mut seen_up = BTreeMap::new();
             loop {
                 let elapsed = began.elapsed();
                 let is_complete = self.read_links(health).await;
@@ -207,7 +209,8 @@ impl Admin {
                 DescribeHealthRequest::default().with_include_voters(fittest == Some(*id));
             self.pinned_to(*id).request_health(request).await
         });
-        let (mut links, mut is_complete) = (Vec::new(), true);
+        let mut links = Vec::new();
+        let mut is_complete = true;
         for (id, response) in brokers.iter().zip(join_all(calls).await) {
             match response {
                 Ok(own) => {
@@ -215,7 +218,9 @@ impl Admin {
                     reports::add_unregistered(health, &own);
                 }
                 Err(error) => {
-                    (health.unchecked).push(format!("the links of broker {id}: {error}"));
+                    health
+                        .unchecked
+                        .push(format!("the links of broker {id}: {error}"));
                     is_complete = false;
                 }
             }
@@ -240,7 +245,8 @@ impl Admin {
             Err(error) if is_unsupported(&error) || is_level_too_low(&error) => Vec::new(),
             Err(error) => return Err(error),
         };
-        let blocked = (rows.iter())
+        let blocked = rows
+            .iter()
             .filter(|row| row.state.parse() == Ok(MoveState::Blocked) && !row.target.is_empty());
         let blocked = blocked.map(|row| {
             (
@@ -368,7 +374,8 @@ impl Admin {
         began: Instant,
         limit: Duration,
     ) -> Result<Option<(BrokerId, BTreeMap<BrokerId, NodeStatus>)>, AdminError> {
-        let (deadline, mut committed) = (Instant::now() + limit, None);
+        let deadline = Instant::now() + limit;
+        let mut committed = None;
         loop {
             let elapsed = began.elapsed();
             let quorum = self.describe_quorum().await?;
@@ -425,10 +432,12 @@ impl Admin {
                         .filter(|id| !state.isr.contains(id));
                     (behind.count(), reassignment.removing.len())
                 });
-                let (replicas, in_sync) = (state.replicas.len(), state.isr.len());
+                let replicas = state.replicas.len();
+                let in_sync = state.isr.len();
                 let factor = replicas.saturating_sub(adding.max(removing));
                 let min_isr = min_isrs.get(&**name).map(|min| factor.min(*min));
-                let (is_led, min) = (state.leader.is_some(), min_isr.unwrap_or(1));
+                let is_led = state.leader.is_some();
+                let min = min_isr.unwrap_or(1);
                 health.partitions.push(PartitionHealth {
                     status: PartitionStatus::of(is_led, replicas, in_sync, adding, min),
                     leader: state.leader,
@@ -568,9 +577,11 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
     let (source, probe) = source?;
     health.flags = flags(&probe.own);
     if let Some((leader, controllers)) = &probe.quorum {
-        (health.active_controller, health.controllers) = (Some(*leader), controllers.clone());
+        health.active_controller = Some(*leader);
+        health.controllers = controllers.clone();
         let is_removed = |id: &BrokerId| probe.own.removed_voters.contains(&id.get());
-        (health.controllers)
+        health
+            .controllers
             .retain(|id, status| *status != NodeStatus::NotVoter || !is_removed(id));
     }
     Some(*source)
@@ -594,7 +605,8 @@ fn capped_min_isr(
     let mut capped = partitions
         .iter()
         .filter(|state| state.min_isr.as_ref() < configured.get(&*state.partition.topic));
-    let (first, others) = (&capped.next()?.partition, capped.count());
+    let first = &capped.next()?.partition;
+    let others = capped.count();
     let others = if others > 0 {
         format!(" and {others} more")
     } else {
@@ -623,7 +635,8 @@ impl QuorumDescription {
             .voters
             .iter()
             .filter_map(|voter| voter.last_fetch_timestamp);
-        let (now, limit) = (contacts.max(), i64::try_from(silence_max.as_millis()));
+        let now = contacts.max();
+        let limit = i64::try_from(silence_max.as_millis());
         let voters = self.voters.iter().map(|voter| {
             let silence = now
                 .zip(voter.last_fetch_timestamp)

@@ -164,7 +164,8 @@ impl Admin {
         header_key: &str,
         header_value: &[u8],
     ) -> Result<bool, AdminError> {
-        let (deadline, now) = (self.deadline(), crate::clock::wall_clock_ms());
+        let deadline = self.deadline();
+        let now = crate::clock::wall_clock_ms();
         let mut batch = BatchBuilder::new(now);
         for (key, value) in records {
             if !batch.push(

@@ -142,7 +142,8 @@ impl Admin {
         let isolation = IsolationLevel::ReadUncommitted;
         let deadline = Instant::now() + self.timeout / 2;
         let listed = offsets::list_offsets(&self.cluster, wanted.collect(), isolation, deadline);
-        let (mut ends, mut failed) = (BTreeMap::new(), BTreeMap::new());
+        let mut ends = BTreeMap::new();
+        let mut failed = BTreeMap::new();
         for (partition, found) in translate(listed.await) {
             let missing = || missing_in_response(&format!("the end of {partition}"));
             match found.and_then(|found| found.offset.ok_or_else(missing)) {

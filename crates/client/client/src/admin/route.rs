@@ -37,7 +37,10 @@ impl Admin {
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
         if let Some(broker) = self.pinned {
-            return Ok((self.cluster.call(broker, Lane::Group, deadline, &build)).await?);
+            return Ok(self
+                .cluster
+                .call(broker, Lane::Group, deadline, &build)
+                .await?);
         }
         let mut last = None;
         loop {
@@ -90,10 +93,14 @@ impl Admin {
         let config = self.cluster.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
         if self.pinned.is_some() {
-            return Ok((self.cluster.call(broker, Lane::Group, deadline, &build)).await?);
+            return Ok(self
+                .cluster
+                .call(broker, Lane::Group, deadline, &build)
+                .await?);
         }
         self.brokers(deadline).await?;
-        let (mut last_known, mut lost) = (Instant::now(), None);
+        let mut last_known = Instant::now();
+        let mut lost = None;
         loop {
             match self
                 .cluster

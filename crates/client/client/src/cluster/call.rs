@@ -76,7 +76,9 @@ impl Cluster {
         let hedge_after = self.config().metadata_hedge_after;
         loop {
             if let Some(address) = candidates.next() {
-                let (cluster, build, results) = (self.clone(), build.clone(), results.clone());
+                let cluster = self.clone();
+                let build = build.clone();
+                let results = results.clone();
                 let attempt_by = deadline.min(Instant::now() + ATTEMPT_MAX);
                 in_flight += 1;
                 // Spawn each attempt, so that an abandoned one still times out and closes its

@@ -152,7 +152,8 @@ impl Cluster {
         name: &str,
         deadline: Instant,
     ) -> Result<Arc<Metadata>, TopicError> {
-        let (mut last, mut awaited) = (None, None);
+        let mut last = None;
+        let mut awaited = None;
         loop {
             let metadata = self.metadata();
             if metadata

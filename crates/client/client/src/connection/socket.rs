@@ -42,7 +42,8 @@ pub(super) async fn connect(
             Ok((Box::new(reader), Box::new(writer)))
         }
         Err(error) => {
-            let (address, reason) = (address.to_owned(), error.to_string());
+            let address = address.to_owned();
+            let reason = error.to_string();
             Err(match error.kind() {
                 std::io::ErrorKind::InvalidData => RequestError::Authentication { address, reason },
                 _ => RequestError::Connect { address, reason },

@@ -28,7 +28,8 @@ impl ServedVersions {
     pub(crate) fn unsupported(&self, api: Api, address: &str) -> RequestError {
         let mut served = self.by_key.keys().filter_map(|key| Api::from_key(*key));
         let lacks_service = api.is_private() && !served.any(Api::is_private);
-        let (api, address) = (api.name(), address.to_owned());
+        let api = api.name();
+        let address = address.to_owned();
         if lacks_service {
             RequestError::NotOttla { api, address }
         } else {

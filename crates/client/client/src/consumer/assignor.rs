@@ -91,7 +91,8 @@ fn range(members: &[&Member], partitions: &Counts) -> Assignments {
         if number == 0 {
             continue;
         }
-        let (each, more) = (count / number, count % number);
+        let each = count / number;
+        let more = count % number;
         let mut next = 0;
         for (rank, assignee) in (0..).zip(subscribers) {
             let end = next + each + i32::from(rank < more);

@@ -42,7 +42,8 @@ pub(crate) fn decode(
     aborted: Option<&[(i64, i64)]>,
     batch_bytes_max: usize,
 ) -> Result<Decoded, Corrupt> {
-    let (mut records, mut next) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut next = None;
     let result = visit_batches(
         bytes,
         from..i64::MAX,

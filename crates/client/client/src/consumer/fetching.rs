@@ -77,7 +77,8 @@ impl Consumer {
                 partitions: wanted.keys().cloned().collect(),
             };
             self.fetching.insert(broker, in_flight);
-            let (cluster, config) = (self.cluster.clone(), self.config.clone());
+            let cluster = self.cluster.clone();
+            let config = self.config.clone();
             self.spawn(|report| async move {
                 let fetched = fetch::fetch(&cluster, &config, broker, wanted).await;
                 let _ = report.send(Event::Fetched(fetched)).await;

@@ -48,8 +48,9 @@ pub(super) enum LookupResult {
 impl Consumer {
     /// Starts the offset lookups and validations that partitions need before they can be fetched.
     pub(super) fn look_up(&mut self, now: Instant) {
-        let (mut committed, mut listed, mut checked) =
-            (Requested::new(), BTreeMap::new(), BTreeMap::new());
+        let mut committed = Requested::new();
+        let mut listed = BTreeMap::new();
+        let mut checked = BTreeMap::new();
         let metadata = self.cluster.metadata();
         for (partition, state) in &mut self.partitions {
             let waits = state.not_before.is_some_and(|not_before| now < not_before);
@@ -125,7 +126,8 @@ impl Consumer {
             return;
         }
         let deadline = now + self.config.client.request_timeout;
-        let (cluster, isolation) = (self.cluster.clone(), self.config.isolation);
+        let cluster = self.cluster.clone();
+        let isolation = self.config.isolation;
         // Use one request per partition, so that a leaderless partition does not delay the others.
         for (partition, (spec, generation)) in wanted {
             let cluster = cluster.clone();

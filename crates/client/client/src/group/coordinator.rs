@@ -217,7 +217,8 @@ impl Coordinator {
 
     /// Sends FindCoordinator to any available broker.
     async fn discover(&self, deadline: Instant) -> Result<Node, GroupError> {
-        let (key, key_type) = (Arc::clone(&self.key), self.key_type);
+        let key = Arc::clone(&self.key);
+        let key_type = self.key_type;
         let build = move |version: i16| {
             let mut request = FindCoordinatorRequest::default().with_key_type(key_type);
             if version >= 4 {

@@ -67,7 +67,9 @@ pub(super) fn connected(mut nodes: Vec<BrokerId>, broken: &[&Link]) -> Vec<Broke
     loop {
         let is_inside = |link: &&&Link| nodes.contains(&link.from) && nodes.contains(&link.to);
         let count = |id| {
-            (broken.iter().filter(is_inside))
+            broken
+                .iter()
+                .filter(is_inside)
                 .filter(|link| link.touches(id))
                 .count()
         };

@@ -127,10 +127,11 @@ fn link(kind: LinkKind, from: i32, to: i32, state: LinkState) -> Link {
 }
 
 fn demote(health: &mut Health, id: i32) {
-    let (broker, kind) = (BrokerId(id), ImpairmentKind::Demoted);
+    let broker = BrokerId(id);
+    let kind = ImpairmentKind::Demoted;
     health.brokers.insert(broker, Impaired(kind));
     let evidence = "a sync of /data takes 50 ms".to_owned();
-    (health.impairments).push(Impairment {
+    health.impairments.push(Impairment {
         broker,
         kind,
         evidence,
@@ -183,9 +184,11 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
     };
     assert_eq!(risks(&alone(&[2]), 1), "1 partition would be below min ISR");
     for (elr, expected) in [(&[2][..], ""), (&[], "1 partition would be offline")] {
-        let (mut demoted, mut cut) = (alone(elr), alone(elr));
+        let mut demoted = alone(elr);
+        let mut cut = alone(elr);
         demote(&mut demoted, 1);
-        (cut.links).push(link(LinkKind::Replication, 2, 1, LinkState::Silent));
+        cut.links
+            .push(link(LinkKind::Replication, 2, 1, LinkState::Silent));
         assert_eq!([risks(&demoted, 1), risks(&cut, 1)], [expected; 2]);
     }
     // Without broker 3, the successor could take no writes either.
@@ -197,7 +200,9 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
     let mut health = cluster(&[&[2, 1]]);
     demote(&mut health, 1);
     assert_eq!(risks(&health, 1), "1 partition would be below min ISR");
-    (health.links).push(link(LinkKind::Replication, 1, 2, LinkState::Silent));
+    health
+        .links
+        .push(link(LinkKind::Replication, 1, 2, LinkState::Silent));
     assert_eq!(risks(&health, 1), "");
 }
 

@@ -159,7 +159,8 @@ mod tests {
     #[test]
     fn keyless_records_are_sticky_and_avoid_leaderless_partitions() {
         let mut partitioner = Partitioner::default();
-        let (name, topic) = (Arc::from("t"), topic(&[true, false, true, true]));
+        let name = Arc::from("t");
+        let topic = topic(&[true, false, true, true]);
         let mut seen = BTreeSet::new();
         for _ in 0..200 {
             let first = partitioner.choose(&name, &topic, None, 40, 100).unwrap();
@@ -174,7 +175,8 @@ mod tests {
     #[test]
     fn keys_keep_their_partition_whether_it_has_a_leader_or_not() {
         let mut partitioner = Partitioner::default();
-        let (name, topic) = (Arc::from("t"), topic(&[false, false, true]));
+        let name = Arc::from("t");
+        let topic = topic(&[false, false, true]);
         let chosen = partitioner.choose(&name, &topic, Some(b"abc"), 40, 100);
         assert_eq!(chosen, Some(479_470_107 % 3));
         assert_eq!(chosen, partition_for_key(b"abc", 3));

@@ -131,8 +131,9 @@ impl Replayer {
         }
         let start = partitions.partition_point(|index| *index < first.partition);
         partitions.rotate_left(start);
-        let (address, tasks, close) =
-            (node.address(), TaskTracker::new(), CancellationToken::new());
+        let address = node.address();
+        let tasks = TaskTracker::new();
+        let close = CancellationToken::new();
         let deadline = Instant::now() + config.block_max;
         let connection =
             Connection::open(&address, &config.client, deadline, &tasks, &close).await?;
@@ -159,7 +160,8 @@ impl Replayer {
     ) -> Result<impl Future<Output = Result<(), ReplayError>> + use<>, ReplayError> {
         let now = Instant::now();
         if now >= self.batch_expires {
-            (self.batch, self.batch_expires) = (self.encode_batch(), now + BATCH_AGE_MAX);
+            self.batch = self.encode_batch();
+            self.batch_expires = now + BATCH_AGE_MAX;
         }
         let version = self.version;
         let count = self.request.partitions.get();
@@ -167,7 +169,8 @@ impl Replayer {
         let with_batch = |partition: &i32| (*partition, self.batch.clone());
         let partitions = self.partitions[..count].iter().map(with_batch).collect();
         self.partitions.rotate_left(count);
-        let (acks, timeout) = (self.config.acks, self.config.delivery_timeout);
+        let acks = self.config.acks;
+        let timeout = self.config.delivery_timeout;
         let request = ProduceRequestData {
             transactional_id: None,
             acks: acks.to_wire(),
@@ -179,7 +182,9 @@ impl Replayer {
         };
         let frame = request.encode(version, self.connection.client_id());
         let frame = frame.map_err(RequestError::from)?;
-        let pending = (self.connection).start(frame, acks != Acks::None, now + timeout)?;
+        let pending = self
+            .connection
+            .start(frame, acks != Acks::None, now + timeout)?;
         Ok(async move {
             let bytes = pending.wait().await?;
             if acks == Acks::None {

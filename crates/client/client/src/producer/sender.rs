@@ -238,7 +238,8 @@ impl Sender {
             ProducerIdState::InFlight => false,
             ProducerIdState::Wanted => {
                 self.producer_id = ProducerIdState::InFlight;
-                let (cluster, report) = (self.cluster.clone(), self.report.clone());
+                let cluster = self.cluster.clone();
+                let report = self.report.clone();
                 self.cluster.tasks().spawn(async move {
                     let identity = identity::init_producer_id(&cluster).await;
                     let _ = report.send(Event::ProducerId(identity)).await;
@@ -250,7 +251,8 @@ impl Sender {
 
     fn connect(&mut self, broker: BrokerId) {
         self.links.insert(broker, Link::Connecting);
-        let (cluster, report) = (self.cluster.clone(), self.report.clone());
+        let cluster = self.cluster.clone();
+        let report = self.report.clone();
         let deadline = Instant::now() + self.cluster.config().connect_timeout;
         self.cluster.tasks().spawn(async move {
             let result = cluster.connect(broker, Lane::Data, deadline).await;
@@ -301,7 +303,8 @@ impl Sender {
         now: Instant,
     ) -> Vec<Batch> {
         let mut accumulator = self.shared.accumulator.lock();
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         let served = self.served_last.get(&broker);
         let first = served.map_or(0, |last| partitions.partition_point(|p| p <= last));
         let (before, from) = partitions.split_at(first);

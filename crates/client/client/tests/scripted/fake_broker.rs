@@ -122,7 +122,8 @@ impl FakeCluster {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let port = listener.local_addr().unwrap().port();
             model.lock().addresses.push(("127.0.0.1".to_owned(), port));
-            let (model, spawner) = (Arc::clone(&model), tasks.clone());
+            let model = Arc::clone(&model);
+            let spawner = tasks.clone();
             tasks.spawn(async move {
                 while let Ok((socket, _)) = listener.accept().await {
                     spawner.spawn(serve(socket, broker, Arc::clone(&model)));

@@ -301,7 +301,8 @@ async fn no_partition_waits_for_the_backlog_of_others() {
     cluster.model.lock().partitions = 3;
     let mut config = config(&cluster).acks(Acks::Leader);
     // Allow one batch per request and one request in flight.
-    (config.batch_bytes, config.in_flight_max) = (1, 1);
+    config.batch_bytes = 1;
+    config.in_flight_max = 1;
     config.request_bytes_max = 200;
     let producer = Producer::new(config).unwrap();
     let mut deliveries = Vec::new();

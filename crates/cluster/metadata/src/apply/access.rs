@@ -91,7 +91,8 @@ mod tests {
             entity,
             values: [(kind, kind.value(5.0).ok())].into(),
         });
-        let (mut state, live) = (ClusterState::default(), BTreeSet::new());
+        let mut state = ClusterState::default();
+        let live = BTreeSet::new();
         state.apply(1, &Command::CreateAcls(vec![acl.clone(); 2]), &live);
         state.apply(2, &Command::AlterQuotas(alterations.into()), &live);
         assert_eq!(state.image().quotas.iter().count(), 2);

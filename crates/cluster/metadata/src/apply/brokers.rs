@@ -66,7 +66,10 @@ impl Draft<'_> {
         let directory_epoch = DirectoryEpoch {
             stale: stale && !is_awaited(),
             // After a restore of the controllers, the directory replaces its epoch by a lower one.
-            recorded: (registration.directory_epochs.iter().copied())
+            recorded: registration
+                .directory_epochs
+                .iter()
+                .copied()
                 .fold(registration.directory_epoch.recorded, Ord::min)
                 .min(Some(broker_epoch)),
             ..registration.directory_epoch
@@ -357,7 +360,8 @@ fn check_succession(
 
 /// Judges all of a broker's replicas together, as those of one disk.
 fn data_state(former: &BrokerRecord, registration: &Registration, is_stale: bool) -> DataState {
-    let (before, now) = (&former.directory_ids, &registration.directory_ids);
+    let before = &former.directory_ids;
+    let now = &registration.directory_ids;
     if is_stale || !share_a_directory(before, now) {
         DataState::Replaced
     } else if registration.unclean || as_set(before) != as_set(now) {
@@ -371,7 +375,8 @@ fn data_state(former: &BrokerRecord, registration: &Registration, is_stale: bool
 /// Returns whether the log directory holds an older broker epoch than it is known to have persisted
 /// (guarantee `stale-disks-detected`).
 fn is_older_copy(former: &BrokerRecord, registration: &Registration) -> bool {
-    let (known, found) = (former.directory_epoch, registration.directory_epoch);
+    let known = former.directory_epoch;
+    let found = registration.directory_epoch;
     share_a_directory(&former.directory_ids, &registration.directory_ids)
         && (known.stale || found.recorded < known.recorded)
         && !active(Mutant::StaleDirectoryStaysEligible)

@@ -31,7 +31,9 @@ struct Altered {
 impl Draft<'_> {
     pub(super) fn alter_configs(&mut self, alterations: &[ConfigAlteration]) -> Outcome {
         let named = Occurrences::count(alterations.iter().map(|alteration| &alteration.resource));
-        let (mut groups, mut list_bytes, first) = (None, 0, self.records.len());
+        let mut groups = None;
+        let mut list_bytes = 0;
+        let first = self.records.len();
         let alter = |alteration: &ConfigAlteration| {
             named.once(&&alteration.resource, &"a resource")?;
             list_bytes += self.list_bytes(alteration);

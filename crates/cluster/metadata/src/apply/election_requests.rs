@@ -89,7 +89,8 @@ impl Draft<'_> {
             (ElectionKind::Preferred, _) if before.can_elect_preferred(cx) => Ok(()),
             (ElectionKind::Preferred, _) => Err(CommandError::PreferredLeaderNotAvailable),
             (ElectionKind::Unclean, Some(_)) => Err(CommandError::ElectionNotNeeded),
-            (ElectionKind::Unclean, None) => (after.as_ref())
+            (ElectionKind::Unclean, None) => after
+                .as_ref()
                 .and_then(PartitionRecord::leader)
                 .map(drop)
                 .ok_or(CommandError::EligibleLeadersNotAvailable),

@@ -54,7 +54,8 @@ pub(super) fn admit(
     old: &Configs,
     new: &Configs,
 ) -> Result<Option<String>, CommandError> {
-    let (before, after) = (bytes(group_id, old), bytes(group_id, new));
+    let before = bytes(group_id, old);
+    let after = bytes(group_id, new);
     let owned = if after > before { new } else { old };
     ledger.release(&owner(old), before);
     // A command that names no owner comes from an older version, which had no limit.

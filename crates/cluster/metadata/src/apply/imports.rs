@@ -126,12 +126,16 @@ impl Draft<'_> {
         let leader = source.broker_id;
         let rack = |id| self.image.broker(id).map(|broker| &broker.rack);
         // Replacing a replica in the leader's rack keeps the spread over racks.
-        let replaced = (state.replicas().iter().position(|id| *id == leader)).or_else(|| {
-            state
-                .replicas()
-                .iter()
-                .position(|id| rack(*id) == rack(leader))
-        });
+        let replaced = state
+            .replicas()
+            .iter()
+            .position(|id| *id == leader)
+            .or_else(|| {
+                state
+                    .replicas()
+                    .iter()
+                    .position(|id| rack(*id) == rack(leader))
+            });
         let event = InheritEvent::Imported {
             leader,
             replaces: replaced.unwrap_or(0),

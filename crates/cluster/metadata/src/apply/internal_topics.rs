@@ -100,7 +100,8 @@ impl Draft<'_> {
 
     /// Starts reassignments that add replicas to the internal partitions that have too few.
     pub(super) fn grow_internal_topics(&mut self, live: &BTreeSet<BrokerId>) {
-        let (image, mut changed) = (&*self.image, Vec::new());
+        let image = &*self.image;
+        let mut changed = Vec::new();
         for (name, internal) in image.internal_topics.iter() {
             let Some(topic) = image.topic(name) else {
                 continue;
@@ -116,7 +117,8 @@ impl Draft<'_> {
             if !topic.partitions.values().any(|record| may_grow(record)) {
                 continue;
             }
-            let (electable, rules) = (electable(image, live), image.topic_rules(name));
+            let electable = electable(image, live);
+            let rules = image.topic_rules(name);
             let placement = image.striping(&(&electable.brokers - &electable.full), wanted);
             for (turn, (&partition, before)) in topic.partitions.iter().enumerate() {
                 let target = placement.extend(before.replicas(), turn, wanted);

@@ -299,7 +299,9 @@ impl Draft<'_> {
     }
 
     fn holds_source_state(&self, topic_id: TopicId) -> bool {
-        (self.image.topic_name(topic_id)).is_some_and(|name| name.starts_with(MIRROR_TOPIC_PREFIX))
+        self.image
+            .topic_name(topic_id)
+            .is_some_and(|name| name.starts_with(MIRROR_TOPIC_PREFIX))
     }
 
     fn add_mirrored_topics(
@@ -393,7 +395,9 @@ impl Draft<'_> {
                 && !self.image.retained_topics.contains_key(id)
                 && !self.image.deleted_topics.contains(id)
         };
-        let own = (source.source_id).filter(|_| source.source_name == source.topic.name);
+        let own = source
+            .source_id
+            .filter(|_| source.source_name == source.topic.name);
         let is_repeated = own.is_some_and(|id| !is_unused(&id));
         let topic_id = own
             .into_iter()
@@ -414,7 +418,8 @@ impl Draft<'_> {
             self.next_cut(name, None);
         }
         let resource = ConfigResource::Topic(topic.name);
-        (mirror.copied)
+        mirror
+            .copied
             .retain(|setting, _| !matches!(setting, Setting::Config(own, _) if *own == resource));
         if source.source_name == source.topic.name {
             mirror
@@ -536,8 +541,9 @@ impl Draft<'_> {
         let committed = BTreeSet::from_iter(committed.iter().copied());
         let topics = self.image.topics_of_mirror(name);
         let topics = Vec::from_iter(topics.map(|(id, topic)| (id, topic.bounds.clone())));
-        let (state, topics): (Vec<_>, Vec<_>) =
-            (topics.into_iter()).partition(|topic| self.holds_source_state(topic.0));
+        let (state, topics): (Vec<_>, Vec<_>) = topics
+            .into_iter()
+            .partition(|topic| self.holds_source_state(topic.0));
         for (topic_id, bounds) in &topics {
             self.end_copy(*topic_id, bounds, &committed);
             self.emit(Record::MirroredTopic(*topic_id, None));

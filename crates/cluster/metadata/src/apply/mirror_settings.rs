@@ -55,7 +55,8 @@ impl Draft<'_> {
                         Some(SettingValue::Quota(value)) => Some(*value),
                         _ => None,
                     };
-                    let (entity, values) = (entity.clone(), [(*kind, value)].into());
+                    let entity = entity.clone();
+                    let values = [(*kind, value)].into();
                     self.emit(Record::Quotas(QuotaAlteration { entity, values }));
                 }
                 (Setting::User(user), Some(SettingValue::User(value))) => {
@@ -70,8 +71,10 @@ impl Draft<'_> {
         let Outcome::AlteredConfigs(results) = self.alter_configs(&alterations) else {
             return;
         };
-        for (alteration, _) in
-            (alterations.into_iter().zip(results)).filter(|outcome| outcome.1.is_ok())
+        for (alteration, _) in alterations
+            .into_iter()
+            .zip(results)
+            .filter(|outcome| outcome.1.is_ok())
         {
             for (config, _) in alteration.ops {
                 self.note_copied(copied, Setting::Config(alteration.resource.clone(), config));
@@ -98,7 +101,7 @@ impl Draft<'_> {
         match key {
             Setting::Config(ConfigResource::Topic(topic), _) => {
                 let id = self.image.topic_ids.get(topic);
-                (id.and_then(|id| self.image.mirrored.get(id)))
+                id.and_then(|id| self.image.mirrored.get(id))
                     .is_some_and(|topic| topic.mirror == name)
             }
             Setting::Config(resource, _) => matches!(resource, ConfigResource::Group(_)),

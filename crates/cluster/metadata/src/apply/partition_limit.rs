@@ -58,7 +58,9 @@ impl Draft<'_> {
         if count == 0 {
             return Ok(());
         }
-        let ledger = (self.partitions).get_or_insert_with(|| self.image.partition_ledger());
+        let ledger = self
+            .partitions
+            .get_or_insert_with(|| self.image.partition_ledger());
         let tenant = Tenant::named(owner);
         if let (false, Err(refusal)) = (owner.is_empty(), ledger.check(&tenant, count)) {
             let reason = format!("{refusal}; see {PARTITIONS_MAX}");

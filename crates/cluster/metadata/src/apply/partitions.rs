@@ -137,7 +137,8 @@ impl Draft<'_> {
             let message = protection_message(&request.name, "adding partitions");
             return Err(CommandError::InvalidPartitions(message));
         }
-        let (topic_id, owner) = (topic.topic_id, topic.owner.clone());
+        let topic_id = topic.topic_id;
+        let owner = topic.owner.clone();
         let present = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let replicas = topic
             .partitions

@@ -24,7 +24,8 @@ impl Draft<'_> {
         let named = Occurrences::count(reassignments.iter().map(key));
         let too_many = reassignments.len() > REASSIGNMENTS_MAX;
         let result = |one: &Reassignment| {
-            let (topic, partition) = (&one.topic, one.partition);
+            let topic = &one.topic;
+            let partition = one.partition;
             named.once(&key(one), &format_args!("partition {topic}-{partition}"))?;
             if too_many {
                 let reason = format!("the request moves more than {REASSIGNMENTS_MAX} partitions");
@@ -76,7 +77,8 @@ impl Draft<'_> {
 }
 
 fn check_factor(before: &PartitionRecord, target: &[BrokerId]) -> Result<(), CommandError> {
-    let (now, then) = (before.target_replicas().len(), target.len());
+    let now = before.target_replicas().len();
+    let then = target.len();
     if now == then {
         return Ok(());
     }

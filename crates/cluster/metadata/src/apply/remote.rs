@@ -57,7 +57,10 @@ impl Draft<'_> {
 
     /// Returns the remote log of a partition that has a leader in `epoch`.
     fn led_remote(&self, id: PartitionId, epoch: LeaderEpoch) -> Result<RemoteLog, CommandError> {
-        let record = (self.image.partition(id)).ok_or(CommandError::UnknownTopicOrPartition)?;
+        let record = self
+            .image
+            .partition(id)
+            .ok_or(CommandError::UnknownTopicOrPartition)?;
         if record.leader().is_none() || record.leader_epoch() != epoch {
             return Err(invalid("the leader epoch has ended"));
         }

@@ -43,7 +43,9 @@ impl Draft<'_> {
             let Some(topic) = self.image.topic_name(topic_id) else {
                 continue;
             };
-            let mode = (self.image).flush_mode(topic, broker_id, broker.default_flush_mode);
+            let mode = self
+                .image
+                .flush_mode(topic, broker_id, broker.default_flush_mode);
             for &(partition, seen) in partitions {
                 let id = PartitionId {
                     topic_id,

@@ -48,7 +48,9 @@ impl Draft<'_> {
             name: topic.name.clone(),
             delay,
             configs: configs.cloned().unwrap_or_default(),
-            partitions: (topic.partitions.iter())
+            partitions: topic
+                .partitions
+                .iter()
                 .map(|(index, state)| (*index, PartitionRecord::clone(state)))
                 .collect(),
             owner: topic.owner.clone(),
@@ -120,7 +122,8 @@ impl Draft<'_> {
     ) -> Result<Vec<Record>, CommandError> {
         let topic = self.image.retained(deletion);
         let topic = topic.ok_or(CommandError::UnknownTopicId)?;
-        let (topic_id, name) = (deletion.topic_id, topic.name.clone());
+        let topic_id = deletion.topic_id;
+        let name = topic.name.clone();
         if self.image.topic_ids.contains_key(&name) {
             return Err(CommandError::TopicAlreadyExists(name));
         }
@@ -216,7 +219,7 @@ impl Draft<'_> {
                     is_missing: registration.missing.contains(&id),
                     is_unwritten: registration.unwritten.contains(&id),
                     flush_mode: &|unset| {
-                        (self.image).flush_mode_with(
+                        self.image.flush_mode_with(
                             Some(&topic.configs),
                             registration.broker_id,
                             unset,
@@ -238,7 +241,9 @@ fn intact_replicas(
     state: &PartitionRecord,
     logs: &[&IntactLogs],
 ) -> Result<Vec<BrokerId>, CommandError> {
-    let holders = (logs.iter()).filter(|logs| logs.partitions.contains(&partition));
+    let holders = logs
+        .iter()
+        .filter(|logs| logs.partitions.contains(&partition));
     let holders = Vec::from_iter(holders.map(|logs| logs.broker_id));
     let mut intact = state.replicas().to_vec();
     intact.retain(|id| {

@@ -43,7 +43,8 @@ mod tests {
         let delete = ScramChange::Delete(Sha256);
         let changes = [&initialize, &delete, &initialize, &delete]
             .map(|change| ("admin".to_owned(), change.clone()));
-        let (mut image, mut restored) = (Image::default(), Image::default());
+        let mut image = Image::default();
+        let mut restored = Image::default();
         let outcome = Draft::new(&mut image).alter_scram(&changes, &key);
         assert_eq!(
             outcome,

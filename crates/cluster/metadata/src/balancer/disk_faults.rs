@@ -68,12 +68,17 @@ impl DiskFaults {
         id: PartitionId,
         now: Duration,
     ) -> impl Iterator<Item = BrokerId> {
-        let all = (self.backoffs).range((id, BrokerId(0))..=(id, BrokerId(i32::MAX)));
+        let all = self
+            .backoffs
+            .range((id, BrokerId(0))..=(id, BrokerId(i32::MAX)));
         all.filter_map(move |((_, broker), (end, _))| (now < *end).then_some(*broker))
     }
 
     pub(super) fn deadlines(&self, repair_delay: Duration) -> impl Iterator<Item = Duration> {
-        let repairs = (self.since.values()).map(move |since| since.saturating_add(repair_delay));
+        let repairs = self
+            .since
+            .values()
+            .map(move |since| since.saturating_add(repair_delay));
         repairs.chain(self.backoffs.values().map(|(end, _)| *end))
     }
 }

@@ -125,7 +125,11 @@ impl Balancer {
     /// Returns, for each broker, the others that could not follow it.
     pub(super) fn cut_followers(&self, now: Duration) -> BTreeMap<BrokerId, Vec<BrokerId>> {
         let mut cut = BTreeMap::<_, Vec<_>>::new();
-        for link in (self.paths.failing()).filter(|link| self.is_broken(*link, now)) {
+        for link in self
+            .paths
+            .failing()
+            .filter(|link| self.is_broken(*link, now))
+        {
             cut.entry(link.to).or_default().push(link.from);
         }
         cut
@@ -211,7 +215,9 @@ impl Balancer {
         let is_abandoned = |id: &BrokerId| {
             let is_pending = record.adding_replicas().contains(id) && !record.isr().contains(id);
             is_pending
-                && (image.broker(*id)).is_some_and(|broker| self.gives_up(record, broker, now))
+                && image
+                    .broker(*id)
+                    .is_some_and(|broker| self.gives_up(record, broker, now))
         };
         let is_stuck = replicas.extract_if(.., |id| is_abandoned(id)).count() > 0;
         let lagging = replicas.iter().filter(|id| !record.isr().contains(id));

@@ -8,7 +8,8 @@ use crate::{BrokerRecord, PartitionRecord};
 impl Balancer {
     /// Returns `None` unless the broker has replicas and is waiting to be declared lost.
     pub(super) fn outlook(&self, view: &View<'_>, broker: &BrokerRecord) -> Option<String> {
-        let (image, id) = (view.image, broker.broker_id);
+        let image = view.image;
+        let id = broker.broker_id;
         if !broker.may_be_lost() || broker.is_leaving() {
             return None;
         }
@@ -19,7 +20,8 @@ impl Balancer {
         let rebuilt = held
             .iter()
             .filter(|record| record.leader().is_some() && has_target(record));
-        let (rebuilt, held) = (rebuilt.count(), held.len());
+        let rebuilt = rebuilt.count();
+        let held = held.len();
         let settings = image.balancer_settings();
         let when = if !settings.is_enabled {
             "no sooner than `ottla cluster balance resume`".to_owned()

@@ -37,12 +37,14 @@ impl Paths {
         for broker in serving() {
             let from = broker.broker_id;
             if broker.demotion().is_some() {
-                (self.demoted).insert(from, demoted.get(&from).copied().unwrap_or(now));
+                self.demoted
+                    .insert(from, demoted.get(&from).copied().unwrap_or(now));
             }
             for to in serving().map(|other| other.broker_id) {
                 let link = Link { from, to };
                 if from != to && !self.working.contains(&link) {
-                    (self.failing).insert(link, failing.get(&link).copied().unwrap_or(now));
+                    self.failing
+                        .insert(link, failing.get(&link).copied().unwrap_or(now));
                 }
             }
         }
@@ -68,10 +70,16 @@ impl Paths {
     /// its target's demotion.
     pub(super) fn is_overdue(&self, link: Link, now: Duration) -> bool {
         let began = [self.failing.get(&link), self.demoted.get(&link.from)];
-        (began.into_iter().flatten()).any(|since| now >= *since + OBSTRUCTION_WAIT)
+        began
+            .into_iter()
+            .flatten()
+            .any(|since| now >= *since + OBSTRUCTION_WAIT)
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Duration> {
-        (self.failing.values().chain(self.demoted.values())).map(|since| *since + OBSTRUCTION_WAIT)
+        self.failing
+            .values()
+            .chain(self.demoted.values())
+            .map(|since| *since + OBSTRUCTION_WAIT)
     }
 }

@@ -38,7 +38,9 @@ impl Progress {
     }
 
     pub(super) fn is_stalled(&self, id: BrokerId, now: Duration) -> bool {
-        (self.brokers.get(&id)).is_some_and(|(_, deadline)| now >= *deadline)
+        self.brokers
+            .get(&id)
+            .is_some_and(|(_, deadline)| now >= *deadline)
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Duration> {

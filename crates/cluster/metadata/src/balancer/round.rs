@@ -32,7 +32,8 @@ impl Balancer {
         self.disk_faults.observe(image, now);
         let view = self.view(image, live, now, false);
         let settings = view.settings;
-        (self.progress).observe(self.copies(image), view.records.len(), now);
+        self.progress
+            .observe(self.copies(image), view.records.len(), now);
         for at in (0..view.records.len()).filter(|at| view.records[*at].1.is_reassigning()) {
             self.remember_size(&view, at, now);
         }
@@ -93,7 +94,9 @@ impl Balancer {
                 .leader()
                 .and_then(|leader| cut_followers.get(&leader));
             let cut = cut.into_iter().flatten();
-            (partition.unfit).extend(cut.filter(|id| !partition.replicas.contains(id)));
+            partition
+                .unfit
+                .extend(cut.filter(|id| !partition.replicas.contains(id)));
             partition
         };
         View {
@@ -132,7 +135,8 @@ impl Balancer {
 
     /// Declares brokers lost, and removes those whose decommission is complete.
     fn broker_commands(&self, view: &View<'_>, now: Duration) -> Vec<BalanceCommand> {
-        let (image, settings) = (view.image, &view.settings);
+        let image = view.image;
+        let settings = &view.settings;
         let commands = image.brokers.iter().filter_map(|(&broker_id, broker)| {
             if broker.has(BrokerFlag::Decommissioning) {
                 let is_done = broker.fenced
@@ -159,7 +163,8 @@ impl Balancer {
     /// cancelled only if that broker is leaving.
     fn cancellations(&self, view: &View<'_>, now: Duration) -> Vec<PlannedMove> {
         let is_stuck = |record: &PartitionRecord| {
-            (record.pending_replicas())
+            record
+                .pending_replicas()
                 .filter_map(|id| view.image.broker(id))
                 .any(|broker| {
                     broker.has(BrokerFlag::Decommissioning)

@@ -55,12 +55,17 @@ impl<'a> Slots<'a> {
         let owner = Tenant::named(self.owner(id));
         for (kind, amount) in [(false, 1), (true, is_repair.into())] {
             let ledger = self.copies.entry((broker, kind));
-            (ledger.or_insert_with(|| self.unused.clone())).charge(&owner, amount);
+            ledger
+                .or_insert_with(|| self.unused.clone())
+                .charge(&owner, amount);
         }
     }
 
     fn owner(&self, id: PartitionId) -> &'a str {
-        (self.image.topics.get(&id.topic_id)).map_or("", |topic| &topic.owner)
+        self.image
+            .topics
+            .get(&id.topic_id)
+            .map_or("", |topic| &topic.owner)
     }
 }
 
@@ -68,6 +73,7 @@ impl PartitionRecord {
     /// Returns the brokers that are copying this partition for the balancer. Without a leader none
     /// is, and the move may never end.
     pub fn balancer_targets(&self) -> impl Iterator<Item = BrokerId> {
-        (self.pending_replicas()).filter(|_| self.balancing() && self.leader().is_some())
+        self.pending_replicas()
+            .filter(|_| self.balancing() && self.leader().is_some())
     }
 }

@@ -201,7 +201,8 @@ impl Survey {
     }
 
     pub(super) fn add_preview(&mut self, preview: Survey) {
-        (self.hold, self.preview) = (preview.hold, Some(preview.rows));
+        self.hold = preview.hold;
+        self.preview = Some(preview.rows);
     }
 
     pub fn totals(&self, scope: Scope) -> Totals {
@@ -236,8 +237,9 @@ impl Survey {
         };
         let states = [MoveState::Blocked, MoveState::Moving, MoveState::Planned];
         // The other holds do not delay a decommission or a change of the replication factor.
-        let hold =
-            (self.hold).filter(|hold| scope == Scope::Cluster || matches!(hold, Hold::Starting(_)));
+        let hold = self
+            .hold
+            .filter(|hold| scope == Scope::Cluster || matches!(hold, Hold::Starting(_)));
         Status {
             waiting: hold.map(Hold::describe),
             is_paused: self.is_paused,
@@ -256,16 +258,19 @@ impl Survey {
                     .contains(&BrokerCondition::Decommissioning)
         });
         let preview = self.preview.as_ref().filter(|_| scope == Scope::Cluster);
-        (preview.unwrap_or(&self.rows).iter()).filter(move |row| match (scope, row.cause) {
-            (Scope::Cluster, _) => true,
-            (Scope::Broker(id), Cause::NoSuccessor(leader)) => id == leader,
-            (Scope::Broker(id), _) => {
-                is_draining && (row.replicas.contains(&id) || row.target.contains(&id))
-            }
-            (Scope::Topic(_), Cause::NoSuccessor(_)) => false,
-            (Scope::Topic(_), Cause::Planned(reason)) if reason.is_optional() => false,
-            (Scope::Topic(id), _) => row.id.topic_id == id,
-        })
+        preview
+            .unwrap_or(&self.rows)
+            .iter()
+            .filter(move |row| match (scope, row.cause) {
+                (Scope::Cluster, _) => true,
+                (Scope::Broker(id), Cause::NoSuccessor(leader)) => id == leader,
+                (Scope::Broker(id), _) => {
+                    is_draining && (row.replicas.contains(&id) || row.target.contains(&id))
+                }
+                (Scope::Topic(_), Cause::NoSuccessor(_)) => false,
+                (Scope::Topic(_), Cause::Planned(reason)) if reason.is_optional() => false,
+                (Scope::Topic(id), _) => row.id.topic_id == id,
+            })
     }
 }
 
@@ -294,7 +299,8 @@ fn obstruction(balancer: &Balancer, view: &View<'_>, record: &PartitionRecord) -
             .image
             .broker(from)
             .filter(|broker| broker.in_service())?;
-        let (link, is_demoted) = (Link { from, to }, broker.demotion().is_some());
+        let link = Link { from, to };
+        let is_demoted = broker.demotion().is_some();
         if balancer.is_broken(link, view.now) {
             Some(Cause::Unreachable(link))
         } else if is_demoted && (record.balancing() || broker.is_stuck()) {
@@ -302,7 +308,10 @@ fn obstruction(balancer: &Balancer, view: &View<'_>, record: &PartitionRecord) -
         } else if is_on_demoted_disk(view.image, record, from) {
             Some(Cause::DiskDemoted(from))
         } else {
-            (balancer.progress.is_stalled(from, view.now)).then_some(Cause::NoProgress(from))
+            balancer
+                .progress
+                .is_stalled(from, view.now)
+                .then_some(Cause::NoProgress(from))
         }
     })
 }

@@ -85,9 +85,12 @@ impl<'a> PackedRecords<'a> {
 
 impl PackedImage {
     pub(super) fn new(mut image: Image) -> PackedImage {
-        let (mut states, mut partitions) = (Vec::new(), BTreeMap::new());
+        let mut states = Vec::new();
+        let mut partitions = BTreeMap::new();
         for topic in image.topics.values_mut() {
-            let numbers = (topic.partitions.iter())
+            let numbers = topic
+                .partitions
+                .iter()
                 .map(|(index, state)| (*index, number_of(state, &mut states)));
             partitions.insert(topic.topic_id, numbers.collect());
             *topic = Arc::new(TopicImage {

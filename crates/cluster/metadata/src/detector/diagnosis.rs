@@ -90,7 +90,10 @@ impl Diagnosis<'_> {
         }
         let mut gravest = BTreeMap::<Subject, Symptom>::new();
         for (subject, symptom) in found {
-            if (gravest.get(&subject)).is_none_or(|known| symptom.cause.outweighs(known.cause)) {
+            if gravest
+                .get(&subject)
+                .is_none_or(|known| symptom.cause.outweighs(known.cause))
+            {
                 gravest.insert(subject, symptom);
             }
         }
@@ -98,7 +101,9 @@ impl Diagnosis<'_> {
     }
 
     fn others(&self, of: BrokerId) -> impl Iterator<Item = &Report<'_>> {
-        (self.reports.iter()).filter(move |report| report.broker_id != of)
+        self.reports
+            .iter()
+            .filter(move |report| report.broker_id != of)
     }
 
     fn find_disks(&self, found: &mut Vec<(Subject, Symptom)>) {
@@ -216,7 +221,11 @@ impl Diagnosis<'_> {
         let mut links = Vec::new();
         for report in self.reports {
             let from = report.broker_id;
-            let own = (report.vitals.links.iter()).filter(|(to, _)| is_reported(**to));
+            let own = report
+                .vitals
+                .links
+                .iter()
+                .filter(|(to, _)| is_reported(**to));
             links.extend(own.map(|(&to, &reading)| Link { from, to, reading }));
         }
         let is_dead = |reading: Reading| self.is_dead(reading);
@@ -258,7 +267,8 @@ impl Diagnosis<'_> {
         }
         let has_dead_link = links.iter().any(|link| self.is_dead(link.reading));
         let rank = |report: &Report<'_>| {
-            let (id, blame) = (report.broker_id, blames.get(&report.broker_id)?);
+            let id = report.broker_id;
+            let blame = blames.get(&report.broker_id)?;
             let is_demoted = report.standing(None) == Standing::Demoted;
             let is_spared = self.controller == Some(id);
             // A slow link of a saturated broker is not the fault of its other end.
@@ -272,11 +282,15 @@ impl Diagnosis<'_> {
                 id,
             ))
         };
-        (self.reports.iter().max_by_key(|report| rank(report))).filter(|_| !blames.is_empty())
+        self.reports
+            .iter()
+            .max_by_key(|report| rank(report))
+            .filter(|_| !blames.is_empty())
     }
 
     fn judge_links(&self, suspect: &Report<'_>, links: &[Link]) -> Option<Symptom> {
-        let (id, standing) = (suspect.broker_id, suspect.standing(None));
+        let id = suspect.broker_id;
+        let standing = suspect.standing(None);
         let others = links.iter().filter(|link| !link.touches(id));
         let others = Vec::from_iter(others.map(|link| link.reading));
         let judge = |link: &Link| {

@@ -103,7 +103,8 @@ impl Gauge {
         let Some(began) = self.began.take() else {
             return;
         };
-        let (took_ms, number) = (now.ms_since(began), now.0 / self.slot_ms);
+        let took_ms = now.ms_since(began);
+        let number = now.0 / self.slot_ms;
         let began_in = began.0 / self.slot_ms;
         let previous = self.newest.replace(number);
         // It counts where it began too. Stops that end near the boundaries would otherwise skip slots.
@@ -165,7 +166,8 @@ mod tests {
 
     /// Runs probes of these durations, each beginning 200 ms after the one before has ended.
     fn after(durations: impl IntoIterator<Item = u64>) -> Recent {
-        let (mut gauge, mut now) = (Gauge::new(1_000), MonotonicMs(5_000));
+        let mut gauge = Gauge::new(1_000);
+        let mut now = MonotonicMs(5_000);
         for took_ms in durations {
             gauge.begin(now);
             gauge.end(now.plus_ms(took_ms));
@@ -200,7 +202,8 @@ mod tests {
     #[test]
     fn a_run_lasts_between_the_stops_wherever_they_lie_in_the_slots() {
         for phase_ms in (0..1_000).step_by(50) {
-            let (mut gauge, mut now) = (Gauge::new(1_000), MonotonicMs(0));
+            let mut gauge = Gauge::new(1_000);
+            let mut now = MonotonicMs(0);
             while now.0 < 12_000 {
                 gauge.begin(now);
                 now = now.plus_ms(300_u64.saturating_sub((now.0 + phase_ms) % 1_000));
@@ -240,7 +243,8 @@ mod tests {
         let mut gauge = Gauge::new(1_000);
         gauge.begin(MonotonicMs(1_000));
         gauge.begin(MonotonicMs(2_000));
-        let (recent, waiting_ms) = (None, 2_000);
+        let recent = None;
+        let waiting_ms = 2_000;
         assert_eq!(
             gauge.read(MonotonicMs(3_000)),
             Reading { recent, waiting_ms }

@@ -107,7 +107,8 @@ impl Cluster {
         for (&(id, target), probe) in &mut self.probes {
             if !probe.gauge.is_waiting() && now_ms >= probe.next_ms {
                 probe.gauge.begin(MonotonicMs(now_ms));
-                (probe.began_ms, probe.takes_ms) = (now_ms, delay(id, target, now_ms));
+                probe.began_ms = now_ms;
+                probe.takes_ms = delay(id, target, now_ms);
             } else if probe.takes_ms == NEVER && delay(id, target, now_ms) != NEVER {
                 probe.takes_ms = now_ms - probe.began_ms;
             }

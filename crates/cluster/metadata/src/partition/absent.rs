@@ -70,7 +70,9 @@ pub(super) fn recognize(
         log.registered = broker_epoch;
         !lost_records
     };
-    (record.leadership).update_absent_logs(|logs| logs.retain_mut(is_kept));
+    record
+        .leadership
+        .update_absent_logs(|logs| logs.retain_mut(is_kept));
 }
 
 /// Returns a recognized log to the ELR when its broker is unfenced. Only then has the directory
@@ -89,11 +91,15 @@ pub(super) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: 
         return;
     };
     if record.absent_logs()[at].is_recovered {
-        (record.leadership).update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
+        record
+            .leadership
+            .update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
         record.replicas.update(broker_id, Replica::end_refill);
         record.replicas.set_all_last_known();
     } else {
         record.replicas.set_standing(broker_id, Standing::Eligible);
     }
-    (record.leadership).update_absent_logs(|logs| drop(logs.remove(at)));
+    record
+        .leadership
+        .update_absent_logs(|logs| drop(logs.remove(at)));
 }

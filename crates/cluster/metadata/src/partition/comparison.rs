@@ -25,7 +25,8 @@ pub(super) fn is_enabled(level: Level) -> bool {
 /// Updates the comparisons for a change of a partition. `before` is `None` for a new or
 /// undeleted one.
 pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecord) {
-    let (replicas, isr) = (after.replicas().to_vec(), after.isr().to_vec());
+    let replicas = after.replicas().to_vec();
+    let isr = after.isr().to_vec();
     let ends_outage = after.leader().is_some_and(|leader| {
         before.map_or(after.inherited().undeleted, |before| {
             before.leader().is_none() || !before.isr().contains(&leader)
@@ -38,7 +39,9 @@ pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecor
         };
         for &broker_id in replicas.iter().filter(|id| !isr.contains(id)) {
             after.replicas.update(broker_id, |replica| {
-                (replica.missed_outage).get_or_insert_with(|| Box::new(outage.clone()));
+                replica
+                    .missed_outage
+                    .get_or_insert_with(|| Box::new(outage.clone()));
             });
         }
     }
@@ -92,5 +95,7 @@ pub(super) fn is_pending(record: &mut PartitionRecord, electable: &Electable) ->
 }
 
 pub(super) fn end(record: &mut PartitionRecord) {
-    (record.leadership).update_vacancy(|vacancy| vacancy.challenge = None);
+    record
+        .leadership
+        .update_vacancy(|vacancy| vacancy.challenge = None);
 }

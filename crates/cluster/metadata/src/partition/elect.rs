@@ -78,7 +78,10 @@ fn awaits_report(record: &PartitionRecord, cx: Context<'_>) -> bool {
     let is_due = |id: &BrokerId| {
         cx.electable.brokers.contains(id)
             && !record.is_offline_on(*id)
-            && !(record.reported_logs().iter()).any(|log| log.broker_id == *id)
+            && !record
+                .reported_logs()
+                .iter()
+                .any(|log| log.broker_id == *id)
     };
     cx.rules.level >= Level::V2 && record.awaits_all_logs() && record.replicas().iter().any(is_due)
 }
@@ -169,7 +172,10 @@ pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &El
 /// Elects an ELR member in place of a leader that makes no progress and has no successor in the ISR,
 /// as if that leader had been fenced. The ELR has every committed record (KIP-966).
 pub(super) fn replace_stuck_leader(record: &mut PartitionRecord, cx: Context<'_>) {
-    if !(record.leader()).is_some_and(|leader| cx.electable.stuck.contains(&leader)) {
+    if !record
+        .leader()
+        .is_some_and(|leader| cx.electable.stuck.contains(&leader))
+    {
         return;
     }
     move_leader_to_fitter(record, cx.electable);

@@ -185,7 +185,8 @@ impl PartitionRecord {
         // Without this evidence, a replica that may have more than its leader becomes a stray
         // (guarantee `safe-truncation`).
         removed.retain(|id| self.missed_outage(*id).is_none() || self.adding_replicas.contains(id));
-        (next.removals).extend(removed.into_iter().map(|id| (id, next.leader_epoch)));
+        next.removals
+            .extend(removed.into_iter().map(|id| (id, next.leader_epoch)));
         next.partition_epoch = self.partition_epoch.next();
     }
 

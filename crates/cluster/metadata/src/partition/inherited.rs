@@ -186,16 +186,21 @@ fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>)
     for &member in undelete.intact {
         record.replicas.set_disk_fault(member, None);
     }
-    (record.leadership).update_vacancy(|vacancy| vacancy.reported_logs.clear());
+    record
+        .leadership
+        .update_vacancy(|vacancy| vacancy.reported_logs.clear());
     let has_left = undelete.registered.len() < record.replicas().len();
-    let (factor, brokers) = (record.final_replication_factor(), undelete.staying_brokers);
+    let factor = record.final_replication_factor();
+    let brokers = undelete.staying_brokers;
     if undelete.level >= Level::V2 && (has_left || factor > brokers) {
         // The balancer replaces the replicas of the brokers that have left or are leaving.
         record.placement.wanted_replicas = factor.min(brokers).max(1).try_into().ok();
     }
     if has_left {
         record.replicas.update_known(|replica| {
-            (replica.disk_fault).take_if(|_| !undelete.registered.contains(&replica.broker_id));
+            replica
+                .disk_fault
+                .take_if(|_| !undelete.registered.contains(&replica.broker_id));
         });
         restrict(record, undelete.registered);
         record.adding_replicas.clear();

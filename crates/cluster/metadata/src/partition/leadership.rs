@@ -130,7 +130,9 @@ impl Leadership {
     /// Discards the log end that a broker reported earlier.
     pub(super) fn forget_report(&mut self, broker_id: BrokerId) {
         self.update_vacancy(|vacancy| {
-            (vacancy.reported_logs).retain(|log| log.broker_id != broker_id);
+            vacancy
+                .reported_logs
+                .retain(|log| log.broker_id != broker_id);
         });
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn leave(
         // without this replica, which would then not be eligible if the leader never came back.
         record.leadership.vacate();
     }
-    let is_only_copy = (record.complete_replicas().iter()).all(|id| *id == broker_id);
+    let is_only_copy = record.complete_replicas().iter().all(|id| *id == broker_id);
     match departure {
         // The last ISR member stays, because it is known to have all committed records.
         Departure::Stopped => {
@@ -77,7 +77,9 @@ pub(super) fn leave(
             if compares_logs && record.is_complete_on(broker_id) {
                 record.replicas.set_standing(broker_id, Standing::Refilling);
                 record.replicas.set_last_known(&[]);
-                (record.leadership).update_vacancy(|vacancy| vacancy.leader_was_stale = true);
+                record
+                    .leadership
+                    .update_vacancy(|vacancy| vacancy.leader_was_stale = true);
             }
         }
         // A volume snapshot from before the topic looks the same as a crash that kept the log from being
@@ -124,10 +126,14 @@ fn distrust(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) 
 /// min ISR. Nothing is committed in that state, so its log may be the longest after a power loss on
 /// all replicas (guarantee `leader-completeness`).
 fn add_to_last_known_elr(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) {
-    let is_led = (record.leader()).is_some_and(|leader| cx.electable.brokers.contains(&leader));
+    let is_led = record
+        .leader()
+        .is_some_and(|leader| cx.electable.brokers.contains(&leader));
     let commits = is_led && record.isr().len() >= cx.rules.min_isr_of(record);
     if !record.is_complete_on(broker_id) && !commits {
-        (record.replicas).update(broker_id, |replica| replica.is_last_known = true);
+        record
+            .replicas
+            .update(broker_id, |replica| replica.is_last_known = true);
     }
 }
 

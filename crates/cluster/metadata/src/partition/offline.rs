@@ -132,7 +132,9 @@ pub(crate) struct DirectoryChange {
 
 impl DirectoryChange {
     pub(crate) fn between(former: &BrokerRecord, registration: &Registration) -> DirectoryChange {
-        let (mut added, mut unrecorded, mut has_outdated) = (Vec::new(), Vec::new(), false);
+        let mut added = Vec::new();
+        let mut unrecorded = Vec::new();
+        let mut has_outdated = false;
         for (id, recorded) in registration.directories() {
             if former.directory_ids.contains(&id) {
                 has_outdated |= recorded < former.directory_epoch.recorded
@@ -168,14 +170,18 @@ impl DirectoryChange {
         former: &BrokerRecord,
         registration: &Registration,
     ) {
-        let (broker_id, recorded) = (former.broker_id, former.directory_epoch.recorded);
+        let broker_id = former.broker_id;
+        let recorded = former.directory_epoch.recorded;
         let is_marked = record.is_offline_on(broker_id);
         if !(self.has_absent || self.may_be_outdated(record) || is_marked) {
             return;
         }
         let missed = self.unrecorded.iter().filter(|_| elects_by_length(record));
         let added = self.added.iter().chain(missed).copied();
-        let returned = (record.absent_logs().iter()).find(|log| log.is_back(registration));
+        let returned = record
+            .absent_logs()
+            .iter()
+            .find(|log| log.is_back(registration));
         let fault = match (record.disk_fault(broker_id), returned) {
             // The partition has had no leader since, so the directories used meanwhile got nothing.
             (Some(DiskFault::Offline { .. } | DiskFault::Full) | None, Some(log)) => {
@@ -198,12 +204,15 @@ impl DirectoryChange {
                 displaced: displaced.clone(),
             },
             (Some(DiskFault::Full) | None, None) => {
-                let older = (registration.directories())
+                let older = registration
+                    .directories()
                     .filter(|(id, found)| former.directory_ids.contains(id) && *found < recorded);
                 let displaced =
                     BTreeMap::from_iter(older.map(|(id, _)| (id, [recorded, Some(former.epoch)])));
-                let current =
-                    (former.directory_ids.iter()).filter(|id| !displaced.contains_key(id));
+                let current = former
+                    .directory_ids
+                    .iter()
+                    .filter(|id| !displaced.contains_key(id));
                 DiskFault::Offline {
                     directories: current.copied().chain(added).collect(),
                     recorded,
@@ -238,7 +247,9 @@ pub(super) fn on_registration(
         }) => {
             for (id, found) in registration.directories() {
                 if found < *recorded && directories.contains(&id) {
-                    (displaced.entry(id)).or_insert([*recorded, Some(former.epoch)]);
+                    displaced
+                        .entry(id)
+                        .or_insert([*recorded, Some(former.epoch)]);
                 }
                 match displaced.get_mut(&id) {
                     Some(original) if original.contains(&found) => {
@@ -253,5 +264,7 @@ pub(super) fn on_registration(
         Some(DiskFault::Full) => fault = None,
         None => return,
     }
-    (record.replicas).set_disk_fault(registration.broker_id, fault);
+    record
+        .replicas
+        .set_disk_fault(registration.broker_id, fault);
 }

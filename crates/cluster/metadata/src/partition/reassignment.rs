@@ -63,7 +63,10 @@ impl PartitionRecord {
 
     /// Returns the replicas that a reassignment adds, and that are not in sync yet.
     pub fn pending_replicas(&self) -> impl Iterator<Item = BrokerId> {
-        (self.adding_replicas.iter().copied()).filter(|id| !self.isr().contains(id))
+        self.adding_replicas
+            .iter()
+            .copied()
+            .filter(|id| !self.isr().contains(id))
     }
 
     /// Returns whether a reassignment needs this demoted replica in the ISR. The leader would leave it
@@ -76,7 +79,10 @@ impl PartitionRecord {
         }
         let mut trusted = self.target_replicas();
         trusted.retain(|id| !is_demoted(*id));
-        trusted.len() < 2 || (self.pending_replicas()).all(|id| is_demoted(id) && !self.balancing())
+        trusted.len() < 2
+            || self
+                .pending_replicas()
+                .all(|id| is_demoted(id) && !self.balancing())
     }
 
     /// Returns whether the partition needs a new leader: it has none, or a reassignment is removing
@@ -215,7 +221,10 @@ pub(super) fn forget_finished_move(record: &mut PartitionRecord) {
     if !record.is_reassigning() {
         let factor = record.replicas().len();
         record.placement.is_balancing = false;
-        (record.placement.wanted_replicas).take_if(|wanted| usize::from(*wanted) == factor);
+        record
+            .placement
+            .wanted_replicas
+            .take_if(|wanted| usize::from(*wanted) == factor);
     }
 }
 
@@ -229,7 +238,8 @@ fn balance(
     cx: Context<'_>,
 ) -> Option<()> {
     record.leader()?;
-    let (isr, originals) = (record.isr().to_vec(), record.original_replicas());
+    let isr = record.isr().to_vec();
+    let originals = record.original_replicas();
     let kept = target.unwrap_or(&originals);
     // Added replicas count, because the reassignment completes only once they are in sync.
     let in_sync = |id: &&BrokerId| isr.contains(id) || !originals.contains(id);
@@ -246,7 +256,9 @@ fn balance(
         return None;
     }
     // A replica that an earlier move has filled stays until its successor is in sync.
-    (record.adding_replicas).retain(|id| target.contains(id) || !isr.contains(id));
+    record
+        .adding_replicas
+        .retain(|id| target.contains(id) || !isr.contains(id));
     begin(record, target, cx);
     record.placement.is_balancing = true;
     // The replica list cannot tell the factor if the target is short of brokers, or if a
@@ -274,7 +286,9 @@ fn would_lose(record: &PartitionRecord, kept: &[BrokerId]) -> bool {
 /// Sets the replica list. The removed replicas delete their logs, so their disks no longer matter.
 fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     record.replicas.update_known(|replica| {
-        (replica.disk_fault).take_if(|_| !replicas.contains(&replica.broker_id));
+        replica
+            .disk_fault
+            .take_if(|_| !replicas.contains(&replica.broker_id));
     });
     membership::restrict(record, replicas);
 }

@@ -153,7 +153,9 @@ fn on_stale_leader(
         return None;
     }
     record.leadership.vacate();
-    (record.leadership).update_vacancy(|vacancy| vacancy.leader_was_stale = true);
+    record
+        .leadership
+        .update_vacancy(|vacancy| vacancy.leader_was_stale = true);
     // Replicas in sync with the stale leader lack the same records.
     record.replicas.update_known(|replica| {
         if replica.standing == Standing::InSync && replica.broker_id != reporter {

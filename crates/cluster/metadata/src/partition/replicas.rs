@@ -113,8 +113,14 @@ impl Replicas {
     }
 
     pub(super) fn update(&mut self, broker_id: BrokerId, change: impl FnOnce(&mut Replica)) {
-        let at = (self.states).partition_point(|replica| replica.broker_id < broker_id);
-        if (self.states.get(at)).is_none_or(|replica| replica.broker_id != broker_id) {
+        let at = self
+            .states
+            .partition_point(|replica| replica.broker_id < broker_id);
+        if self
+            .states
+            .get(at)
+            .is_none_or(|replica| replica.broker_id != broker_id)
+        {
             self.states.insert(at, Replica::new(broker_id));
         }
         change(&mut self.states[at]);
@@ -169,7 +175,10 @@ impl<'a> Members<'a> {
 
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = &'a BrokerId> + Clone {
-        (self.replicas.assigned.iter()).filter(move |id| self.contains(id))
+        self.replicas
+            .assigned
+            .iter()
+            .filter(move |id| self.contains(id))
     }
 
     #[inline]

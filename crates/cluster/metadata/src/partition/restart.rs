@@ -60,7 +60,8 @@ pub(super) fn on_restart(
     log: FoundLog<'_>,
     cx: Context<'_>,
 ) {
-    let (registration, broker_epoch) = (restart.registration, restart.broker_epoch);
+    let registration = restart.registration;
+    let broker_epoch = restart.broker_epoch;
     let broker_id = registration.broker_id;
     record.leadership.depose(broker_id);
     record.leadership.forget_report(broker_id);
@@ -134,7 +135,8 @@ pub(super) fn on_restart_while_retained(
     restart: &Restart<'_>,
     log: FoundLog<'_>,
 ) {
-    let (registration, broker_epoch) = (restart.registration, restart.broker_epoch);
+    let registration = restart.registration;
+    let broker_epoch = restart.broker_epoch;
     let broker_id = registration.broker_id;
     if let Some(former) = restart.former
         && restart.data == DataState::Replaced
@@ -142,8 +144,10 @@ pub(super) fn on_restart_while_retained(
         absent::remember(record, former);
     }
     let lost_records = log.has_lost_records(registration);
-    let has_outdated =
-        (restart.change.as_ref()).is_some_and(|change| change.may_be_outdated(record));
+    let has_outdated = restart
+        .change
+        .as_ref()
+        .is_some_and(|change| change.may_be_outdated(record));
     if lost_records || has_outdated || restart.data != DataState::Clean {
         record.replicas.update(broker_id, Replica::demote);
         lose_recovered_replica(record, broker_id);
@@ -199,7 +203,9 @@ pub(super) fn end_doubted_restore(record: &mut PartitionRecord, broker_id: Broke
     }
     record.leadership = Leadership::Vacant(Box::default());
     if !lost.contains(&broker_id) {
-        (record.leadership).update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
+        record
+            .leadership
+            .update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
         record.replicas.set_all_last_known();
     }
     Some(())

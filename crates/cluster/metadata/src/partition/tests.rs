@@ -127,7 +127,8 @@ fn an_unclean_restart_moves_the_last_member_to_the_last_known_elr() {
 #[test]
 fn only_a_new_leader_moves_the_leader_epoch() {
     let stop = |record: &PartitionRecord, broker, live: &[i32]| {
-        let (broker_id, live) = (BrokerId(broker), set(live));
+        let broker_id = BrokerId(broker);
+        let live = set(live);
         record.after(Event::Replica(
             broker_id,
             ReplicaEvent::Stopped,

@@ -54,6 +54,7 @@ impl Image {
 
     /// Returns whether the cluster that this one was restored from issued the producer id.
     pub fn predates_restore(&self, producer_id: ProducerId) -> bool {
-        (self.restored).is_some_and(|restored| producer_id < restored.first_producer_id)
+        self.restored
+            .is_some_and(|restored| producer_id < restored.first_producer_id)
     }
 }

@@ -26,7 +26,9 @@ impl ControllerNode {
     /// Returns whether the pause after the last resignation is over.
     pub fn may_resign(self, limits: &Limits, now: Instant) -> bool {
         !active(Mutant::ControllerNeverResigns)
-            && (self.resigned_at).is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
+            && self
+                .resigned_at
+                .is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 
     /// Returns the brokers that this node has lost, if the fault is likely to be its own: they are most
@@ -42,7 +44,9 @@ impl ControllerNode {
             own.is_some_and(|own| own.has_waited_for(id, limits.quiet()))
                 || session.has_waited_for(self.node_id, limits.quiet())
         };
-        let (mut peers, mut lost, mut reached) = (0, Vec::new(), 0);
+        let mut peers = 0;
+        let mut lost = Vec::new();
+        let mut reached = 0;
         for (&id, session) in brokers {
             if id == self.node_id || !session.is_expected() {
                 continue;

@@ -96,7 +96,8 @@ impl Session {
         self.in_service = record.in_service();
         self.no_space = record.no_space;
         if self.demotions != record.demotions {
-            (self.demotions, self.verdict) = (record.demotions.clone(), None);
+            self.demotions = record.demotions.clone();
+            self.verdict = None;
         }
         if record.fenced {
             self.vitals = None;
@@ -178,7 +179,9 @@ impl Session {
 
     /// See [`BrokerRecord::demotion`].
     pub(super) fn demotion(&self) -> Option<&Demotion> {
-        (self.demotions.iter()).find(|demotion| demotion.directory.is_none())
+        self.demotions
+            .iter()
+            .find(|demotion| demotion.directory.is_none())
     }
 
     pub(super) fn wanted_demotions(&self) -> &[Demotion] {
@@ -200,13 +203,15 @@ impl Session {
     pub(super) fn is_missed(&self, limits: &Limits, now: Instant) -> bool {
         let is_silent = now >= self.last_heartbeat + limits.quiet() + self.excused;
         let is_shut_out =
-            self.is_listening && (self.broke).is_some_and(|at| now >= at + limits.grace / 2);
+            self.is_listening && self.broke.is_some_and(|at| now >= at + limits.grace / 2);
         self.refused.is_none() && (is_silent || is_shut_out)
     }
 
     /// Returns whether the broker has reported on its link to `peer`.
     pub(super) fn pings(&self, peer: BrokerId) -> bool {
-        (self.vitals.as_ref()).is_some_and(|vitals| vitals.links.contains_key(&peer))
+        self.vitals
+            .as_ref()
+            .is_some_and(|vitals| vitals.links.contains_key(&peer))
     }
 
     /// Returns whether the broker has reported a probe of `peer` that is unanswered after `limit`.

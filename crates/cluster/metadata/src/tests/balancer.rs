@@ -75,10 +75,8 @@ impl Site {
     }
 
     fn configure(&mut self, key: &str, value: &str) {
-        let (key, op) = (
-            format!("ottla.balancer.{key}"),
-            AlterConfigOp::Set(value.to_owned()),
-        );
+        let key = format!("ottla.balancer.{key}");
+        let op = AlterConfigOp::Set(value.to_owned());
         self.world
             .alter(ConfigResource::ClusterDefault, &[(&key, op)])
             .unwrap();
@@ -124,7 +122,8 @@ impl Site {
         let round = self.balancer.round(image, &self.world.live, self.now, true);
         let has_proposed = !round.commands.is_empty();
         for command in round.commands {
-            let (before, state) = (self.records(), self.world.state.to_records());
+            let before = self.records();
+            let state = self.world.state.to_records();
             assert_eq!(self.world.apply(Command::Balance(command)), Outcome::Done);
             assert_ne!(
                 self.world.state.to_records(),

@@ -70,7 +70,8 @@ fn a_registration_that_comes_late_replaces_no_newer_one() {
     };
     world.start(1);
     world.live.remove(&BrokerId(1));
-    let (record, present) = (world.record(id), world.epoch(1));
+    let record = world.record(id);
+    let present = world.epoch(1);
     let rejected = Outcome::Refused(CommandError::RegisteredSince { present });
     assert_eq!(world.apply(Command::RegisterBroker(late.clone())), rejected);
     assert_eq!(world.record(id), record);

@@ -92,7 +92,8 @@ fn one_wrong_clock_of_three_is_outvoted_even_on_the_controller() {
         errors[node] = Some(error);
         let cluster = Cluster::start(&errors);
         assert_eq!(cluster.errors(), [(0, 0); 3]);
-        let (now, (_, clock)) = (cluster.now, cluster.nodes[node].unwrap());
+        let now = cluster.now;
+        let (_, clock) = cluster.nodes[node].unwrap();
         assert_eq!(clock.time(now, wall(now, error)).skew_ms, error * DAY_MS);
     }
 }

@@ -222,7 +222,8 @@ fn partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
 fn one_command_changes_a_bounded_amount_of_lists() {
     let mut world = World::with_brokers(1);
     world.create((1..=40).map(new_topic).collect());
-    let (base, value) = ("a,".repeat(8_000), "b,".repeat(8_000));
+    let base = "a,".repeat(8_000);
+    let value = "b,".repeat(8_000);
     let alteration = |number| ConfigAlteration {
         resource: ConfigResource::Topic(format!("t{number}")),
         ops: vec![(

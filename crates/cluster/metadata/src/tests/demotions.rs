@@ -23,7 +23,8 @@ fn demote(world: &mut World, id: i32, cause: Option<DemotionCause>) {
 #[test]
 fn a_demoted_broker_leads_only_where_no_other_can() {
     let mut world = at_level_2();
-    let (shared, alone) = (world.create_on(1, &[1, 2, 3]), world.create_on(2, &[1]));
+    let shared = world.create_on(1, &[1, 2, 3]);
+    let alone = world.create_on(2, &[1]);
     demote(&mut world, 1, Some(DemotionCause::SlowDisk));
     assert_eq!(world.record(shared).leader(), Some(BrokerId(2)));
     assert_eq!(world.record(alone).leader(), Some(BrokerId(1)));

@@ -139,7 +139,8 @@ fn defaults_and_earlier_configs_do_not_apply_to_a_protected_topic() {
 
 #[test]
 fn the_replication_factor_follows_the_cluster_up_to_three() {
-    let (mut world, id) = (with_internal_topic(1), part(1, 0));
+    let mut world = with_internal_topic(1);
+    let id = part(1, 0);
     let ordinary = world.create_on(2, &[1]);
     world.start(2);
     world.start(3);
@@ -154,7 +155,8 @@ fn the_replication_factor_follows_the_cluster_up_to_three() {
 
 #[test]
 fn added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
-    let (mut world, id) = (with_internal_topic(1), part(1, 0));
+    let mut world = with_internal_topic(1);
+    let id = part(1, 0);
     world.set_topic_config("t1", "min.insync.replicas", "2");
     world.start(2);
     assert_eq!(world.record(id).replicas(), ids(&[1]));
@@ -170,7 +172,8 @@ fn added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
 
 #[test]
 fn a_configured_factor_and_an_operators_reassignment_stand() {
-    let (mut world, id) = (with_internal_topic(1), part(1, 0));
+    let mut world = with_internal_topic(1);
+    let id = part(1, 0);
     declare(&mut world, 1, Some(1));
     declare(&mut world, 2, None);
     world.start(2);

@@ -94,7 +94,8 @@ fn golden_log_yields_the_same_records() {
         codec::encode(&Vec::from_iter((0..16).map(log).chain(rare)))
     });
     let logs: Vec<Vec<(u64, Command, BTreeSet<BrokerId>)>> = codec::decode(&logs).unwrap();
-    let (mut results, mut applied) = (String::new(), BTreeSet::new());
+    let mut results = String::new();
+    let mut applied = BTreeSet::new();
     for (number, log) in logs.iter().enumerate() {
         let mut state = ClusterState::default();
         for (index, command, live) in log {

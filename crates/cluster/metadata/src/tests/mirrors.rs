@@ -15,7 +15,8 @@ use crate::{
 const FORCED: MirrorState = MirrorState::Promoting(PromotionMode::Forced);
 
 fn accepts(world: &mut World, change: MirrorChange) -> bool {
-    let (name, id) = ("m".to_owned(), Uuid::from_u128(1));
+    let name = "m".to_owned();
+    let id = Uuid::from_u128(1);
     match world.apply(Command::Mirror(MirrorCommand { name, id, change })) {
         Outcome::CreatedPartitions(results) => results.iter().all(Result::is_ok),
         outcome => outcome == Outcome::Done,
@@ -62,9 +63,11 @@ fn cut(world: &World, end: i64) -> MirrorChange {
 
 #[test]
 fn a_promotion_takes_the_last_cut_and_needs_one() {
-    let (mut world, id) = (mirroring(), part(7, 0));
+    let mut world = mirroring();
+    let id = part(7, 0);
     assert!(!accepts(&mut world, MirrorChange::SetState(FORCED)));
-    let (first, stale) = (cut(&world, 10), cut(&world, 11));
+    let first = cut(&world, 10);
+    let stale = cut(&world, 11);
     assert!(accepts(&mut world, first) && !accepts(&mut world, stale));
     let promote = |version| MirrorChange::Promote {
         state: FORCED,
@@ -72,10 +75,8 @@ fn a_promotion_takes_the_last_cut_and_needs_one() {
         committed: vec![(id, ProducerId(3))],
         producer_id: Some(ProducerId(1 << 50)),
     };
-    let (version, epoch) = (
-        world.folded.mirror_cut("m").version,
-        world.record(id).leader_epoch(),
-    );
+    let version = world.folded.mirror_cut("m").version;
+    let epoch = world.record(id).leader_epoch();
     assert!(
         !accepts(&mut world, promote(version)),
         "nobody has asked for it"
@@ -107,7 +108,8 @@ fn a_deleted_copy_ends_the_cut_when_it_comes_back_with_another_id() {
     let mut world = mirroring();
     let first = cut(&world, 10);
     assert!(accepts(&mut world, first));
-    let (topic, delay) = (TopicRef::Id(topic_id(7)), None);
+    let topic = TopicRef::Id(topic_id(7));
+    let delay = None;
     let topics = vec![DeleteTopic { topic, delay }];
     world.apply(Command::DeleteTopics { topics });
     assert!(world.folded.mirror_cut("m").time.is_some());
@@ -127,7 +129,8 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
     ));
     assert!(!accepts(&mut world, add(2)));
 
-    let (mut world, name) = (mirroring(), new_topic(1).name);
+    let mut world = mirroring();
+    let name = new_topic(1).name;
     let key = Setting::Config(
         ConfigResource::Topic(name.clone()),
         "retention.ms".to_owned(),

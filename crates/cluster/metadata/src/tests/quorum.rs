@@ -72,7 +72,8 @@ fn counters_continue_beyond_the_lost_tail() {
     let mut registration = survivor.registration(3);
     registration.directory_epoch.recorded = Some(lost.epoch(3));
     assert!(survivor.register(registration) > lost.epoch(3));
-    let (before, after) = (lost.state.image(), survivor.state.image());
+    let before = lost.state.image();
+    let after = survivor.state.image();
     assert!(!after.broker(BrokerId(3)).unwrap().directory_epoch.stale);
     let lost_position = before.history.position(before.index).unwrap();
     assert!(
@@ -202,7 +203,8 @@ fn a_broker_that_saw_a_recovery_joins_only_its_descendants() {
 fn the_last_request_for_a_node_overrides_the_configuration() {
     let mut world = World::with_brokers(0);
     let mut request = |id, add: bool| {
-        let (node_id, directory_id) = (BrokerId(id), None);
+        let node_id = BrokerId(id);
+        let directory_id = None;
         world.apply(Command::Quorum(if add {
             QuorumCommand::AddVoter {
                 node_id,

@@ -352,7 +352,8 @@ fn each_bad_reassignment_gets_its_own_error_and_the_others_go_on() {
         ..new_topic(1)
     }]);
     let target = |number| world.record(part(1, number)).replicas()[0].get() % 3 + 1;
-    let (last, ok) = (target(3), target(0));
+    let last = target(3);
+    let ok = target(0);
     let one = |partition, replicas: &[i32]| Reassignment {
         topic: "t1".to_owned(),
         partition: PartitionIndex(partition),

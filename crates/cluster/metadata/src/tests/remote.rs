@@ -96,7 +96,8 @@ fn downloaded(broker: i32, broker_epoch: BrokerEpoch) -> RemoteCommand {
 
 #[test]
 fn controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
-    let (mut world, id) = (restoring(), part(2, 0));
+    let mut world = restoring();
+    let id = part(2, 0);
     // Not even that elects the first to report, which may have half of the point.
     world.set_topic_config("t2", "unclean.leader.election.enable", "true");
     world.fence(1);
@@ -115,7 +116,8 @@ fn controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
 #[test]
 fn a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore() {
     for emptied in [&[1][..], &[1, 2, 3]] {
-        let (mut world, id) = (restoring(), part(2, 0));
+        let mut world = restoring();
+        let id = part(2, 0);
         super::quorum::recover(&mut world, 1);
         for broker in 1..=3 {
             let mut registration = world.registration(broker);
@@ -139,7 +141,8 @@ fn a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore
 #[test]
 fn a_restored_partition_has_no_leader_until_a_replica_has_downloaded_it() {
     let mut world = restoring();
-    let (id, stale) = (part(2, 0), world.epoch(2));
+    let id = part(2, 0);
+    let stale = world.epoch(2);
     world.restart_unclean(2);
     assert_eq!(world.record(id).leader(), None);
     assert!(!accepts(&mut world, downloaded(2, stale)));

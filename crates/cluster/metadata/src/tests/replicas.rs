@@ -50,10 +50,8 @@ fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
 #[test]
 fn damage_at_restart_affects_only_the_damaged_replica() {
     let mut world = World::with_brokers(3);
-    let (bad, good) = (
-        world.create_on(1, &[1, 2, 3]),
-        world.create_on(2, &[1, 2, 3]),
-    );
+    let bad = world.create_on(1, &[1, 2, 3]);
+    let good = world.create_on(2, &[1, 2, 3]);
     for broker in [3, 2, 1] {
         world.fence(broker);
     }
@@ -202,7 +200,8 @@ fn each_stale_or_broken_isr_change_gets_its_own_error() {
         change(&mut proposal);
         world.propose(2, proposal).unwrap_err()
     };
-    let (leader_epoch, partition_epoch) = (good.leader_epoch, good.partition_epoch);
+    let leader_epoch = good.leader_epoch;
+    let partition_epoch = good.partition_epoch;
     let epoch = |world: &World, id| Some(world.epoch(id));
     assert_eq!(
         case(&|p| p.id = part(9, 0)),

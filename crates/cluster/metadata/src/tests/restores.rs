@@ -50,7 +50,8 @@ fn a_restored_history_lacks_every_later_position_however_far_it_gets() {
     let barriers = |state: &mut _| (0..3).for_each(|_| apply(state, 0, &Command::Barrier));
     let lost: [&dyn Fn(&mut ClusterState); 3] = [&change, &barriers, &|state| activate(state, 2)];
     for lost in lost {
-        let (mut original, mut restored) = (backup.clone(), backup.clone());
+        let mut original = backup.clone();
+        let mut restored = backup.clone();
         lost(&mut original);
         let seen = position(&original);
         activate(&mut original, 3);

@@ -39,7 +39,8 @@ impl Rig {
             levels,
             validate_only: false,
         });
-        let (shared, only) = (super::world::part(1, 0), super::world::part(2, 0));
+        let shared = super::world::part(1, 0);
+        let only = super::world::part(2, 0);
         let mut rig = Rig {
             world,
             recorded: BTreeMap::new(),

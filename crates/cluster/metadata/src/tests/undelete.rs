@@ -194,7 +194,8 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
         ..new_topic(1)
     }]);
     delete(&mut world, 1);
-    let (mut state, mut bytes) = (world.state.clone(), 0);
+    let mut state = world.state.clone();
+    let mut bytes = 0;
     for producer in 0..=100 {
         assert_eq!(state.image().retained_topics.len(), 1);
         let marker = MissedMarker {
@@ -205,10 +206,8 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
             leader_epoch: ottla_types::LeaderEpoch::ZERO,
         };
         let markers = (0..100).map(|index| (part(1, index), marker)).collect();
-        let (index, command) = (
-            state.image().index + 1,
-            Command::RecordMissedMarkers(markers),
-        );
+        let index = state.image().index + 1;
+        let command = Command::RecordMissedMarkers(markers);
         bytes +=
             crate::Record::encode_all(&state.apply(index, &command, &Default::default()).records)
                 .len();

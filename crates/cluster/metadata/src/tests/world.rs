@@ -139,7 +139,8 @@ impl World {
 
     pub(super) fn unfence(&mut self, id: i32) {
         self.live.insert(BrokerId(id));
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         let outcome = self.apply(Command::UnfenceBroker {
             broker_id,
             broker_epoch,
@@ -150,7 +151,8 @@ impl World {
     /// Simulates a broker crash: closes its heartbeat stream and fences it.
     pub(super) fn fence(&mut self, id: i32) {
         self.live.remove(&BrokerId(id));
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         let outcome = self.apply(Command::FenceBroker {
             broker_id,
             broker_epoch,
@@ -159,7 +161,8 @@ impl World {
     }
 
     pub(super) fn shut_down(&mut self, id: i32) -> Outcome {
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         self.apply(Command::BeginControlledShutdown {
             broker_id,
             broker_epoch,
@@ -196,7 +199,8 @@ impl World {
     /// Fails the broker's only log directory.
     pub(super) fn fail_directory(&mut self, id: i32) {
         let broker = self.state.image().broker(BrokerId(id)).unwrap();
-        let (broker_epoch, directories) = (broker.epoch, broker.directory_ids.clone());
+        let broker_epoch = broker.epoch;
+        let directories = broker.directory_ids.clone();
         let outcome = self.apply(Command::FailDirectories {
             broker_id: BrokerId(id),
             broker_epoch,
@@ -206,7 +210,8 @@ impl World {
     }
 
     pub(super) fn report_space(&mut self, id: i32, no_space: bool) {
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         let outcome = self.apply(Command::ReportSpace {
             broker_id,
             broker_epoch,
@@ -236,7 +241,8 @@ impl World {
     ) {
         let end = |&(epoch, end): &(i32, i64)| (LeaderEpoch::new(epoch), Offset::saturating(end));
         let (last_epoch, log_end_offset) = end(&own);
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         let logs = vec![LogReport {
             log_start_offset: None,
             commits: None,
@@ -254,7 +260,8 @@ impl World {
     }
 
     pub(super) fn report_damage(&mut self, id: i32, partition: PartitionId) -> PartitionRecord {
-        let (broker_id, broker_epoch) = (BrokerId(id), self.epoch(id));
+        let broker_id = BrokerId(id);
+        let broker_epoch = self.epoch(id);
         let outcome = self.apply(Command::ReportDamage {
             broker_id,
             broker_epoch,
@@ -323,7 +330,8 @@ impl World {
         sender: i32,
         proposal: AlterPartition,
     ) -> Result<PartitionRecord, AlterPartitionError> {
-        let (broker_id, broker_epoch) = (BrokerId(sender), self.epoch(sender));
+        let broker_id = BrokerId(sender);
+        let broker_epoch = self.epoch(sender);
         let partitions = vec![proposal];
         let command = Command::AlterPartition {
             broker_id,

@@ -91,7 +91,8 @@ impl<'a> Layout<'a> {
             ballast: 0,
             movable: Vec::new(),
         };
-        let (mut nodes, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut nodes = Vec::new();
+        let mut positions = BTreeMap::new();
         for (at, Broker { site, state, disk }) in brokers.iter().enumerate() {
             let is_same = |other: &Broker<'_>| site.rack.is_some() && other.site.rack == site.rack;
             let rack = brokers.iter().position(is_same).unwrap_or(at);
@@ -148,7 +149,7 @@ impl<'a> Layout<'a> {
         }
         scatter(&mut self.crowded);
         for (salt, node) in (1_u64..).zip(&mut self.nodes) {
-            (node.movable)
+            node.movable
                 .sort_unstable_by_key(|movable| mix(movable.partition as u64 ^ (salt << 32)));
         }
     }
@@ -176,10 +177,10 @@ impl<'a> Layout<'a> {
     pub(super) fn need(&self, partition: usize) -> Option<Reason> {
         let replicas = &self.replicas[partition];
         let is_incomplete = replicas.len() != self.partitions[partition].replication_factor;
-        (replicas
+        replicas
             .iter()
-            .find_map(|node| self.eviction(partition, *node)))
-        .or(is_incomplete.then_some(Reason::ReplicationFactor))
+            .find_map(|node| self.eviction(partition, *node))
+            .or(is_incomplete.then_some(Reason::ReplicationFactor))
     }
 
     /// Returns why a broker must not hold the partition.
@@ -187,7 +188,10 @@ impl<'a> Layout<'a> {
         let Node { id, state, .. } = self.nodes[node];
         match state {
             BrokerState::Leaving => Some(Reason::Leaving(id)),
-            _ => (self.partitions[partition].unfit.contains(&id)).then_some(Reason::Unfit(id)),
+            _ => self.partitions[partition]
+                .unfit
+                .contains(&id)
+                .then_some(Reason::Unfit(id)),
         }
     }
 
@@ -247,7 +251,8 @@ impl<'a> Layout<'a> {
         to: Option<usize>,
         reason: Reason,
     ) {
-        let (bytes, weight) = (self.partitions[partition].bytes, self.weight(partition));
+        let bytes = self.partitions[partition].bytes;
+        let weight = self.weight(partition);
         let replicas = &mut self.replicas[partition];
         let place = replicas.iter().position(|node| Some(*node) == from);
         if let Some(place) = place {

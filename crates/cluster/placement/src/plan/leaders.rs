@@ -36,7 +36,11 @@ impl Layout<'_> {
         for partition in 0..leaders.layout.partitions.len() {
             leaders.charge(partition);
         }
-        (leaders.offers.iter_mut().flatten()).for_each(|offers| scatter(offers));
+        leaders
+            .offers
+            .iter_mut()
+            .flatten()
+            .for_each(|offers| scatter(offers));
         while leaders.level_counts() || leaders.level_rates() {}
     }
 }
@@ -94,7 +98,8 @@ impl Leaders<'_, '_> {
         let (peers, tolerance) = self.layout.peers(|node| self.rates[node]);
         let tolerance = (tolerance * RATE_TOLERANCE_FACTOR).max(RATE_TOLERANCE_MIN);
         let exchange = |this: &mut Self, from: usize, to: usize| {
-            let (layout, gap) = (&*this.layout, this.rates[from] - this.rates[to]);
+            let layout = &*this.layout;
+            let gap = this.rates[from] - this.rates[to];
             let offers = |leader: usize, follower: usize| {
                 let offers = this.offers[leader][follower].iter().copied();
                 let current =

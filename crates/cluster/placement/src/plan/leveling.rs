@@ -22,7 +22,8 @@ pub(super) fn level<S>(
     mut step: impl FnMut(&mut S, usize, usize) -> bool,
 ) -> bool {
     let size = peers.iter().max().map_or(0, |last| last + 1);
-    let (mut exhausted, mut stuck) = (vec![false; size], vec![false; size * size]);
+    let mut exhausted = vec![false; size];
+    let mut stuck = vec![false; size * size];
     let mut peers = Vec::from_iter(peers.into_iter().map(|node| (0, node)));
     let mut moved = false;
     loop {
@@ -76,14 +77,17 @@ impl Layout<'_> {
             _ => self.peers(|node| self.nodes[node].weight).1 / MARGIN_FRACTION,
         };
         let size = self.nodes.len();
-        let (mut cursors, mut closed_racks) = (vec![0; size], vec![false; size * size]);
+        let mut cursors = vec![0; size];
+        let mut closed_racks = vec![false; size * size];
         let step = |layout: &mut Layout<'_>, from: usize, to: usize| {
             let is_closed = &mut closed_racks[from * size + layout.nodes[to].rack];
             if *is_closed || layout.nodes[to].state != BrokerState::Open {
                 return false;
             }
             let movable = &layout.nodes[from].movable;
-            let gap = (layout.nodes[from].weight).saturating_sub(layout.nodes[to].weight + margin);
+            let gap = layout.nodes[from]
+                .weight
+                .saturating_sub(layout.nodes[to].weight + margin);
             // One search then rules out all brokers of a rack that the spread forbids.
             *is_closed = true;
             let mut places = (cursors[from]..movable.len()).chain(0..cursors[from]);

@@ -54,10 +54,8 @@ impl Layout<'_> {
     }
 
     fn required_target(&self, partition: usize) -> Result<usize, Obstacle> {
-        let (bytes, limit) = (
-            self.partitions[partition].bytes,
-            self.goals.disk_percent_max,
-        );
+        let bytes = self.partitions[partition].bytes;
+        let limit = self.goals.disk_percent_max;
         let candidates = self.candidates(partition);
         candidates.clone().next().ok_or(Obstacle::NoBroker)?;
         let percent = limit.max(REQUIRED_PERCENT_MAX);
@@ -110,7 +108,8 @@ impl Layout<'_> {
 
     /// Moves replicas off the disks that are over the limit. Returns whether any moved.
     pub(super) fn relieve_disks(&mut self) -> bool {
-        let (limit, mut moved) = (self.goals.disk_percent_max, false);
+        let limit = self.goals.disk_percent_max;
+        let mut moved = false;
         for from in 0..self.nodes.len() {
             for at in 0..self.nodes[from].movable.len() {
                 if self.nodes[from].is_within(limit) {

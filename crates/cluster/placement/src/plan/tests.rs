@@ -68,7 +68,8 @@ fn striped(brokers: &[Broker<'_>], count: usize) -> Vec<Partition> {
 /// Carries out up to `batch` moves of each plan until none is left, copies first, as the balancer
 /// does. Returns the bytes copied.
 fn converge(brokers: &[Broker<'_>], partitions: &mut [Partition], batch: usize) -> u64 {
-    let (mut copied, mut seen) = (0, BTreeSet::new());
+    let mut copied = 0;
+    let mut seen = BTreeSet::new();
     loop {
         let mut moves = plan(brokers, partitions, GOALS).moves;
         if moves.iter().any(|step| step.reason < Reason::Leaders) {

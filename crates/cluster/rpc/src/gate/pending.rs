@@ -42,7 +42,10 @@ impl Pending {
     }
 
     fn ledger(&self) -> Ledger {
-        let open = (self.handshakes.iter()).filter(|(_, handshake)| !handshake.is_closed());
+        let open = self
+            .handshakes
+            .iter()
+            .filter(|(_, handshake)| !handshake.is_closed());
         Ledger::counting("peer_logins", PENDING_MAX, open.map(|(tenant, _)| tenant))
     }
 }

@@ -36,7 +36,8 @@ async fn attempt(gate: &Gate, bytes: &[u8], close: bool) -> Option<(Connection, 
     if close {
         client.shutdown().await.unwrap();
     }
-    let (mut admitted, mut response) = (gate.clone().accept(listener), Vec::new());
+    let mut admitted = gate.clone().accept(listener);
+    let mut response = Vec::new();
     tokio::select! {
         connection = admitted.next() => Some((connection?, client)),
         _ = client.read_to_end(&mut response) => None,

@@ -174,7 +174,10 @@ impl SaslServer {
     /// restart. The first call after a change can take milliseconds.
     pub fn is_current(&self, login: &mut Login, users: &ScramUsers) -> bool {
         let name = login.principal.name();
-        (login.scram.as_mut()).is_none_or(|proof| self.directory.is_current(users, name, proof))
+        login
+            .scram
+            .as_mut()
+            .is_none_or(|proof| self.directory.is_current(users, name, proof))
     }
 
     /// Returns whether only `ottla.scram.initial.users` vouches for a login that is not this node's
@@ -238,7 +241,8 @@ impl ServerExchange {
         }
         let message =
             str::from_utf8(message).map_err(|_| AuthError::new("the SASL message is not UTF-8"))?;
-        let (mut lifetime, mut scram) = (self.lifetime_max, None);
+        let mut lifetime = self.lifetime_max;
+        let mut scram = None;
         let (response, principal) = match (state, self.mechanism) {
             (State::Started, Mechanism::Plain) => (
                 String::new(),

@@ -38,7 +38,8 @@ impl ServerFirst {
             .and_then(|rest| rest.split_once(','))
             .ok_or_else(malformed)?;
         let mut fields = bare.split(',');
-        let (name, client_nonce) = (field(&mut fields, "n=")?, field(&mut fields, "r=")?);
+        let name = field(&mut fields, "n=")?;
+        let client_nonce = field(&mut fields, "r=")?;
         if !authorization.is_empty() {
             check_authorization_id(
                 authorization.strip_prefix("a=").ok_or_else(malformed)?,
@@ -93,7 +94,8 @@ impl ServerFirst {
         let (unsigned, proof) = message.rsplit_once(",p=").ok_or_else(malformed)?;
         let proof = BASE64_STANDARD.decode(proof).map_err(|_| malformed())?;
         let mut fields = unsigned.split(',');
-        let (binding, nonce) = (field(&mut fields, "c=")?, field(&mut fields, "r=")?);
+        let binding = field(&mut fields, "c=")?;
+        let nonce = field(&mut fields, "r=")?;
         // librdkafka before 2.6.1 repeats its own nonce in front of the combined one.
         let nonce_matches = nonce
             .strip_suffix(&self.nonce)

@@ -210,7 +210,8 @@ fn is_password(mechanism: ScramMechanism, stored: &ScramCredential, password: &s
 /// Formats an entry of `ottla.scram.initial.users` with which nobody can log in. A salted password
 /// would not do: it is all that a SCRAM client needs (RFC 5802, section 3).
 pub fn initial_user_entry(mechanism: ScramMechanism, name: &str, password: &str) -> String {
-    let (salt, iterations) = (random_text().into_bytes(), *ITERATIONS.start());
+    let salt = random_text().into_bytes();
+    let iterations = *ITERATIONS.start();
     let salted = salted_password(mechanism, password, &salt, iterations);
     let keys = credential(mechanism, &salted, &salt, iterations);
     let [salt, stored, server] =
@@ -379,7 +380,8 @@ mod tests {
         ] {
             let mut directory = directory("SCRAM-SHA-256=[name=a,password=initial]");
             directory.own_passwords.push(("a".to_owned(), own.into()));
-            let (empty, stored) = (ScramUsers::default(), cluster(stored));
+            let empty = ScramUsers::default();
+            let stored = cluster(stored);
             let mut proof = Proof::new(Sha256, directory.lookup(&empty, "a", Sha256), "a", &empty);
             assert!(directory.is_current(&empty, "a", &mut proof));
             let checks = [(); 2].map(|()| directory.is_current(&stored, "a", &mut proof));

@@ -136,7 +136,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 /// Converts Java's replacement syntax, in which `$1_a` is group 1 followed by `_a`. As in Kafka, a
 /// reference to a missing group is literal text.
 fn translate_replacement(java: &str, groups: usize) -> String {
-    let (mut chars, mut result) = (java.chars().peekable(), String::new());
+    let mut chars = java.chars().peekable();
+    let mut result = String::new();
     while let Some(c) = chars.next() {
         let mut group = String::new();
         while c == '$'
@@ -177,7 +178,8 @@ fn distinguished_name(name: &X509Name<'_>) -> Option<String> {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
-    let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let oid = attribute.attr_type().to_id_string();
+    let value = attribute.attr_value();
     let keyword = KEYWORDS
         .iter()
         .find(|(known, _)| *known == oid)

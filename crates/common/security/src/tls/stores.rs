@@ -266,10 +266,8 @@ fn decrypt_pkcs12_key(der: &[u8], password: &str) -> Option<Vec<u8>> {
         )
     };
     let shrouded_key_bag = typed("1.2.840.113549.1.12.10.1.2", der)?;
-    let (version, safe) = (
-        3u8.to_der().ok()?,
-        content_info(content_info(shrouded_key_bag)?)?,
-    );
+    let version = 3u8.to_der().ok()?;
+    let safe = content_info(content_info(shrouded_key_bag)?)?;
     let archive =
         Pkcs12Archive::from_pkcs12(&element(DER_SEQUENCE, &[version, safe].concat())?, password)
             .ok()?;

@@ -98,7 +98,8 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (old, roots) = (Version1::parse(leaf), &self.roots);
+        let old = Version1::parse(leaf);
+        let roots = &self.roots;
         let parsed = ParsedCertificate::try_from(old.as_ref().map_or(leaf, |old| &old.copy))?;
         match &old {
             _ if is_pinned(&self.trusted, leaf) => {}

@@ -274,10 +274,8 @@ async fn a_stopping_broker_hands_over_and_may_go() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
-    let (one, two) = (
-        Broker::register(&net, 11, "127.0.0.1:1").await,
-        Broker::register(&net, 12, "127.0.0.1:1").await,
-    );
+    let one = Broker::register(&net, 11, "127.0.0.1:1").await;
+    let two = Broker::register(&net, 12, "127.0.0.1:1").await;
     let mut first = one.connect(&net, active).await;
     let mut second = two.connect(&net, active).await;
     first.unfenced().await;
@@ -384,10 +382,8 @@ async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_immediate
     let active = net.active().await;
     let mut image = Image::default();
     let mut updates = subscribe(&net, active, 0).await;
-    let (one, two) = (
-        Broker::register(&net, 11, "127.0.0.1:1").await,
-        Broker::register(&net, 12, "127.0.0.1:1").await,
-    );
+    let one = Broker::register(&net, 11, "127.0.0.1:1").await;
+    let two = Broker::register(&net, 12, "127.0.0.1:1").await;
     let mut first = one.connect(&net, active).await;
     let mut second = two.connect(&net, active).await;
     first.unfenced().await;

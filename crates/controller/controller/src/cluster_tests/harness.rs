@@ -84,7 +84,8 @@ impl TestQuorum {
     /// Adds the node `copy`, with the node id and a copy of the store of `id`, on another port.
     pub(super) fn add_copy(&mut self, id: i32, copy: i32, lists_itself: bool) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, mut config) = (listener.local_addr().unwrap(), self.config(id));
+        let address = listener.local_addr().unwrap();
+        let mut config = self.config(id);
         config.data_dir = self.directory.path().join(copy.to_string());
         std::fs::create_dir(&config.data_dir).unwrap();
         let [store, _] = self.store_and_copy(id);
@@ -189,7 +190,8 @@ impl TestQuorum {
     /// Waits until all running nodes have saved the same generation number for node `id`'s store,
     /// greater than `old`.
     pub(super) async fn generation_exceeds(&self, id: i32, old: u64) -> u64 {
-        let (key, deadline) = (self.handle(id).quorum.me(), Instant::now() + LIMIT);
+        let key = self.handle(id).quorum.me();
+        let deadline = Instant::now() + LIMIT;
         loop {
             let mut saved = Vec::new();
             for node in self.running() {

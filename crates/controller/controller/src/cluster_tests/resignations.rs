@@ -12,7 +12,8 @@ async fn a_leader_with_a_slow_disk_hands_over() {
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
     let leader = net.active().await;
-    let (quorum, others) = (net.handle(leader).quorum, net.followers(leader));
+    let quorum = net.handle(leader).quorum;
+    let others = net.followers(leader);
     quorum.delay_syncs(Duration::from_secs(1));
     until(|| others.iter().any(|id| net.active_term(*id).is_some())).await;
     net.stop_all().await;
@@ -29,7 +30,8 @@ async fn a_leader_whose_successor_never_stands_ends_its_term_itself() {
     net.start_all().await;
     assert_eq!(net.active().await, 1);
     net.converge(&[1, 2, 3]).await;
-    let (dead, term) = (net.handle(3).quorum.me(), net.active_term(1));
+    let dead = net.handle(3).quorum.me();
+    let term = net.active_term(1);
     net.kill(3).await;
     net.handle(1).quorum.resign(dead);
     // The other voter is too patient to stand, so only the leader can end its term.

@@ -72,7 +72,8 @@ impl View<'_> {
 
     /// Returns the next step towards removing the unwanted members.
     pub(super) fn next_removal(&self) -> Option<Step> {
-        let (voters, wanted) = (self.state.all_voters(), self.wanted());
+        let voters = self.state.all_voters();
+        let wanted = self.wanted();
         let (staying, leaving): (BTreeSet<ReplicaKey>, BTreeSet<ReplicaKey>) =
             voters.iter().partition(|key| wanted.contains(&key.node_id));
         if leaving.contains(&self.me) {
@@ -103,7 +104,8 @@ impl View<'_> {
     /// Returns the next step towards making `node` the member for its node id: a voter if it is
     /// wanted, and otherwise a learner.
     pub(super) fn next_addition(&self, node: Identified) -> Option<Step> {
-        let (key, voters) = (node.key, self.state.all_voters());
+        let key = node.key;
+        let voters = self.state.all_voters();
         if voters.contains(&key) || key == self.me || self.is_foreign_store(node) {
             return None;
         }
@@ -193,7 +195,8 @@ mod tests {
     #[test]
     fn a_blank_disk_is_removed_added_and_promoted_in_single_steps() {
         let mut members = Members::new(&[THREE; 3]);
-        let (blank, learning) = (new_disk(3, true), new_disk(3, false));
+        let blank = new_disk(3, true);
+        let learning = new_disk(3, false);
         let next = |members: &Members, node| members.view().next_addition(node);
         assert_eq!(next(&members, blank), Some(Step::Replace(key(3))));
         members.0.voters[0].remove(&key(3));
@@ -209,7 +212,8 @@ mod tests {
     #[test]
     fn a_disk_of_another_quorum_is_left_alone() {
         let mut node = new_disk(3, false);
-        let (with, without) = (Members::new(&[THREE; 3]), Members::new(&[THREE; 2]));
+        let with = Members::new(&[THREE; 3]);
+        let without = Members::new(&[THREE; 2]);
         assert!(with.view().is_foreign_store(node));
         assert_eq!(with.view().next_addition(node), None);
         node.former_member = true;
@@ -225,7 +229,8 @@ mod tests {
             view.silent.insert(key(silent));
             view.next_removal()
         };
-        let (new, old) = (&[1, 2, 4][..], THREE);
+        let new = &[1, 2, 4][..];
+        let old = THREE;
         assert_eq!(removal(Members::new(&[new, old, old]), 3), None);
         let joined = || Members::new(&[new, old, old, new]);
         assert_eq!(removal(joined(), 3), Some(Step::Remove(key(3))));
@@ -235,7 +240,8 @@ mod tests {
     #[test]
     fn running_voters_are_removed_only_by_a_list_that_half_of_the_voters_agree_on() {
         let removal = |lists: &[&'static [i32]]| Members::new(lists).view().next_removal();
-        let (five, six) = (&[1, 2, 3, 4, 5][..], &[1, 2, 3, 4, 5, 6][..]);
+        let five = &[1, 2, 3, 4, 5][..];
+        let six = &[1, 2, 3, 4, 5, 6][..];
         assert_eq!(removal(&[&[1], &[1, 2]]), Some(Step::Remove(key(2))));
         assert_eq!(removal(&[&[1, 2], &[2]]), Some(Step::Transfer(key(2))));
         let halved = [THREE, THREE, THREE, six, six, six];

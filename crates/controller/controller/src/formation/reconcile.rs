@@ -32,7 +32,8 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 impl Formation {
     /// Reconciles the raft membership with the wanted voters until `ended` is cancelled.
     pub(crate) async fn reconcile(self: Arc<Self>, ended: CancellationToken) {
-        let (mut logged, began) = (BTreeSet::new(), Instant::now());
+        let mut logged = BTreeSet::new();
+        let began = Instant::now();
         loop {
             tokio::select! {
                 () = ended.cancelled() => return,
@@ -54,7 +55,8 @@ impl Formation {
         logged: &mut BTreeSet<String>,
         began: Instant,
     ) -> Result<(), ProposeError> {
-        let (state, requests) = (self.quorum.state(), self.requests());
+        let state = self.quorum.state();
+        let requests = self.requests();
         if state.voters.len() > 1 {
             tracing::info!("completing a membership change");
             return self.quorum.finish_change().await;

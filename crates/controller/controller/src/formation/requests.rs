@@ -116,7 +116,8 @@ impl Formation {
     }
 
     fn check_unregistration(&self, node_id: BrokerId) -> Result<(), CommandError> {
-        let (state, requests) = (self.quorum.state(), self.requests());
+        let state = self.quorum.state();
+        let requests = self.requests();
         let has_node = |keys: &BTreeSet<ReplicaKey>| keys.iter().any(|key| key.node_id == node_id);
         if has_node(&state.all_voters()) || requests.added.contains_key(&node_id) {
             return invalid(format!(
@@ -132,7 +133,8 @@ impl Formation {
 
     /// Returns the voters whose removal has not been requested.
     fn staying_voters(&self) -> BTreeSet<ReplicaKey> {
-        let (mut voters, removed) = (self.quorum.state().all_voters(), self.requests().removed);
+        let mut voters = self.quorum.state().all_voters();
+        let removed = self.requests().removed;
         voters.retain(|key| !removed.contains(&key.node_id));
         voters
     }

@@ -43,7 +43,8 @@ async fn only_2(lease: Duration) -> TestQuorum {
 
 /// Returns a request to node 2 for its vote in `term`, from a candidate with the same log.
 fn request(net: &TestQuorum, candidate: i32, term: u64) -> RaftMessage {
-    let (me, state) = (net.handle(2).quorum.me(), net.handle(2).quorum.state());
+    let me = net.handle(2).quorum.me();
+    let state = net.handle(2).quorum.state();
     let mut voters = state.all_voters().into_iter();
     let from = voters.find(|key| key.node_id.get() == candidate).unwrap();
     let request = VoteRequest::new(Vote::new(term, from), state.last_log);
@@ -90,7 +91,8 @@ async fn a_dead_leaders_lease_is_not_waited_for() {
 #[tokio::test]
 async fn a_message_that_outlives_its_leader_does_not_keep_the_lease() {
     let mut net = led_by_1(LIMIT * 10).await;
-    let (leader, contact) = (net.handle(1).quorum.me(), net.handle(2).contact);
+    let leader = net.handle(1).quorum.me();
+    let contact = net.handle(2).contact;
     net.kill(3).await;
     net.kill(1).await;
     pre_vote_becomes(&net, 3, true).await;

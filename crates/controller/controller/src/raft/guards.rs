@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn acknowledgements_only_rise_and_end_with_the_term() {
-        let (mut acknowledged, follower) = (Acknowledged::default(), 1.into());
+        let mut acknowledged = Acknowledged::default();
+        let follower = 1.into();
         acknowledged.record(follower, leader(1), Some(log_id(1, 9)));
         acknowledged.record(follower, leader(1), Some(log_id(1, 7)));
         assert_eq!(acknowledged.get(follower, leader(1)), Some(log_id(1, 9)));

@@ -127,7 +127,8 @@ mod tests {
             AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse,
         };
 
-        let (vote, id) = (Vote::new_committed(3, 1.into()), Some(log_id(3, 9)));
+        let vote = Vote::new_committed(3, 1.into());
+        let id = Some(log_id(3, 9));
         let append = AppendEntriesRequest::<TypeConfig> {
             vote,
             prev_log_id: id,

@@ -69,7 +69,8 @@ impl Probe {
     /// Fails this controller if it was configured with a new address, and another process still has
     /// its identity at the old one. A sole voter has no peer that would notice.
     async fn check_former_address(&self) {
-        let (me, state) = (self.quorum.me(), self.quorum.state());
+        let me = self.quorum.me();
+        let state = self.quorum.state();
         if let Some(former) = state.addresses.get(&me.node_id)
             && self.peers.address(me.node_id).as_ref() != Some(former)
             && let Ok(there) = self.peers.identify(former, RESPONSE_LIMIT).await
@@ -93,7 +94,8 @@ impl Probe {
     /// Advances the store's generation once there is a leader and every entry reported as committed
     /// is committed here.
     async fn catch_up(&self, mut starting: bool) -> Result<(), StoreError> {
-        let (mut logged, mut target) = (false, None);
+        let mut logged = false;
+        let mut target = None;
         loop {
             let peer_leads = self.round(std::mem::take(&mut starting)).await?;
             if !logged && self.quorum.is_stale() {

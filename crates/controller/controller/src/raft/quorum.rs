@@ -341,7 +341,8 @@ impl Quorum {
     }
 
     pub(crate) fn has_resigned(&self, term: u64) -> bool {
-        (self.last_resignation()).is_some_and(|resignation| resignation.term == term)
+        self.last_resignation()
+            .is_some_and(|resignation| resignation.term == term)
     }
 
     pub(crate) fn last_resignation(&self) -> Option<Resignation> {
@@ -419,7 +420,8 @@ impl Quorum {
     /// appends nothing, because a recovery of the quorum would keep such entries (guarantee
     /// `safe-quorum-recovery`).
     async fn wait_for_lease(&self) -> Result<(), ProposeError> {
-        let (mut changes, term) = (self.changes(), self.state().term);
+        let mut changes = self.changes();
+        let term = self.state().term;
         let deadline = Instant::now() + self.step_down_limit();
         loop {
             let state = changes.borrow_and_update().clone();

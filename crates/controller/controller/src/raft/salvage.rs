@@ -68,7 +68,8 @@ impl Salvage {
         let store = Store::open_read_only(path)?;
         let failed = |error: UnsupportedLevel| StoreError::Failed(error.to_string());
         let cluster = Cluster::new(Arc::default(), supported);
-        let (mut applied, mut membership) = (None, openraft::Membership::default());
+        let mut applied = None;
+        let mut membership = openraft::Membership::default();
         if let Some(head) = store.snapshot() {
             let chunks = (0..head.chunks).map(|chunk| store.snapshot_chunk(head.number, chunk));
             let bytes = chunks.collect::<Result<Vec<_>, _>>()?.concat();
@@ -136,10 +137,8 @@ impl Salvage {
         }
         let image = self.metadata.image();
         store.raise_level(image.level())?;
-        let (id, index) = (
-            Uuid::new_v4(),
-            image.recovery_index(survivor, rand::random()),
-        );
+        let id = Uuid::new_v4();
+        let index = image.recovery_index(survivor, rand::random());
         let command = Command::Quorum(QuorumCommand::Recover { id, survivor });
         self.metadata.apply(index, &command, &BTreeSet::new());
         let me = ReplicaKey {

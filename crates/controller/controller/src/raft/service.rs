@@ -248,7 +248,8 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingReply>, Status> {
-        let (request, me) = (request.into_inner(), self.quorum.me());
+        let request = request.into_inner();
+        let me = self.quorum.me();
         if !self.peers.same_cluster(&request.cluster_id) {
             return Err(other_cluster(&self.peers.cluster_id()));
         }
@@ -288,8 +289,14 @@ impl raft_server::Raft for RaftService {
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
         let (from, request) = self.open_vote(request.get_ref()).await?;
-        let (vote, last_log) = (request.vote, request.last_log_id);
-        let mut response = (self.quorum.raft.pre_vote(request).await).map_err(unavailable)?;
+        let vote = request.vote;
+        let last_log = request.last_log_id;
+        let mut response = self
+            .quorum
+            .raft
+            .pre_vote(request)
+            .await
+            .map_err(unavailable)?;
         // openraft's lease outlasts ours.
         response.vote_granted |=
             self.has_lease_ended() && last_log >= response.last_log_id && vote >= response.vote;
@@ -402,7 +409,9 @@ impl raft_server::Raft for RaftService {
         let ended = self.shutdown.clone().cancelled_owned();
         let mut response = Response::new(silence.take_until(ended).boxed());
         if is_leader {
-            (response.metadata_mut()).insert(crate::peers::LEASE_HEADER, 1.into());
+            response
+                .metadata_mut()
+                .insert(crate::peers::LEASE_HEADER, 1.into());
         }
         Ok(response)
     }

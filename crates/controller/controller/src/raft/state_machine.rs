@@ -217,7 +217,8 @@ async fn store(
     let mut start = 0usize;
     while start < bytes.len() {
         let end = bytes.len().min(start + SNAPSHOT_CHUNK_BYTES);
-        let (bytes, chunk) = (bytes.clone(), chunks);
+        let bytes = bytes.clone();
+        let chunk = chunks;
         disk.run(move |store| store.put_snapshot_chunk(number, chunk, &bytes[start..end]))
             .await?;
         chunks = chunks.saturating_add(1);

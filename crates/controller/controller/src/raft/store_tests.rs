@@ -362,7 +362,8 @@ fn a_store_that_lost_any_file_is_complete_or_rejected_unchanged() {
         .unwrap()
         .save_vote(&vote(2))
         .unwrap();
-    let (intact, mut rejected) = (files(&path), 0);
+    let intact = files(&path);
+    let mut rejected = 0;
     for (file, content) in &intact {
         for damaged in [None, Some(&content[..content.len() * 9 / 10])] {
             std::fs::remove_dir_all(&path).unwrap();

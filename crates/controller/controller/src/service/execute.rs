@@ -68,7 +68,8 @@ impl ControllerService {
         }
         let live = self.sessions.live();
         let by_client = is_admin_change(&command);
-        let (quorum, ended) = (self.quorum.clone(), active.ended.clone());
+        let quorum = self.quorum.clone();
+        let ended = active.ended.clone();
         let sessions = self.sessions.clone();
         let proposal = self.tasks.spawn(async move {
             let _permits = (permit, voter_request);

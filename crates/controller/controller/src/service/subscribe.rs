@@ -40,7 +40,8 @@ impl ControllerService {
         let Ok(activation) = convert::uuid(&request.activation, "activation") else {
             return Ok(());
         };
-        let (changed_index, index) = (request.changed_index, request.from_index);
+        let changed_index = request.changed_index;
+        let index = request.from_index;
         let position = Position {
             activation,
             changed_index,

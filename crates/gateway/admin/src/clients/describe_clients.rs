@@ -22,7 +22,8 @@ pub(crate) async fn describe(
     let (now, sees_all) = (cx.clock().now(), cx.allows_item(Resource::CLUSTER));
     let mut connections = cx.clients().all();
     connections.retain(|connection| sees_all || connection.identity.tenant == cx.peer.tenant);
-    let (mut rows, mut is_limited) = (BTreeMap::new(), false);
+    let mut rows = BTreeMap::new();
+    let mut is_limited = false;
     for connected in &connections {
         let instance_id = connected.last_push(now).map(|(id, _)| id);
         let wants_metrics = !request.instance_id.is_nil();

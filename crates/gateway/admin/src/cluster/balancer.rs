@@ -40,7 +40,8 @@ pub(crate) async fn describe(
         (None, id) => Scope::Broker(BrokerId(id)),
     };
     let status = call(cx, Request::Describe(scope), request.timeout_ms).await?;
-    let (image, totals) = (cx.image(), status.totals);
+    let image = cx.image();
+    let totals = status.totals;
     let partitions = status.partitions.into_iter();
     Ok(DescribeBalancerResponse::default()
         .with_waiting(status.waiting.map(Into::into))
@@ -112,7 +113,8 @@ pub(crate) async fn alter_flag(
             return reject(ErrorCode::InvalidRequest, "unknown flag");
         }
     };
-    let (broker_id, is_set) = (BrokerId(request.broker), request.enable);
+    let broker_id = BrokerId(request.broker);
+    let is_set = request.enable;
     let (command, response) = match (request.force, flag, is_set) {
         (false, ..) => {
             let command = BalanceCommand::SetFlag {

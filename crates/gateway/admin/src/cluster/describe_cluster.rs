@@ -77,7 +77,8 @@ async fn controllers(cx: &RequestContext) -> DescribeClusterResponse {
 }
 
 fn brokers(cx: &RequestContext, request: &DescribeClusterRequest) -> DescribeClusterResponse {
-    let (image, listener) = (cx.image(), cx.peer.listener.as_str());
+    let image = cx.image();
+    let listener = cx.peer.listener.as_str();
     let listed = image
         .brokers
         .values()

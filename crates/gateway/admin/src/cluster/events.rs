@@ -59,18 +59,21 @@ fn row(
     event: &Event,
     unnamed_topics: &mut bool,
 ) -> Option<ClusterEvent> {
-    let (topic, group): (&str, &str) = (&request.topic, &request.group);
+    let topic: &str = &request.topic;
+    let group: &str = &request.group;
     let sees_topic = |name: &str| {
         group.is_empty()
             && (topic.is_empty() || topic == name)
             && cx.allows_item(Resource::topic(name))
     };
     let sees_cluster = || topic.is_empty() && group.is_empty() && cx.allows_item(Resource::CLUSTER);
-    let (mut row, mut configs) = (ClusterEvent::default(), Resource::CLUSTER);
+    let mut row = ClusterEvent::default();
+    let mut configs = Resource::CLUSTER;
     match &event.subject {
         Subject::Cluster if sees_cluster() => {}
         Subject::Topic(name) if sees_topic(name) => {
-            (row.topic, configs) = (name.clone().into(), Resource::topic(name));
+            row.topic = name.clone().into();
+            configs = Resource::topic(name);
         }
         Subject::Group(name)
             if topic.is_empty()

@@ -80,7 +80,8 @@ async fn describe_state(
     if request.include_voters {
         add_voters(cx, &mut response).await;
     }
-    let (image, dirs) = (cx.image(), broker.log_dirs());
+    let image = cx.image();
+    let dirs = broker.log_dirs();
     // An impaired disk is reported as such, and not as a full one.
     let is_marked_full = image.broker(id).is_some_and(|own| own.is_full());
     let no_space = dirs.iter().any(|dir| !dir.failed && dir.full)
@@ -131,7 +132,8 @@ async fn describe_state(
 }
 
 fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {
-    let (broker, image) = (cx.broker(), cx.image());
+    let broker = cx.broker();
+    let image = cx.image();
     let links = broker.links().into_iter().filter_map(|(to, reading)| {
         let address = image.broker(to)?.replication_address.clone();
         Some(link(cx, broker.broker_id(), to, reading).with_address(address.into()))
@@ -141,7 +143,10 @@ fn broker_links(cx: &RequestContext) -> Vec<MeasuredLink> {
 
 /// Lists every link between two voters, as unknown if it has no current reading.
 async fn add_voters(cx: &RequestContext, response: &mut DescribeHealthResponse) {
-    let quorum = (cx.describe_quorum(cx.deadline(VOTERS_TIMEOUT_MS)).await).ok();
+    let quorum = cx
+        .describe_quorum(cx.deadline(VOTERS_TIMEOUT_MS))
+        .await
+        .ok();
     let described = quorum.as_ref().map_or(&[][..], |quorum| &quorum.voters);
     let voters = match described {
         [] => Vec::from_iter(cx.image().quorum.voters.keys().copied()),
@@ -154,7 +159,9 @@ async fn add_voters(cx: &RequestContext, response: &mut DescribeHealthResponse) 
             let reading = caller.and_then(|caller| caller.links.as_ref()?.get(&to).copied());
             let address = addresses.get(&to).map(ToString::to_string);
             let row = link(cx, from, to, reading.unwrap_or_default()).with_is_quorum(true);
-            (response.links).push(row.with_address(address.unwrap_or_default().into()));
+            response
+                .links
+                .push(row.with_address(address.unwrap_or_default().into()));
         }
     }
     let combined = described.iter().filter(|voter| voter.has_broker);

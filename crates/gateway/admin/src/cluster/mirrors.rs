@@ -39,7 +39,8 @@ pub(crate) async fn alter(
     let settings =
         properties.map(|property| (property.name.to_string(), property.value.to_string()));
     outbound::authorize(cx, &settings.collect(), RequestedUse::Client)?;
-    let (image, name) = (cx.image(), request.name.to_string());
+    let image = cx.image();
+    let name = request.name.to_string();
     let known = image.mirrors.get(&name).map(AsRef::as_ref);
     let Ok(action) = request.action.parse() else {
         return reject(ErrorCode::InvalidRequest, "unknown action");
@@ -139,7 +140,9 @@ async fn changed_options(
         return reject(ErrorCode::InvalidRequest, "the source config is too large");
     }
     if options != before || options.bootstrap.is_empty() {
-        let (mirrors, name, tried) = (mirrors(cx)?, request.name.to_string(), options.clone());
+        let mirrors = mirrors(cx)?;
+        let name = request.name.to_string();
+        let tried = options.clone();
         // Reading key stores and the source's metadata takes too long for a network thread.
         let checking =
             ottla_bucket::runtime().spawn(async move { mirrors.check(&name, &tried).await });
@@ -168,7 +171,8 @@ pub(crate) async fn describe(
     _: DescribeMirrorsRequest,
 ) -> Result<DescribeMirrorsResponse, Rejection> {
     let mut statuses = mirrors(cx)?.statuses().await;
-    let (image, now) = (cx.image(), cx.broker().time().timestamp);
+    let image = cx.image();
+    let now = cx.broker().time().timestamp;
     let rows = image.mirrors.iter().map(|(name, mirror)| {
         let unknown = || MirrorStatus {
             problems: vec![NOT_CHECKED.to_owned()],

@@ -95,7 +95,8 @@ fn check(
     update: &FeatureUpdateKey,
     direction: i8,
 ) -> Result<(), Rejection> {
-    let (name, level) = (update.feature.as_str(), update.max_version_level);
+    let name = update.feature.as_str();
+    let level = update.max_version_level;
     let invalid = |reason: String| Err(Rejection::new(ErrorCode::InvalidUpdateVersion, reason));
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&direction) {
         return invalid(format!("unknown upgrade type {direction}"));

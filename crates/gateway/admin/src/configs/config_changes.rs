@@ -131,7 +131,8 @@ pub(super) fn check(
         ConfigResource::Group(_) => {
             // The brokers write on behalf of this client.
             if key == DEAD_LETTER_TOPIC && !value.trim().is_empty() {
-                (cx.authorize(Operation::Write, Resource::topic(value.trim()))).map_err(denial)?;
+                cx.authorize(Operation::Write, Resource::topic(value.trim()))
+                    .map_err(denial)?;
                 check_name(&image, &cx.config().server, value.trim()).map_err(|error| {
                     Rejection::new(error_code::dead_letter_topic(&error), error)
                 })?;
@@ -273,7 +274,8 @@ fn check_remote_broker(
 
 /// Authorizes a change of TLS settings, and checks that the listeners still work after it.
 async fn check_tls(cx: &RequestContext, alteration: &ConfigAlteration) -> Result<(), Rejection> {
-    let (ConfigAlteration { resource, ops }, server) = (alteration, &cx.config().server);
+    let ConfigAlteration { resource, ops } = alteration;
+    let server = &cx.config().server;
     let is_tls = |(name, _): &(String, AlterConfigOp)| server.update_of(name) == Update::Tls;
     let is_local = matches!(resource, ConfigResource::Broker(_)) && !cx.is_on_controller();
     // A setting without effect is stored too, and applies once its listener uses TLS.

@@ -137,7 +137,8 @@ fn broker(cx: &RequestContext, image: &Image, name: &str) -> Result<Vec<ConfigEn
     let mut entries = ClusterConfigs::new(image, server).describe_broker();
     for entry in &mut entries {
         if let Some(value) = config_layers::inherited(image, server, &entry.name) {
-            (entry.value, entry.synonyms) = (Some(value.to_owned()), Vec::new());
+            entry.value = Some(value.to_owned());
+            entry.synonyms = Vec::new();
         }
     }
     Ok(entries)

@@ -46,7 +46,8 @@ pub(crate) fn check(
     if before.is_none() && !after.contains_key(REMOTE_STORAGE_ENABLE) {
         return Ok(());
     }
-    let (image, server) = (cx.image(), &*cx.config().server);
+    let image = cx.image();
+    let server = &*cx.config().server;
     let configs = ClusterConfigs::new(&image, server);
     let was_tiered = configs.topic(before).remote_storage_enable;
     configs

@@ -26,7 +26,9 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let (image, mut offsets, mut topics) = (cx.image(), BTreeMap::new(), Vec::new());
+    let image = cx.image();
+    let mut offsets = BTreeMap::new();
+    let mut topics = Vec::new();
     for requested in request.topics {
         let topic = cx.topic_by_name(&image, &requested.topic_name);
         let rows = requested.partitions.iter().map(|partition| {

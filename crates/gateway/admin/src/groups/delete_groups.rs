@@ -31,12 +31,15 @@ pub(crate) async fn handle(
         .collect();
     let deleted = cx.groups().call_all(names).await;
     let errors = deleted.into_iter().zip(audit).map(|(result, audit)| {
-        let error = (result.err()).map(|error| Rejection::new(error_code::group(&error), error));
+        let error = result
+            .err()
+            .map(|error| Rejection::new(error_code::group(&error), error));
         audit.finish(error.as_ref().map(|rejection| rejection.code));
         error
     });
-    let denied =
-        (denied.into_iter()).map(|id| (id, Some(denial(ErrorCode::GroupAuthorizationFailed))));
+    let denied = denied
+        .into_iter()
+        .map(|id| (id, Some(denial(ErrorCode::GroupAuthorizationFailed))));
     let results = request.groups_names.into_iter().zip(errors).chain(denied);
     let rows = results.map(|(group_id, error)| {
         let (code, message) = error.map(Rejection::into_parts).unzip();

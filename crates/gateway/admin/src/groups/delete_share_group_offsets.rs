@@ -17,7 +17,8 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let (image, group_id) = (cx.image(), request.group_id.to_string());
+    let image = cx.image();
+    let group_id = request.group_id.to_string();
     let found: Vec<_> = request
         .topics
         .iter()

@@ -27,7 +27,8 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut seen = BTreeSet::new();
     for group in request.groups {
         // Repeating a large group must not multiply the response.
         if !seen.insert(group.group_id.clone()) {

@@ -75,8 +75,9 @@ fn with_description(
         return row.with_topology_description_status(NOT_STORED);
     };
     // Unlike the topology, it also names the output topics.
-    let mut topics =
-        (description.nodes()).flat_map(|node| node.source_topics.iter().chain(&node.sink_topic));
+    let mut topics = description
+        .nodes()
+        .flat_map(|node| node.source_topics.iter().chain(&node.sink_topic));
     if !topics.all(|name| cx.allows_item(Resource::topic(name))) {
         return row.with_topology_description_status(FAILED);
     }

@@ -42,7 +42,7 @@ async fn update(cx: &RequestContext, request: &Request) -> Result<(), Rejection>
         global_stores,
         ..
     } = &request.topology_description;
-    let subtopologies = (subtopologies.iter()).map(|subtopology| {
+    let subtopologies = subtopologies.iter().map(|subtopology| {
         (
             subtopology.subtopology_id.to_string(),
             subtopology.nodes.iter().map(node).collect(),
@@ -119,7 +119,8 @@ pub(super) fn describe(description: &Description) -> described::TopologyDescript
 }
 
 fn node_row(node: &Node) -> described::TopologyDescriptionNode {
-    let (node, topic) = (node.clone(), |name: String| TopicName(name.into()));
+    let node = node.clone();
+    let topic = |name: String| TopicName(name.into());
     described::TopologyDescriptionNode::default()
         .with_name(node.name.into())
         .with_node_type(node.kind)

@@ -38,7 +38,8 @@ pub(crate) fn start(cx: &RequestContext, name: &str) -> Option<BoxFuture<'static
     }
     let audit = audit(cx, format!("create topic {name} automatically"))
         .about(Subject::Topic(name.to_owned()));
-    let (cx, name) = (cx.clone(), name.to_owned());
+    let cx = cx.clone();
+    let name = name.to_owned();
     Some(Box::pin(async move {
         create(&cx, &name).await;
         let exists = cx.image().topic(&name).is_some();

@@ -136,7 +136,8 @@ fn size(
     topic: &CreatableTopic,
 ) -> Result<(Option<i32>, Option<i16>), Rejection> {
     let (default_partitions, default_factor) = default_size(cx, &topic.name);
-    let (partitions, factor) = (topic.num_partitions, topic.replication_factor);
+    let partitions = topic.num_partitions;
+    let factor = topic.replication_factor;
     if !topic.assignments.is_empty() {
         if partitions != DEFAULT || i32::from(factor) != DEFAULT {
             let message = "a manual assignment requires partition count and replication factor -1";

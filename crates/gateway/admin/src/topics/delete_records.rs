@@ -31,7 +31,8 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let (image, deadline) = (cx.image(), cx.deadline(request.timeout_ms));
+    let image = cx.image();
+    let deadline = cx.deadline(request.timeout_ms);
     let mut seen = BTreeSet::new();
     let topics = request.topics.into_iter().map(|topic| {
         let requested = topic.partitions.iter();
@@ -94,7 +95,8 @@ async fn delete(
         HIGH_WATERMARK => None,
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };
-    let (name, offset) = (&topic.name, requested.offset);
+    let name = &topic.name;
+    let offset = requested.offset;
     let audit = audit(
         cx,
         format!(

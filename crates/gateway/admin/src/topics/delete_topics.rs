@@ -90,7 +90,8 @@ fn delay(cx: &RequestContext, topic: &TopicRef) -> Option<DeleteDelay> {
 
 pub(crate) fn delete_delay(cx: &RequestContext, topic: &str) -> Option<DeleteDelay> {
     let config = &cx.broker().topic_settings(&cx.image(), topic).config;
-    let (time, delay_ms) = (cx.broker().time(), config.undelete_window_ms());
+    let time = cx.broker().time();
+    let delay_ms = config.undelete_window_ms();
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     (delay_ms > 0).then_some(DeleteDelay {
         requester: hasher.hash_one(cx.peer.principal.as_str()),

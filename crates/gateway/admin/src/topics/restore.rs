@@ -19,7 +19,8 @@ pub(crate) async fn restore(
     cx: &RequestContext,
     request: RestoreTopicRequest,
 ) -> Result<RestoreTopicResponse, Rejection> {
-    let (source, target) = (request.source.to_string(), request.target.to_string());
+    let source = request.source.to_string();
+    let target = request.target.to_string();
     for name in [&source, &target] {
         if let Err(reason) = ottla_types::validate_topic_name(name) {
             return reject(error_code::topic_name(reason), reason);

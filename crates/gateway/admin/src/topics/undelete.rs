@@ -112,7 +112,10 @@ pub(crate) async fn undelete(
     let logs = checked.map(|logs| IntactLogs {
         broker_id: BrokerId(logs.broker),
         broker_epoch: BrokerEpoch::saturating(logs.broker_epoch),
-        partitions: (logs.partitions.into_iter().map(PartitionIndex))
+        partitions: logs
+            .partitions
+            .into_iter()
+            .map(PartitionIndex)
             .filter(exists)
             .collect(),
     });

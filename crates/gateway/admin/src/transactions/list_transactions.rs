@@ -85,7 +85,8 @@ fn filter(
     request: &ListTransactionsRequest,
     now: WallClockMs,
 ) -> impl Fn(&Summary) -> bool + use<> {
-    let (mut states, names) = (TxnState::ALL.to_vec(), &request.state_filters);
+    let mut states = TxnState::ALL.to_vec();
+    let names = &request.state_filters;
     states
         .retain(|state| names.is_empty() || names.iter().any(|name| name.as_str() == state.name()));
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();

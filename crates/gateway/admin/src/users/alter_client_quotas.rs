@@ -76,7 +76,9 @@ fn parse(entry: &EntryData) -> Result<QuotaAlteration, QuotaError> {
 }
 
 fn parse_entity(parts: &[EntityData]) -> Result<QuotaEntity, QuotaError> {
-    let parts = (parts.iter()).map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
+    let parts = parts
+        .iter()
+        .map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
     QuotaEntity::from_components(&Vec::from_iter(parts))
 }
 

@@ -110,7 +110,10 @@ fn check(name: &str, mechanism: i8) -> Result<ScramMechanism, Rejection> {
 /// Deleting the nodes' credential would end the quorum, which is needed to create it again.
 fn deletion(cx: &RequestContext, name: &str, mechanism: i8) -> Result<ScramChange, Rejection> {
     let mechanism = check(name, mechanism)?;
-    if (Admin::of(cx).own_credentials).contains(&(name.to_owned(), mechanism)) {
+    if Admin::of(cx)
+        .own_credentials
+        .contains(&(name.to_owned(), mechanism))
+    {
         return reject(
             ErrorCode::InvalidRequest,
             "this node logs in to other nodes with this credential: switch all nodes to another \

@@ -24,7 +24,8 @@ pub(crate) async fn handle(
     cx: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    let (response, filter) = (DescribeClientQuotasResponse::default(), &request.components);
+    let response = DescribeClientQuotasResponse::default();
+    let filter = &request.components;
     if let Err(Rejection { code, message }) = validate(filter) {
         return response
             .with_error_code(code.code())

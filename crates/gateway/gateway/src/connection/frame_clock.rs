@@ -63,13 +63,15 @@ mod tests {
 
     #[test]
     fn frame_deadline_excludes_pauses_and_scales_with_size() {
-        let (start, limit) = (Instant::now(), Duration::from_secs(60));
+        let start = Instant::now();
+        let limit = Duration::from_secs(60);
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut clock = FrameClock::default();
         assert!(!clock.is_overdue(at(1000), b"", limit), "no frame");
         clock.start(start);
         clock.start(at(30));
-        let (small, large) = (&[0, 0, 16, 0, 1][..], &[6, 0, 0, 0, 1][..]);
+        let small = &[0, 0, 16, 0, 1][..];
+        let large = &[6, 0, 0, 0, 1][..];
         assert!(!clock.is_overdue(at(59), small, limit));
         assert!(clock.is_overdue(at(60), small, limit));
         assert!(

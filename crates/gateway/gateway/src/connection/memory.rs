@@ -72,13 +72,15 @@ impl Pool {
     }
 
     fn wait(&self, tenant: &Tenant, bytes: usize) -> PendingLease {
-        let (budget, tenant) = (self.budget.clone(), tenant.clone());
+        let budget = self.budget.clone();
+        let tenant = tenant.clone();
         let bytes = bytes.min(self.charge_max);
         Box::pin(async move { budget.acquire(&tenant, bytes).await })
     }
 
     fn acquire(&self, tenant: &Tenant, bytes: usize) -> Result<Lease, PendingLease> {
-        (self.try_acquire(tenant, bytes)).ok_or_else(|| self.wait(tenant, bytes))
+        self.try_acquire(tenant, bytes)
+            .ok_or_else(|| self.wait(tenant, bytes))
     }
 }
 
@@ -250,7 +252,9 @@ impl ConnectionMemory {
         // While half of the budget is free, every tenant is within its share.
         let is_short = || self.budget.unsent.load(Relaxed) + bytes > responses.charge_max;
         while let Some(tenant) = tenant.filter(|_| is_short()) {
-            let awaited = (self.awaited).get_or_insert_with(|| responses.wait(tenant, bytes));
+            let awaited = self
+                .awaited
+                .get_or_insert_with(|| responses.wait(tenant, bytes));
             let lease = ready!(awaited.as_mut().poll(cx));
             self.awaited = None;
             // Many are granted at once, and the responses of the first may have used the share.
@@ -280,7 +284,9 @@ impl ConnectionMemory {
             }
             (None, None) => return,
         }
-        (self.budget.unsent).fetch_add(bytes.wrapping_sub(held), Relaxed);
+        self.budget
+            .unsent
+            .fetch_add(bytes.wrapping_sub(held), Relaxed);
     }
 
     pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
@@ -302,7 +308,9 @@ mod tests {
     fn a_large_frame_is_not_copied_while_it_comes_in() {
         const FRAME_BYTES: usize = 20 << 20;
         let mut memory = ConnectionMemory::new(MemoryBudget::new(Some(2 * FRAME_BYTES)));
-        let (mut inbox, mut addresses, tenant) = (BytesMut::new(), Vec::new(), Tenant::named("a"));
+        let mut inbox = BytesMut::new();
+        let mut addresses = Vec::new();
+        let tenant = Tenant::named("a");
         while inbox.len() < FRAME_BYTES {
             let missing_bytes = FRAME_BYTES - inbox.len();
             let grown = memory.grow(Some(&tenant), &mut inbox, 64 << 10, missing_bytes);

@@ -41,7 +41,9 @@ pub(super) struct Progress {
 impl<S: Service> Connection<S> {
     fn leases(&self) -> impl Iterator<Item = &Lease> {
         let requests = self.in_flight.iter();
-        (self.memory.leases()).chain(requests.flat_map(|request| request.permit.leases()))
+        self.memory
+            .leases()
+            .chain(requests.flat_map(|request| request.permit.leases()))
     }
 
     /// Returns whether the connection is checked every [`RECLAIM_CHECK`]. Most hold too little.
@@ -59,7 +61,8 @@ impl<S: Service> Connection<S> {
             self.progress.since = None;
             return false;
         }
-        let (progress, pace) = (&self.progress, held / PACE_DIVISOR);
+        let progress = &self.progress;
+        let pace = held / PACE_DIVISOR;
         let (awaited, has_progressed) = if !self.outbox.is_empty() {
             (Awaited::ClientReads, progress.bytes_written > pace)
         } else if is_reading && !self.inbox.is_empty() && self.memory.leases().next().is_some() {
@@ -67,8 +70,9 @@ impl<S: Service> Connection<S> {
         } else {
             (Awaited::RequestCompletes, progress.has_completed)
         };
-        let Some((_, since)) =
-            (progress.since).filter(|(was, _)| *was == awaited && !has_progressed)
+        let Some((_, since)) = progress
+            .since
+            .filter(|(was, _)| *was == awaited && !has_progressed)
         else {
             self.progress = Progress {
                 since: Some((awaited, now)),

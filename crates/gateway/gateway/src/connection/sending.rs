@@ -35,9 +35,11 @@ impl<S: Service> Connection<S> {
             let Poll::Ready(response) = polled else {
                 break;
             };
-            (progress, self.progress.has_completed) = (true, true);
+            progress = true;
+            self.progress.has_completed = true;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(oldest.bytes);
-            let (timer, before) = (oldest.timer, self.outbox.bytes());
+            let timer = oldest.timer;
+            let before = self.outbox.bytes();
             self.in_flight.pop_front();
             match response {
                 _ if self.is_disconnected() => {}

@@ -39,7 +39,8 @@ impl ResponseSlot {
             return Poll::Pending;
         }
         let queued = queued.get_or_insert_with(|| {
-            let (slots, tenant) = (slots.clone(), tenant.clone());
+            let slots = slots.clone();
+            let tenant = tenant.clone();
             Box::pin(async move { slots.acquire(&tenant, 1).await })
         });
         let lease = ready!(queued.as_mut().poll(cx));
@@ -56,7 +57,8 @@ mod tests {
 
     #[test]
     fn a_request_with_a_slot_finishes_and_one_without_memory_gets_none() {
-        let (slots, tenant) = (Budget::new("slots", 1), Tenant::named("a"));
+        let slots = Budget::new("slots", 1);
+        let tenant = Tenant::named("a");
         let runs = |slot: &mut ResponseSlot, memory: Poll<()>| {
             let cx = &mut Context::from_waker(Waker::noop());
             slot.poll(cx, Some(&tenant), |_| memory).is_ready()

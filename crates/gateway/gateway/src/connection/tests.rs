@@ -55,8 +55,10 @@ impl Service for Echo {
     fn call(&mut self, mut frame: BytesMut, _: usize) -> Call<File> {
         self.calls.fetch_add(1, Relaxed);
         self.last_api = frame.ends_with(b"fetch").then_some(Api::Fetch);
-        let (first, gate) = (frame.first().copied(), Arc::clone(&self.gate));
-        let (budget, tenant) = (Arc::clone(&self.budget), self.tenant.clone());
+        let first = frame.first().copied();
+        let gate = Arc::clone(&self.gate);
+        let budget = Arc::clone(&self.budget);
+        let tenant = self.tenant.clone();
         match first {
             Some(b'e') => frame.resize(EXPANDED_BYTES, b'e'),
             Some(b's') => std::thread::sleep(Duration::from_millis(1)),
@@ -134,8 +136,11 @@ async fn fixture_of(
         .await
         .unwrap();
     let (stream, _) = listener.accept().await.unwrap();
-    (socket2::SockRef::from(&stream).set_send_buffer_size(64 << 10)).unwrap();
-    let (gate, calls) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
+    socket2::SockRef::from(&stream)
+        .set_send_buffer_size(64 << 10)
+        .unwrap();
+    let gate = Arc::new(Notify::new());
+    let calls = Arc::new(AtomicUsize::new(0));
     let echo = Echo {
         gate: Arc::clone(&gate),
         calls: Arc::clone(&calls),

@@ -38,7 +38,8 @@ impl RequestTimer {
 
     pub(super) fn on_admitted(&mut self, api: Option<Api>, now: Instant) {
         // Only Produce does not wait for the earlier requests of its connection.
-        (self.api, self.is_started) = (api, api == Some(Api::Produce));
+        self.api = api;
+        self.is_started = api == Some(Api::Produce);
         self.local += now - self.measured;
         self.measured = now;
     }
@@ -49,7 +50,8 @@ impl RequestTimer {
             self.queued += began - self.measured;
         }
         self.local += now - began;
-        (self.measured, self.is_started) = (now, true);
+        self.measured = now;
+        self.is_started = true;
     }
 }
 
@@ -83,7 +85,8 @@ impl ResponseTimers {
         else {
             return;
         };
-        let (received, ready) = (request.received, request.measured);
+        let received = request.received;
+        let ready = request.measured;
         let remote = (ready - received).saturating_sub(request.queued + request.local);
         metrics.record_time(Stage::RequestQueue, request.queued);
         metrics.record_time(Stage::Local, request.local);
@@ -128,7 +131,8 @@ mod tests {
     #[test]
     fn pipelined_requests_wait_in_different_stages() {
         let apis = [Api::Produce, Api::Fetch];
-        let (metrics, received) = (GatewayMetrics::new(Vec::new(), apis), Instant::now());
+        let metrics = GatewayMetrics::new(Vec::new(), apis);
+        let received = Instant::now();
         let at = |millis| received + Duration::from_millis(millis);
         let mut responses = ResponseTimers::default();
         for (api, (before, after)) in apis.into_iter().zip([(0, 40), (40, 100)]) {

@@ -20,11 +20,13 @@ const SLICE: Duration = Duration::from_micros(250);
 impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and returns the reason.
     pub(crate) async fn run(mut self) -> Closed {
-        let (mut turn, mut is_busy) = (None, false);
+        let mut turn = None;
+        let mut is_busy = false;
         let closed = loop {
             let mut has_waited = true;
             let polled = poll_fn(|cx| {
-                let (_turn, before) = (turn.take(), self.last_progress);
+                let _turn = turn.take();
+                let before = self.last_progress;
                 if !std::mem::take(&mut has_waited) && is_busy {
                     return Poll::Ready(None);
                 }
@@ -58,7 +60,8 @@ impl<S: Service> Connection<S> {
             };
             if progress {
                 self.last_progress = Instant::now();
-                let (unsent, now) = (self.outbox.bytes(), self.last_progress);
+                let unsent = self.outbox.bytes();
+                let now = self.last_progress;
                 self.response_timers.on_written(unsent, now, &self.metrics);
             }
             if self.in_flight.is_empty()

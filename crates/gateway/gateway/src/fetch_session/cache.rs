@@ -157,7 +157,8 @@ impl FetchSessions {
         session.advance_epoch();
         let superseded = self.touch(session_id, session.bytes(), now);
         let superseded = superseded.ok_or(SessionError::NotFound)?;
-        let (partitions, next_epoch) = (session.partitions(), session.next_epoch);
+        let partitions = session.partitions();
+        let next_epoch = session.next_epoch;
         drop(session);
         let kind = Kind::Incremental {
             session_id,
@@ -179,12 +180,15 @@ impl FetchSessions {
         let superseded = CancellationToken::new();
         let mut table = self.table.lock();
         let slot = table.sessions.get_mut(&session_id)?;
-        (slot.last_used, slot.fetch) = (now, Some(superseded.clone().drop_guard()));
+        slot.last_used = now;
+        slot.fetch = Some(superseded.clone().drop_guard());
         if slot.bytes == bytes {
             return Some(superseded);
         }
         let slot = table.remove(session_id)?;
-        (table.insert(session_id, Slot { bytes, ..slot })).then_some(superseded)
+        table
+            .insert(session_id, Slot { bytes, ..slot })
+            .then_some(superseded)
     }
 
     /// Records the fetch results in the session. Returns the session id and, per partition, whether
@@ -269,7 +273,9 @@ impl FetchSessions {
 }
 
 fn has_valid_names(partitions: &[(PartitionKey, FetchParams)]) -> bool {
-    (partitions.iter()).all(|(key, _)| key.name_bytes() <= NAME_BYTES_MAX)
+    partitions
+        .iter()
+        .all(|(key, _)| key.name_bytes() <= NAME_BYTES_MAX)
 }
 
 #[cfg(test)]

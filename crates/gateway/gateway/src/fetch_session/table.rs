@@ -71,7 +71,10 @@ impl Table {
     }
 
     fn victim(&self, new: &Slot, needs_bytes: bool) -> Option<i32> {
-        let (id, oldest) = (self.sessions.iter()).min_by_key(|(_, slot)| slot.last_used)?;
+        let (id, oldest) = self
+            .sessions
+            .iter()
+            .min_by_key(|(_, slot)| slot.last_used)?;
         if new.last_used.duration_since(oldest.last_used) > EVICTION_AGE {
             return Some(*id);
         }

@@ -130,7 +130,8 @@ impl Acceptor {
 
     /// Returns the current connection limits, including dynamic config overrides.
     fn limits(&self) -> (ConnectionLimits, ListenerLimits) {
-        let (image, server) = (self.shared.metadata.load_full(), &self.shared.config.server);
+        let image = self.shared.metadata.load_full();
+        let server = &self.shared.config.server;
         let layers = DynamicLayers::new(&image, server.node_id);
         (
             server.connection_limits(layers.broker, layers.cluster),
@@ -151,9 +152,11 @@ impl Acceptor {
             own.max_connection_creation_rate,
         ];
         let needs_login = self.needs_login();
-        let (this, tasks) = (Arc::clone(self), &self.shared.tasks);
+        let this = Arc::clone(self);
+        let tasks = &self.shared.tasks;
         let span = tracing::debug_span!("connection", listener = self.listener, %address);
-        let (connections, listener) = (&self.shared.connections, self.listener.as_str());
+        let connections = &self.shared.connections;
+        let listener = self.listener.as_str();
         if let Some(slot) =
             connections.try_register(address.ip(), listener, own, &limits, needs_login)
         {
@@ -176,7 +179,8 @@ impl Acceptor {
         };
         let own = self.limits().1;
         let limits = &self.shared.config.server.network.connection_limits;
-        let (connections, needs_login) = (&self.shared.connections, self.needs_login());
+        let connections = &self.shared.connections;
+        let needs_login = self.needs_login();
         let Some(slot) =
             connections.try_register(address.ip(), &self.listener, own, limits, needs_login)
         else {
@@ -185,10 +189,8 @@ impl Acceptor {
         if self.security.protocol() == SecurityProtocol::Ssl {
             self.report_tls_login(address, Ok(&principal));
         }
-        let (this, routed) = (
-            Arc::clone(self),
-            std::future::ready(Ok(Some((stream, principal)))),
-        );
+        let this = Arc::clone(self);
+        let routed = std::future::ready(Ok(Some((stream, principal))));
         self.shared
             .tasks
             .spawn(async move { this.serve(routed, address, slot).await });

@@ -61,7 +61,8 @@ impl ControllerGateway {
         network.socket_request_max_bytes = network.socket_request_max_bytes.min(REQUEST_BYTES_MAX);
         network.queued_max_request_bytes = Some(8 * REQUEST_BYTES_MAX);
         network.connection_limits.max_connections = CONNECTIONS_MAX;
-        let (role, name) = (Role::Controller(link), security.name().to_owned());
+        let role = Role::Controller(link);
+        let name = security.name().to_owned();
         ControllerGateway {
             gateway: Gateway::new(role, admin, config, vec![name], CancellationToken::new()),
             security,
@@ -86,7 +87,9 @@ impl ControllerGateway {
     }
 
     pub fn has_connections(&self) -> bool {
-        (self.acceptor.as_ref()).is_some_and(|acceptor| Arc::strong_count(acceptor) > 1)
+        self.acceptor
+            .as_ref()
+            .is_some_and(|acceptor| Arc::strong_count(acceptor) > 1)
     }
 
     /// Closes the open connections, once they have responded to the requests that they have read.

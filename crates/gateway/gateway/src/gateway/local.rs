@@ -18,9 +18,11 @@ impl Gateway {
     /// Serves non-blocking sockets from this process once the broker is live. They need no login,
     /// have the node's authority, and get the broker addresses of the inter-broker listener.
     pub fn serve_local(&self, mut sockets: mpsc::Receiver<UnixStream>) {
-        let (shared, shutdown) = (Arc::clone(&self.shared), self.tasks.token().clone());
+        let shared = Arc::clone(&self.shared);
+        let shutdown = self.tasks.token().clone();
         let listener = shared.config.server.listeners.inter_broker.clone();
-        let (address, principal) = (Ipv4Addr::LOCALHOST.into(), Principal::user("ottla-node"));
+        let address = Ipv4Addr::LOCALHOST.into();
+        let principal = Principal::user("ottla-node");
         let peer = Peer {
             is_node: true,
             ..Peer::new(listener.unwrap_or_default(), address, principal)

@@ -14,7 +14,8 @@ pub(super) async fn handle(
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     // Create the offsets topic if needed: clients look up the group coordinator only afterwards.
-    let (groups, group_id) = (cx.groups(), &request.group_id);
+    let groups = cx.groups();
+    let group_id = &request.group_id;
     drop(
         groups
             .find_coordinator(group_id, cx.default_deadline())
@@ -22,7 +23,8 @@ pub(super) async fn handle(
     );
     let code = match groups.topic().partition_for(&cx.image(), group_id) {
         Some((partition, _)) => {
-            let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+            let producer_id = request.producer_id.0;
+            let epoch = request.producer_epoch;
             add(
                 cx,
                 &request.transactional_id,

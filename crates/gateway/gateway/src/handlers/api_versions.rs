@@ -50,7 +50,7 @@ pub(super) async fn handle(
         return failed(ErrorCode::RebootstrapRequired);
     }
     if named {
-        (cx.peer.client).set_software(
+        cx.peer.client.set_software(
             &request.client_software_name,
             &request.client_software_version,
         );

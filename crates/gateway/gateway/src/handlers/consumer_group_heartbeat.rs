@@ -69,11 +69,9 @@ async fn serve(cx: &RequestContext, mut request: Request) -> Result<Response, Re
 
 /// Validates the request, and returns it without its pattern, and the heartbeat interval.
 fn parse(cx: &RequestContext, request: &Request) -> Result<(TopicHeartbeat, i32), Rejection> {
-    let (epoch, instance, owned) = (
-        request.member_epoch,
-        request.instance_id.as_deref(),
-        request.topic_partitions.as_ref(),
-    );
+    let epoch = request.member_epoch;
+    let instance = request.instance_id.as_deref();
+    let owned = request.topic_partitions.as_ref();
     let topics = membership::subscribed(cx, request.subscribed_topic_names.as_deref())?;
     let (mut member, interval_ms) = membership::heartbeat(
         cx,
@@ -111,7 +109,8 @@ fn parse(cx: &RequestContext, request: &Request) -> Result<(TopicHeartbeat, i32)
     ])?;
     member.owned = owned.map(|topics| {
         let units = topics.iter().flat_map(|topic| {
-            let (role, source) = (Role::Active, topic.topic_id.as_u128());
+            let role = Role::Active;
+            let source = topic.topic_id.as_u128();
             topic.partitions.iter().map(move |&partition| Unit {
                 role,
                 source,
@@ -159,8 +158,9 @@ async fn resolve(cx: &RequestContext, regex: String) -> Result<Pattern, Rejectio
     let image = cx.image();
     let topics = Vec::from_iter(image.topics.values().cloned());
     let client = cx.clone();
-    let visible =
-        (topics.into_iter()).filter(move |topic| client.allows_item(Resource::topic(&topic.name)));
+    let visible = topics
+        .into_iter()
+        .filter(move |topic| client.allows_item(Resource::topic(&topic.name)));
     let topics = pattern::matching(cx, regex.clone(), visible, |topic| &topic.name).await;
     let topics = topics
         .map_err(|code| Rejection::new(code, "the pattern is not valid RE2, or too complex"))?;

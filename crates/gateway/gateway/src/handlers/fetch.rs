@@ -67,11 +67,9 @@ async fn respond(cx: &RequestContext, request: FetchRequest) -> FetchResponse<Fi
         Ok(reader) => reader,
         Err(code) => return failed(code),
     };
-    let (limits, params, forgotten) = (
-        Limits::new(cx, &request),
-        params(&request, by_id),
-        forgotten(&request, by_id),
-    );
+    let limits = Limits::new(cx, &request);
+    let params = params(&request, by_id);
+    let forgotten = forgotten(&request, by_id);
     let sessions = &cx.shared.sessions;
     let context = match sessions.begin(session, params, &forgotten, cx.arrived) {
         Ok(context) => context,
@@ -256,7 +254,8 @@ async fn read(
     reader: Reader,
     limits: Limits,
 ) -> Vec<Row> {
-    let (image, partitions) = (cx.image(), &context.partitions);
+    let image = cx.image();
+    let partitions = &context.partitions;
     let mut found = resolve(cx, &image, partitions);
     prompt_consumer(cx, &image, &mut found);
     let all_valid = !found.is_empty() && found.iter().all(Result::is_ok);

@@ -59,7 +59,8 @@ pub(super) async fn handle(
         let mut rows = Vec::with_capacity(topic.partitions.len());
         let found = cx.topic_by_name(&image, &topic.name);
         for requested in &topic.partitions {
-            let (name, index) = (topic.name.as_str(), requested.partition_index);
+            let name = topic.name.as_str();
+            let index = requested.partition_index;
             let id = if duplicates.contains(&(name, index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
@@ -124,10 +125,16 @@ impl Lookups<'_> {
         query: OffsetQuery,
         requested: &ListOffsetsPartition,
     ) -> ListOffsetsPartitionResponse {
-        let (broker, version) = (self.cx.broker(), self.cx.version());
+        let broker = self.cx.broker();
+        let version = self.cx.version();
         let epoch = LeaderEpoch::new(requested.current_leader_epoch);
         // The broker serves lookups in the log in order of arrival, so tenants take turns here.
-        let slot = (self.cx.shared.budgets.offset_lookups).acquire(&self.cx.peer.tenant, 1);
+        let slot = self
+            .cx
+            .shared
+            .budgets
+            .offset_lookups
+            .acquire(&self.cx.peer.tenant, 1);
         let _slot = match query {
             OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp => Some(slot.await),
             _ => None,

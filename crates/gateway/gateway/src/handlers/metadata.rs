@@ -54,7 +54,8 @@ pub(super) async fn handle(cx: &RequestContext, request: MetadataRequest) -> Met
         tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
         let _ = tokio::time::timeout(ELECTION_WAIT, wait_for_elections(cx, &request)).await;
     }
-    let (image, version) = (cx.image(), cx.version());
+    let image = cx.image();
+    let version = cx.version();
     let listener = cx.peer.listener.as_str();
     cx.listener_gaps().on_metadata_request(&image, listener);
     let brokers = advertised_brokers(&image, cx.broker().broker_id(), listener, |broker| {
@@ -256,7 +257,11 @@ fn find(
             cx.authorize(Operation::Create, Resource::topic(name))?;
         }
         // The client asks again, so it may be refused a slot.
-        if let Ok(slot) = (cx.shared.budgets.auto_creations).try_acquire(&cx.peer.tenant, 1)
+        if let Ok(slot) = cx
+            .shared
+            .budgets
+            .auto_creations
+            .try_acquire(&cx.peer.tenant, 1)
             && let Some(creation) = cx.shared.admin.auto_create(cx, name)
         {
             cx.shared.tasks.spawn(async move {

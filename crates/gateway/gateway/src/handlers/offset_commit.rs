@@ -33,7 +33,10 @@ pub(super) async fn handle(
     });
     let exists = |name: &str, index| lookup::partition_by_name(&image, name, index).is_ok();
     let names_partition = request.topics.iter().any(|topic| {
-        (topic.partitions.iter()).any(|partition| exists(&topic.name, partition.partition_index))
+        topic
+            .partitions
+            .iter()
+            .any(|partition| exists(&topic.name, partition.partition_index))
     });
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let mut response = if names_partition {

@@ -41,7 +41,8 @@ async fn many_groups(cx: &RequestContext, mut request: OffsetFetchRequest) -> Of
     let denied = cx.take_denied(&mut request.groups, |group| {
         Resource::group(&group.group_id)
     });
-    let (image, by_id) = (cx.image(), cx.version() >= 10);
+    let image = cx.image();
+    let by_id = cx.version() >= 10;
     let unknown = request
         .groups
         .iter_mut()

@@ -84,7 +84,8 @@ async fn exchange(
         .map_err(denial)?;
     let fetch = fetch_limits(cx, &request)?;
     let mut session = update_session(cx, connection, group_id, &request)?;
-    let (image, mut rows) = (cx.image(), Rows::default());
+    let image = cx.image();
+    let mut rows = Rows::default();
     let mut acks = BTreeMap::new();
     for ((topic_id, index), parsed) in acks::parse(&request) {
         match resolve(cx, &image, topic_id, index).and_then(|id| Ok((id, parsed?))) {
@@ -95,7 +96,8 @@ async fn exchange(
     let partition_count = session.partitions.len();
     // The partitions of a session are authorized again on every fetch.
     session.partitions.retain(|id| {
-        let (topic_id, index) = (id.topic_id.uuid(), id.partition.get());
+        let topic_id = id.topic_id.uuid();
+        let index = id.partition.get();
         let error = resolve(cx, &image, topic_id, index).err();
         let is_valid = error.is_none();
         if !is_valid || session.added.contains(id) {

@@ -170,7 +170,8 @@ fn parse(cx: &RequestContext, request: &Request) -> Result<(StreamsHeartbeat, i3
 }
 
 fn validate(request: &Request) -> Result<(), Rejection> {
-    let (epoch, instance) = (request.member_epoch, request.instance_id.as_deref());
+    let epoch = request.member_epoch;
+    let instance = request.instance_id.as_deref();
     let lists = [
         &request.active_tasks,
         &request.standby_tasks,

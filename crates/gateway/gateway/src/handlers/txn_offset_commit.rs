@@ -29,7 +29,8 @@ pub(super) async fn handle(
     cx: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let (image, mut rejected) = (cx.image(), Vec::new());
+    let image = cx.image();
+    let mut rejected = Vec::new();
     request.topics.retain_mut(|topic| {
         let id = (cx.version() >= 6).then_some(topic.topic_id);
         let access = cx.name_topic(&image, id, &mut topic.name);
@@ -38,7 +39,10 @@ pub(super) async fn handle(
     });
     let exists = |name: &str, index| lookup::partition_by_name(&image, name, index).is_ok();
     let names_partition = request.topics.iter().any(|topic| {
-        (topic.partitions.iter()).any(|partition| exists(&topic.name, partition.partition_index))
+        topic
+            .partitions
+            .iter()
+            .any(|partition| exists(&topic.name, partition.partition_index))
     });
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let mut response = if names_partition {

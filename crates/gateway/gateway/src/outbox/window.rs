@@ -40,7 +40,9 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn memory_bytes(&self) -> usize {
-        (self.loading.as_ref()).map_or(self.bytes.capacity(), |_| WINDOW_BYTES)
+        self.loading
+            .as_ref()
+            .map_or(self.bytes.capacity(), |_| WINDOW_BYTES)
     }
 
     /// Returns whether bytes are being loaded, or have yet to be sent.
@@ -64,7 +66,8 @@ impl Window {
             let is_filled = slice.is_cached(skip..skip + self.bytes.len())
                 && without_waiting(|| slice.read_exact_at(skip, &mut self.bytes)).is_ok();
             if !is_filled {
-                let (slice, mut bytes) = (slice.clone(), std::mem::take(&mut self.bytes));
+                let slice = slice.clone();
+                let mut bytes = std::mem::take(&mut self.bytes);
                 let slots = rereads.slots.clone();
                 let tenant = rereads
                     .tenant
@@ -101,7 +104,8 @@ impl<F: FileSlice> Outbox<F> {
         let written = match self.chunks.front() {
             None => {
                 ready!(stream.poll_flush(cx))?;
-                (self.window, self.needs_flush) = (Window::default(), false);
+                self.window = Window::default();
+                self.needs_flush = false;
                 return Poll::Ready(Ok(0));
             }
             Some(Chunk::Bytes(_)) => {

@@ -79,7 +79,8 @@ impl ClientMetrics {
                 limit: None,
                 usage: Arc::default(),
             });
-        (entry.used_at, entry.limit) = (now, is_named.then_some(limit));
+        entry.used_at = now;
+        entry.limit = is_named.then_some(limit);
         Arc::clone(&entry.usage)
     }
 

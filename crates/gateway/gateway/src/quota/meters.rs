@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn many_client_ids_take_bounded_memory_and_throttle_no_other_user() {
-        let (meters, kind) = (Meters::new(), QuotaKind::Produce);
+        let meters = Meters::new();
+        let kind = QuotaKind::Produce;
         for client in 0..METERS_MAX + 100 {
             meters.record(
                 meters.limit(kind, kind.value(1.0).unwrap(), "a", client),

@@ -89,7 +89,9 @@ impl Client {
 
     /// Returns the name and version, which are `unknown` for an old client, as in Kafka.
     pub fn software(&self) -> [&str; 2] {
-        (self.software.get()).map_or(["unknown"; 2], |[name, version]| [name, version])
+        self.software
+            .get()
+            .map_or(["unknown"; 2], |[name, version]| [name, version])
     }
 
     /// Handles GetTelemetrySubscriptions.
@@ -279,14 +281,17 @@ mod tests {
             interval_ms: 100,
         };
         let connect = |principal: &str| {
-            let (client, address) = (Client::default(), SocketAddr::from(([10, 0, 0, 1], 1)));
+            let client = Client::default();
+            let address = SocketAddr::from(([10, 0, 0, 1], 1));
             let identity = Identity {
                 principal: principal.to_owned(),
                 tenant: Tenant::of(principal, address.ip()),
                 address,
                 client_id: String::new(),
             };
-            (clients.push(MonotonicMs::default(), &identity, &client, &offer, &push)).unwrap();
+            clients
+                .push(MonotonicMs::default(), &identity, &client, &offer, &push)
+                .unwrap();
             client
         };
         let flood = Vec::from_iter((0..100).map(|_| connect("User:flood")));

@@ -82,7 +82,9 @@ impl Instance {
         if !self.may_subscribe && !self.is_due(now, self.requested_at.max(self.pushed_at)) {
             return Err(TelemetryError::TooEarly);
         }
-        (self.requested_at, self.may_push, self.may_subscribe) = (Some(now), true, false);
+        self.requested_at = Some(now);
+        self.may_push = true;
+        self.may_subscribe = false;
         Ok(())
     }
 
@@ -99,7 +101,9 @@ impl Instance {
         if !(self.may_push || push.is_terminating || self.is_due(now, self.pushed_at)) {
             return Err(TelemetryError::TooEarly);
         }
-        (self.pushed_at, self.may_push, self.may_subscribe) = (Some(now), false, true);
+        self.pushed_at = Some(now);
+        self.may_push = false;
+        self.may_subscribe = true;
         if push.subscription_id != self.subscription_id {
             return Err(TelemetryError::UnknownSubscription);
         }

@@ -62,7 +62,9 @@ impl Series {
         identity: &Identity,
         budget: &Budget,
     ) -> Option<u64> {
-        let (mut values, mut points, mut dropped) = (BTreeMap::new(), 0, 0);
+        let mut values = BTreeMap::new();
+        let mut points = 0;
+        let mut dropped = 0;
         otlp::points(payload, |point| {
             points += 1;
             if points > POINTS_MAX || values.len() == SERIES_MAX {
@@ -103,7 +105,8 @@ impl SeriesName {
         if point.is_monotonic && !name.ends_with("_total") {
             name.push_str("_total");
         }
-        let (mut labels, mut count) = (BTreeMap::new(), 0);
+        let mut labels = BTreeMap::new();
+        let mut count = 0;
         point.attributes(|key, value| {
             count += 1;
             let fits = count <= LABELS_MAX + RESERVED.len() && value.len() <= TEXT_BYTES_MAX;

@@ -33,7 +33,9 @@ pub struct Offer {
 
 impl Offer {
     pub(crate) fn wants(&self, name: &str) -> bool {
-        (self.metrics.iter()).any(|prefix| prefix == ALL || name.starts_with(prefix))
+        self.metrics
+            .iter()
+            .any(|prefix| prefix == ALL || name.starts_with(prefix))
     }
 }
 
@@ -61,10 +63,8 @@ impl Subscriptions {
         let id = TopicId::new(instance_id)
             .map(|id| id.to_string())
             .unwrap_or_default();
-        let (address, port) = (
-            identity.address.ip().to_string(),
-            identity.address.port().to_string(),
-        );
+        let address = identity.address.ip().to_string();
+        let port = identity.address.port().to_string();
         let client = [&id, &identity.client_id, software, version, &address, &port];
         let all = compiled.iter().filter_map(|entry| entry.1.as_ref());
         let matching = Vec::from_iter(all.filter(|subscription| subscription.matches(&client)));

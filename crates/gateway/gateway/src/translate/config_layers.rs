@@ -33,8 +33,12 @@ pub fn inherited<'a>(image: &'a Image, server: &ServerConfig, key: &str) -> Opti
 pub fn default_topic_size(image: &Image, server: &ServerConfig) -> (i32, Option<i16>) {
     let [partitions, factor] = INHERITED_KEYS.map(|key| inherited(image, server, key));
     (
-        (partitions.and_then(|text| text.parse().ok())).unwrap_or(server.topics.num_partitions),
-        (factor.and_then(|text| text.parse().ok())).or(server.topics.default_replication_factor),
+        partitions
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(server.topics.num_partitions),
+        factor
+            .and_then(|text| text.parse().ok())
+            .or(server.topics.default_replication_factor),
     )
 }
 

@@ -72,7 +72,8 @@ pub(crate) fn target(
         let Some((_, name)) = pairs.filter(|pair| pair.0 == source).last() else {
             return Ok(None);
         };
-        (target.name, target.copies_record) = (name.to_owned(), true);
+        target.name = name.to_owned();
+        target.copies_record = true;
         authorize(
             image,
             server,
@@ -162,10 +163,12 @@ pub fn check_name(
 ) -> Result<(), DeadLetterTopicError> {
     let settings = group_settings(image, server, "");
     let prefix = settings.text(DEAD_LETTER_PREFIX);
-    (name.starts_with(prefix).then_some(())).ok_or_else(|| DeadLetterTopicError::LacksPrefix {
-        name: name.to_owned(),
-        prefix: prefix.to_owned(),
-    })
+    name.starts_with(prefix)
+        .then_some(())
+        .ok_or_else(|| DeadLetterTopicError::LacksPrefix {
+            name: name.to_owned(),
+            prefix: prefix.to_owned(),
+        })
 }
 
 fn check_topic(
@@ -260,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_topic_replaces_stored_pairs_and_keeps_copying_records() {
-        let (resource, mut image) = (ConfigResource::Group("g".to_owned()), Image::default());
+        let resource = ConfigResource::Group("g".to_owned());
+        let mut image = Image::default();
         let stored = BTreeMap::from([(DEAD_LETTER_PAIRS.to_owned(), "a:b".to_owned())]);
         image.configs = Arc::new([(Arc::new(resource.clone()), Arc::new(stored))].into());
         let ops = vec![(

@@ -33,7 +33,8 @@ pub fn compile(pattern: &str) -> Option<Regex> {
 
 /// Rewrites `\Q…\E`, which Java's `Pattern.quote` produces and the `regex` crate lacks.
 fn expand_quotes(pattern: &str) -> String {
-    let (mut expanded, mut chars) = (String::new(), pattern.chars());
+    let mut expanded = String::new();
+    let mut chars = pattern.chars();
     loop {
         if let Some(quoted) = chars.as_str().strip_prefix(r"\Q") {
             let (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));

@@ -31,7 +31,8 @@ pub fn start_shares(
 
 fn share_config(image: &Image, server: &Arc<ServerConfig>, group_id: &str) -> ShareConfig {
     let settings = group_settings(image, server, group_id);
-    let (server, group_id) = (Arc::clone(server), group_id.to_owned());
+    let server = Arc::clone(server);
+    let group_id = group_id.to_owned();
     let targets = [DEAD_LETTER_TOPIC, DEAD_LETTER_PAIRS].map(|key| settings.text(key));
     ShareConfig {
         rules: ShareRules {

@@ -71,8 +71,10 @@ impl Queue {
         if is_writer || is_stuck {
             return;
         }
-        let (before, end) = (state.written_bytes, state.accepted_bytes);
-        let waited = (self.has_progress)
+        let before = state.written_bytes;
+        let end = state.accepted_bytes;
+        let waited = self
+            .has_progress
             .wait_timeout_while(state, WRITE_TIMEOUT, |state| state.written_bytes < end);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if state.written_bytes == before {
@@ -82,7 +84,9 @@ impl Queue {
 
     fn write_to(&self, mut output: impl Write) {
         loop {
-            let waited = (self.has_lines).wait_while(self.state(), |state| state.queued.is_empty());
+            let waited = self
+                .has_lines
+                .wait_while(self.state(), |state| state.queued.is_empty());
             let mut state = waited.unwrap_or_else(PoisonError::into_inner);
             let bytes = std::mem::take(&mut state.queued);
             let lines = std::mem::take(&mut state.dropped_lines);
@@ -116,7 +120,8 @@ mod tests {
     #[test]
     fn a_burst_loses_no_line_while_the_pipe_is_read() {
         let (reader, writer) = io::pipe().unwrap();
-        let (queue, count) = (Queue::start(writer).unwrap(), 3 * QUEUED_BYTES_MAX / 1024);
+        let queue = Queue::start(writer).unwrap();
+        let count = 3 * QUEUED_BYTES_MAX / 1024;
         let own = Arc::clone(&queue);
         let reading = std::thread::spawn(move || {
             let lines = BufReader::new(reader).lines().take(count);

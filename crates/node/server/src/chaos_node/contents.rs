@@ -91,7 +91,9 @@ impl Contents {
     /// Frees the closed files that have no name but their link here.
     pub(super) fn forget_removed(&self) -> io::Result<()> {
         let mut by_inode = self.by_inode.lock();
-        let closed = (by_inode.iter()).filter(|(_, log)| Arc::strong_count(log) == 1);
+        let closed = by_inode
+            .iter()
+            .filter(|(_, log)| Arc::strong_count(log) == 1);
         for inode in closed.map(|(inode, _)| *inode).collect::<Vec<_>>() {
             let link = self.directory.join(inode.to_string());
             if link.metadata()?.nlink() == 1 {
@@ -107,7 +109,11 @@ impl Contents {
 impl UndoLog {
     fn open(&self) -> io::Result<fs::File> {
         let mut options = fs::File::options();
-        (options.write(true).create(true).truncate(false)).open(&self.path)
+        options
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&self.path)
     }
 
     /// Records the size of `file` and its bytes in `range`, which are about to change.
@@ -115,8 +121,10 @@ impl UndoLog {
         if self.restored_size.is_some_and(|size| size <= range.start) {
             return Ok(());
         }
-        let (log, size) = (self.open()?, file.metadata()?.len());
-        let (mut at, end) = (range.start.min(size), range.end.min(size));
+        let log = self.open()?;
+        let size = file.metadata()?.len();
+        let mut at = range.start.min(size);
+        let end = range.end.min(size);
         loop {
             let length = (end - at).min(RECORD_BYTES_MAX);
             let mut record = [size, at, length].map(u64::to_be_bytes).concat();
@@ -141,7 +149,8 @@ impl UndoLog {
             self.open()?.set_len(0)?;
             self.base = position;
         } else {
-            (self.open()?).write_all_at(&(position - self.base).to_be_bytes(), 0)?;
+            self.open()?
+                .write_all_at(&(position - self.base).to_be_bytes(), 0)?;
         }
         self.unsynced.start = position;
         Ok(())
@@ -223,7 +232,9 @@ pub(super) fn undo(directory: &Path) -> io::Result<usize> {
         // The last record is incomplete if the process died before it made that change.
         let next = || Some((take(&mut rest)?, take(&mut rest)?, take_bytes(&mut rest)?));
         let records: Vec<_> = std::iter::from_fn(next).collect();
-        let file = (fs::File::options().write(true)).open(path.with_extension(""))?;
+        let file = fs::File::options()
+            .write(true)
+            .open(path.with_extension(""))?;
         for (size, position, bytes) in records.iter().rev() {
             file.set_len(*size)?;
             file.write_all_at(bytes, *position)?;

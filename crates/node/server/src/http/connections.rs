@@ -156,7 +156,9 @@ impl Connection {
             let lease = lease.upgrade().filter(|_| *ready + RECLAIM_DELAY <= now);
             lease.is_some_and(|lease| budget.is_reclaiming(lease.tenant()))
         };
-        (activity.blocked_since).is_some_and(|since| since + WRITE_TIMEOUT <= now)
+        activity
+            .blocked_since
+            .is_some_and(|since| since + WRITE_TIMEOUT <= now)
             || activity.page.as_ref().is_some_and(is_reclaimed)
     }
 }
@@ -166,10 +168,12 @@ pub(super) struct Watched<S>(pub(super) S, pub(super) Arc<Connection>);
 
 impl<S: Unpin> Watched<S> {
     fn record<T>(&mut self, write: impl FnOnce(Pin<&mut S>) -> Poll<T>) -> Poll<T> {
-        let (result, now) = (write(Pin::new(&mut self.0)), Instant::now());
+        let result = write(Pin::new(&mut self.0));
+        let now = Instant::now();
         let mut activity = self.1.activity.lock();
         if result.is_ready() {
-            (activity.last, activity.blocked_since) = (now, None);
+            activity.last = now;
+            activity.blocked_since = None;
         } else {
             activity.blocked_since.get_or_insert(now);
         }
@@ -266,7 +270,8 @@ mod tests {
     #[test]
     fn an_unread_page_is_taken_back_when_another_tenant_waits() {
         let connection = open(&Connections::new("http_connections", 1), 0, None);
-        let (budget, other) = (Budget::new("pages", 100), Tenant::named("other"));
+        let budget = Budget::new("pages", 100);
+        let other = Tenant::named("other");
         let lease = Arc::new(budget.charge(connection.tenant(), 100));
         connection.hold(budget.clone(), &lease);
         let later = Instant::now() + RECLAIM_DELAY;

@@ -41,7 +41,9 @@ impl Mounts {
 fn parse_line(line: &str) -> Option<Mount> {
     let (own, file_system) = line.split_once(" - ")?;
     let mut fields = own.split(' ').skip(3);
-    let (source, point, options) = (fields.next()?, fields.next()?, fields.next()?);
+    let source = fields.next()?;
+    let point = fields.next()?;
+    let options = fields.next()?;
     // Docker, Podman and containerd name an anonymous volume by 64 hexadecimal digits.
     let name = source.trim_end_matches("/_data").rsplit('/').next()?;
     let kind = if name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {

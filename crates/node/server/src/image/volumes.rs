@@ -75,7 +75,9 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
         let holds_data = |dir: &PathBuf| (self.content)(dir) == Content::Ottla;
         let is_used = |dir: &PathBuf| dirs.contains(dir) || Some(dir.as_path()) == metadata;
         let starts_empty = !dirs.iter().any(holds_data);
-        let left_behind = (configured.iter().cloned())
+        let left_behind = configured
+            .iter()
+            .cloned()
             .chain([OWN.into()])
             .chain(self.places(None))
             .filter(|dir| !is_used(dir) && holds_data(dir))
@@ -97,7 +99,8 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
     /// Returns the volumes that may be meant for data, but have none of `dirs`: those at the usual
     /// paths, and any other if some data is volatile.
     pub(super) fn unused(&self, dirs: &[PathBuf]) -> Vec<&Path> {
-        let (usual, is_volatile) = (self.candidates(None), !self.volatile(dirs).is_empty());
+        let usual = self.candidates(None);
+        let is_volatile = !self.volatile(dirs).is_empty();
         let may_be_for_data = |mount: &Mount| {
             let is_system = NOT_FOR_DATA.iter().any(|dir| mount.point.starts_with(dir));
             usual.iter().any(|(_, volume)| *volume == mount)
@@ -107,7 +110,9 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
             dirs.iter()
                 .any(|dir| self.mounts.holder(dir) == Some(mount))
         };
-        (self.mounts.0.iter())
+        self.mounts
+            .0
+            .iter()
             .filter(|mount| {
                 mount.kind == Kind::Durable && may_be_for_data(mount) && !is_used(mount)
             })
@@ -122,7 +127,11 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
         metadata: Option<&Path>,
     ) -> Result<Option<PathBuf>, VolumeError> {
         let places = self.places(configured);
-        let with = |content| (places.iter()).filter(move |dir| (self.content)(dir) == content);
+        let with = |content| {
+            places
+                .iter()
+                .filter(move |dir| (self.content)(dir) == content)
+        };
         let is_metadata = |dir: &PathBuf| Some(dir.as_path()) == metadata;
         let has_other_data = with(Content::Ottla).any(|dir| !is_metadata(dir));
         let mut ours = with(Content::Ottla)
@@ -154,10 +163,16 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
     fn candidates(&self, configured: Option<&Path>) -> Vec<(PathBuf, &Mount)> {
         let around = PATHS.iter().filter_map(|(path, outermost)| {
             let volume = self.users_mount(Path::new(path))?;
-            (volume.point.starts_with(outermost)).then(|| (PathBuf::from(path), volume))
+            volume
+                .point
+                .starts_with(outermost)
+                .then(|| (PathBuf::from(path), volume))
         });
         let is_below_a_path = |mount: &&Mount| {
-            let mut paths = (PATHS.iter().map(|(path, _)| Path::new(path))).chain(configured);
+            let mut paths = PATHS
+                .iter()
+                .map(|(path, _)| Path::new(path))
+                .chain(configured);
             let is_below = paths.any(|path| mount.point.starts_with(path) && mount.point != path);
             is_below && mount.kind == Kind::Durable && mount.is_writable
         };
@@ -247,7 +262,8 @@ mod tests {
             ("~/var/lib/ottla /var/lib/kafka", "", "", CP, ""),
             ("~/tmp /bitnami", "", "/tmp/logs", "/tmp/logs", "/bitnami"),
         ] {
-            let (volumes, case) = (volumes(mounts, data), (mounts, data, configured));
+            let volumes = volumes(mounts, data);
+            let case = (mounts, data, configured);
             let dirs = volumes.choose(&paths(configured), None).unwrap();
             assert_eq!(dirs, paths(chosen), "{case:?}");
             assert_eq!(volumes.unused(&dirs), paths(unused), "{case:?}");

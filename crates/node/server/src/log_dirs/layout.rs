@@ -105,7 +105,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let [a, disk, new] = ["a", "disk", "new"].map(|name| resolve(&root.path().join(name)));
         let dirs = [a.clone(), disk.join("ottla"), new.clone()];
-        let (mounts, store) = ([disk.clone()].into(), None);
+        let mounts = [disk.clone()].into();
+        let store = None;
         replace_file(&a, "meta.properties", b"").unwrap();
         replace_file(&a, FILE, &Layout { mounts, store }.encode()).unwrap();
         for _ in 0..2 {

@@ -11,7 +11,11 @@ use super::encode::{counter_family, gauge_family};
 const UNCOUNTED: [&str; 2] = ["partitions", "group_config_bytes"];
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, budgets: &[Usage]) -> fmt::Result {
-    let labelled = || (budgets.iter()).map(|usage| ([("resource", usage.resource)], usage));
+    let labelled = || {
+        budgets
+            .iter()
+            .map(|usage| ([("resource", usage.resource)], usage))
+    };
     gauge_family(
         encoder,
         "ottla_budget_capacity",

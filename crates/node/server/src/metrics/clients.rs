@@ -41,7 +41,8 @@ impl ClientMetrics {
         let tenants = pushing
             .iter()
             .map(|(_, connected)| (connected.identity.tenant.clone(), 0));
-        let (mut shown, mut hidden) = (BTreeMap::from_iter(tenants), 0);
+        let mut shown = BTreeMap::from_iter(tenants);
+        let mut hidden = 0;
         let share = config.series_max / shown.len().max(1);
         let instances = Vec::from_iter(pushing.into_iter().filter_map(|(id, connected)| {
             let mut samples = connected.samples();
@@ -88,11 +89,10 @@ impl ClientMetrics {
         let mut families = BTreeMap::<&str, Vec<_>>::new();
         for (id, connected, samples) in &self.instances {
             for sample in samples {
-                (families.entry(&sample.0.name).or_default()).push((
-                    id,
-                    &connected.identity,
-                    sample,
-                ));
+                families
+                    .entry(&sample.0.name)
+                    .or_default()
+                    .push((id, &connected.identity, sample));
             }
         }
         for (name, rows) in families {

@@ -25,7 +25,8 @@ impl MirrorMetrics {
         else {
             return Vec::new();
         };
-        let (statuses, image) = (mirrors.own_statuses(), broker.image());
+        let statuses = mirrors.own_statuses();
+        let image = broker.image();
         let all = image.mirrors.iter().map(|(name, mirror)| {
             let status = statuses.get(name);
             MirrorMetrics {

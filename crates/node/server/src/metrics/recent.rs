@@ -272,12 +272,14 @@ fn labels(client: &QuotaClient) -> [(&str, &str); 3] {
 
 /// Interpolates a quantile in seconds, as Prometheus does. Like Kafka, returns 0 without requests.
 fn quantile(buckets: &[u64], rank: f64) -> f64 {
-    let (mut remaining, mut lower) = (rank * buckets.iter().sum::<u64>() as f64, 0.0);
+    let mut remaining = rank * buckets.iter().sum::<u64>() as f64;
+    let mut lower = 0.0;
     for (upper, &count) in LATENCY_BUCKETS_SECONDS.into_iter().zip(buckets) {
         if remaining <= count as f64 {
             return lower + (upper - lower) * remaining / count.max(1) as f64;
         }
-        (remaining, lower) = (remaining - count as f64, upper);
+        remaining = remaining - count as f64;
+        lower = upper;
     }
     lower
 }
@@ -290,7 +292,8 @@ mod tests {
     fn quantiles_are_interpolated_and_capped_at_the_last_bound() {
         let mut buckets = [0; LATENCY_BUCKETS_SECONDS.len() + 1];
         assert_eq!(quantile(&buckets, 0.99), 0.0);
-        (buckets[16], buckets[20]) = (2, 2);
+        buckets[16] = 2;
+        buckets[20] = 2;
         assert_eq!(
             [0.25, 0.5, 0.99].map(|rank| quantile(&buckets, rank)),
             [0.75, 1.0, 10.0]

@@ -26,9 +26,8 @@ pub(crate) struct RemoteMetrics {
 
 impl RemoteMetrics {
     pub(crate) fn of(remote: &Remote) -> RemoteMetrics {
-        let (traffic, load) = (remote.bucket().traffic(), |counter: &AtomicU64| {
-            counter.load(Relaxed)
-        });
+        let traffic = remote.bucket().traffic();
+        let load = |counter: &AtomicU64| counter.load(Relaxed);
         RemoteMetrics {
             status: remote.status(),
             backup_age: remote.backup_age(),

@@ -130,10 +130,8 @@ fn only_counters_end_in_total_and_help_is_a_sentence() {
 
 #[test]
 fn histogram_buckets_are_cumulative() {
-    let (page, name) = (
-        page("Fetch"),
-        "kafka_network_requestmetrics_totaltime_seconds",
-    );
+    let page = page("Fetch");
+    let name = "kafka_network_requestmetrics_totaltime_seconds";
     for (series, expected) in [
         (r#"bucket{request="Fetch",le="0.0001"}"#, 5.0),
         (r#"bucket{request="Fetch",le="1"}"#, 17.0),

@@ -57,7 +57,8 @@ impl VitalsMetrics {
                 .map(|found| found.resource)
                 .collect(),
             disks: broker.map_or_else(Vec::new, |broker| broker.vitals().disks),
-            links: (of_broker.map(link("broker")))
+            links: of_broker
+                .map(link("broker"))
                 .chain(of_controller.map(link("controller")))
                 .collect(),
         }
@@ -85,7 +86,8 @@ impl VitalsMetrics {
                 encoder,
                 "ottla_log_dir_sync_seconds",
                 "Time that the probe of the log directory takes to write and sync a page.",
-                (self.disks.iter())
+                self.disks
+                    .iter()
                     .map(|disk| ([("path", &*disk.path)], seconds(disk.reading.typical_ms()))),
             )?;
         }

@@ -64,7 +64,8 @@ impl ottla_console::Node for ConsoleNode {
 
     fn bucket(&self) -> Option<BucketState> {
         let remote = self.state.broker_role.get()?.remote.as_ref()?;
-        let (status, age) = (remote.brief_status(), remote.backup_age());
+        let status = remote.brief_status();
+        let age = remote.backup_age();
         Some(BucketState {
             problems: status.problems,
             is_drill: status.is_drill,

@@ -30,7 +30,8 @@ impl Node {
         mut accepted: mpsc::Receiver<(Stream, Principal)>,
         loggers: Arc<dyn Loggers>,
     ) {
-        let (server, connector) = (&self.config, self.peers.connectors.controller.clone());
+        let server = &self.config;
+        let connector = self.peers.connectors.controller.clone();
         let link = Arc::new(ControllerLink::new(
             server.node_id,
             wiring::controllers(server),
@@ -44,7 +45,8 @@ impl Node {
         );
         let shutdown = self.tasks.token().clone();
         let serving = async move {
-            let (mut changes, mut has_warned) = (controller.image_changes(), false);
+            let mut changes = controller.image_changes();
+            let mut has_warned = false;
             loop {
                 // The metadata is copied only while a tool is connected.
                 let connection = tokio::select! {

@@ -68,7 +68,8 @@ async fn save_until(mut file: EventFile, stop: &CancellationToken) {
         if is_last {
             return;
         }
-        (file, has_failed) = (returned, saved.is_err());
+        file = returned;
+        has_failed = saved.is_err();
         let pause = saved.map_or(RETRY_INTERVAL, |bytes| {
             SAVE_INTERVAL + Duration::from_millis(bytes as u64 / WRITE_BYTES_PER_MS)
         });

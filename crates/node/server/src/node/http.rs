@@ -23,7 +23,9 @@ impl Node {
         auth: Arc<HttpAuth>,
         control: &Handle,
     ) -> Result<(), ExitReason> {
-        let is_loopback = (socket.local_addr()).is_ok_and(|address| address.ip().is_loopback());
+        let is_loopback = socket
+            .local_addr()
+            .is_ok_and(|address| address.ip().is_loopback());
         let address = format_address(socket.local_addr());
         let _runtime = control.enter();
         let listener = TcpListener::from_std(socket)
@@ -44,7 +46,8 @@ impl Node {
             self.tasks.tracker().clone(),
             self.tasks.token().clone(),
         );
-        (self.state).report(move || vec![connections.lock().usage(), pages.0.usage()]);
+        self.state
+            .report(move || vec![connections.lock().usage(), pages.0.usage()]);
         let task = Task::vital("http_listener", serve).stops_itself();
         self.tasks.spawn_on(task, control);
         Ok(())

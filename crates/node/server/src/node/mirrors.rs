@@ -27,7 +27,8 @@ impl Node {
             streams: self.bulk_streams(&broker),
             tasks: self.services.clone(),
         });
-        let (config, transactions) = (Arc::clone(&self.config), transactions.coordinator().clone());
+        let config = Arc::clone(&self.config);
+        let transactions = transactions.coordinator().clone();
         let mirrors = Mirrors::new(broker, config, groups, transactions, host);
         let own = mirrors.clone();
         self.services.spawn(Task::restarted("mirrors", move || {

@@ -44,10 +44,8 @@ impl Node {
             return Ok(());
         };
         // Connections inherit SO_REUSEADDR. Without it, they block the port after a restart.
-        let (raw, backlog) = (
-            SockRef::from(&socket),
-            self.config.network.socket_listen_backlog_size,
-        );
+        let raw = SockRef::from(&socket);
+        let backlog = self.config.network.socket_listen_backlog_size;
         let listening = raw
             .set_reuse_address(true)
             .and_then(|()| raw.listen(backlog));

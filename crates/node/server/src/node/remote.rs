@@ -31,10 +31,8 @@ impl Node {
     /// Returns streams to the other brokers that delay no transaction, and close with the services.
     pub(super) fn bulk_streams(&self, broker: &BrokerHandle) -> Arc<PeerStreams> {
         let streams = Arc::new(PeerStreams::new(broker.clone()));
-        let (own, stopped) = (
-            Arc::clone(&streams),
-            self.services.token().clone().cancelled_owned(),
-        );
+        let own = Arc::clone(&streams);
+        let stopped = self.services.token().clone().cancelled_owned();
         self.services.tracker().spawn(async move {
             stopped.await;
             own.stop().await;

@@ -17,14 +17,16 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs when the node loses the quorum, every minute without it, and when it is back.
 pub(super) async fn log_changes(state: Arc<NodeState>) {
-    let (mut grace, mut warned) = (START_GRACE, None::<(Instant, Duration)>);
+    let mut grace = START_GRACE;
+    let mut warned = None::<(Instant, Duration)>;
     loop {
         sleep_until(ottla_tasks::next_tick(POLL_INTERVAL)).await;
         let broker = state.broker().map(BrokerHandle::state);
         if broker == Some(BrokerState::ShuttingDown) {
             return;
         }
-        let (events, staleness) = (&state.events, state.staleness());
+        let events = &state.events;
+        let staleness = state.staleness();
         if staleness.is_none() {
             events.on_contact();
         }

@@ -185,7 +185,8 @@ impl NodeState {
             }
             BrokerState::Running => match (stale, broker.image().broker(broker.broker_id())) {
                 (Some(stale), _) => format!("broker's metadata is stale: {stale}"),
-                (None, Some(own)) if !own.fenced => (self.broker_impairment())
+                (None, Some(own)) if !own.fenced => self
+                    .broker_impairment()
                     .unwrap_or_else(|| "broker's disk has stalled".to_owned()),
                 (None, _) => "broker is fenced".to_owned(),
             },
@@ -211,7 +212,8 @@ impl NodeState {
         let broker = self.broker()?;
         // In this order, the image is no older than the demotion.
         let demoted_at = broker.demoted_at();
-        let (image, broker_id) = (broker.image(), broker.broker_id());
+        let image = broker.image();
+        let broker_id = broker.broker_id();
         // An earlier image still shows the ISR memberships of the previous registration.
         let own = image.broker(broker_id);
         if !own.is_some_and(|own| !own.fenced && Some(own.epoch) == broker.broker_epoch()) {
@@ -262,7 +264,8 @@ impl NodeState {
 
 impl NodeStatus for NodeState {
     fn metrics(&self) -> NodeMetrics {
-        let (role, broker) = (self.broker_role.get(), self.broker());
+        let role = self.broker_role.get();
+        let broker = self.broker();
         let gateway = role.map(|role| role.gateway.snapshot());
         let controller = self.controller.get().map(ControllerHandle::metrics);
         let registry = role.and_then(|role| role.registry.as_ref());
@@ -326,7 +329,8 @@ impl NodeStatus for NodeState {
             }
             let role = self.broker_role.get();
             let role = role.ok_or(ClusterMetricsError::NotABroker)?;
-            let (broker, monitor) = (role.broker.clone(), role.monitor.clone());
+            let broker = role.broker.clone();
+            let monitor = role.monitor.clone();
             NamedMetrics::cluster(self.metrics_config.clone(), broker, monitor).await
         })
     }

@@ -34,8 +34,11 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
     });
     let devices = devices.await.unwrap_or_default();
     let mut images = broker.image_changes();
-    let (mut samples, mut sampled_at) = (Samples::new(), Instant::now());
-    let (mut sent, mut recipient, mut due) = (None::<Usage>, None, Instant::now());
+    let mut samples = Samples::new();
+    let mut sampled_at = Instant::now();
+    let mut sent = None::<Usage>;
+    let mut recipient = None;
+    let mut due = Instant::now();
     loop {
         images.mark_unchanged();
         let image = broker.image();
@@ -69,7 +72,8 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
                     .call_balancer(&request, Instant::now() + CALL_TIMEOUT)
                     .await;
                 is_done &= result.is_ok();
-                (sent, recipient) = (Some(usage), current.filter(|_| result.is_ok()));
+                sent = Some(usage);
+                recipient = current.filter(|_| result.is_ok());
             }
         }
         let is_serving = serving.is_some();
@@ -89,7 +93,8 @@ async fn declare_cordon(
     image: &Image,
     own: &BrokerRecord,
 ) -> bool {
-    let (broker_id, flag) = (own.broker_id, BrokerFlag::Cordoned);
+    let broker_id = own.broker_id;
+    let flag = BrokerFlag::Cordoned;
     let dynamic = image.configs_of(&ConfigResource::Broker(broker_id));
     let mut working = broker.log_dirs();
     working.retain(|dir| !dir.failed);

@@ -118,7 +118,8 @@ pub(crate) fn groups_config(server: &ServerConfig) -> GroupsConfig {
 }
 
 pub(crate) fn transactions_config(server: &ServerConfig) -> TransactionsConfig {
-    let (transactions, groups) = (&server.transactions, groups_config(server));
+    let transactions = &server.transactions;
+    let groups = groups_config(server);
     TransactionsConfig {
         rules: TxnRules {
             timeout_ms_max: transactions.max_timeout_ms,

@@ -49,7 +49,9 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
     config.file_configs = explicit(server, &FILE_KEYS);
     // A combined node has these for its broker, and an election must not change them for the others.
     if !server.roles.broker {
-        (config.file_configs).extend(explicit(server, &INHERITED_KEYS));
+        config
+            .file_configs
+            .extend(explicit(server, &INHERITED_KEYS));
         config.file_configs.extend(explicit(server, &SAFETY_KEYS));
     }
     config.quorum = quorum_timing(

@@ -48,7 +48,8 @@ impl Session {
         request.put_i64(0);
         put_bytes(&mut request, &[0; 16])?;
         let mut reply = session.exchange(&request)?;
-        let (_version, timeout_ms) = (reply.try_get_i32()?, reply.try_get_i32()?);
+        let _version = reply.try_get_i32()?;
+        let timeout_ms = reply.try_get_i32()?;
         if timeout_ms <= 0 {
             return Err(io::Error::other("the session was refused"));
         }
@@ -90,9 +91,11 @@ impl Session {
     fn call(&mut self, operation: i32, body: &[u8], expected: i32) -> io::Result<Option<Bytes>> {
         // Negative request ids are reserved.
         self.requests = self.requests % i32::MAX + 1;
-        let (id, operation) = (self.requests.to_be_bytes(), operation.to_be_bytes());
+        let id = self.requests.to_be_bytes();
+        let operation = operation.to_be_bytes();
         let mut reply = self.exchange(&[&id, &operation, body].concat())?;
-        let (id, _transaction) = (reply.try_get_i32()?, reply.try_get_i64()?);
+        let id = reply.try_get_i32()?;
+        let _transaction = reply.try_get_i64()?;
         match reply.try_get_i32()? {
             _ if id != self.requests => Err(io::Error::other("a reply to another request")),
             0 => Ok(Some(reply)),

@@ -136,10 +136,8 @@ impl Reader {
             poll_records_max: 5000,
             ..ConsumerConfig::new(source.direct.clone())
         };
-        let (mut consumer, step) = (
-            Consumer::new(config).context("create a consumer")?,
-            format!("read {}", self.topics.join(", ")),
-        );
+        let mut consumer = Consumer::new(config).context("create a consumer")?;
+        let step = format!("read {}", self.topics.join(", "));
         consumer.assign(ends.keys().cloned()).await;
         for partition in ends.keys() {
             consumer

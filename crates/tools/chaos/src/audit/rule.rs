@@ -99,10 +99,8 @@ impl FromStr for Expectation {
     fn from_str(text: &str) -> Result<Expectation, String> {
         let mut parts = text.splitn(4, ':');
         let mut next = || parts.next().ok_or(SYNTAX);
-        let (input, outputs) = (
-            next()?.to_owned(),
-            Vec::from_iter(next()?.split('+').map(str::to_owned)),
-        );
+        let input = next()?.to_owned();
+        let outputs = Vec::from_iter(next()?.split('+').map(str::to_owned));
         let guarantee = match next()? {
             "at-least-once" => Guarantee::AtLeastOnce,
             "exactly-once" => Guarantee::ExactlyOnce,

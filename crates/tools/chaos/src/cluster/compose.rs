@@ -137,14 +137,16 @@ impl Compose {
     }
 
     async fn discover(&mut self) -> Result {
-        let (all, project) = (self.docker.containers().await?, &self.project);
+        let all = self.docker.containers().await?;
+        let project = &self.project;
         let is_node = |container: &&Container| {
             container.label("project") == project
                 && container.label("oneoff") != "True"
                 && discovery::server_arguments(container).is_some()
         };
         for container in all.iter().filter(is_node) {
-            let (name, status) = (container.name(), container.status());
+            let name = container.name();
+            let status = container.status();
             if status != "running" {
                 let verb = if status == "paused" {
                     "unpause"
@@ -157,7 +159,8 @@ impl Compose {
             }
             let configured = discovery::configuration(&self.docker, container).await?;
             wipe::check_survives_restart(&self.docker, container, &configured).await?;
-            let (id, roles) = (configured.server.node_id, configured.server.roles);
+            let id = configured.server.node_id;
+            let roles = configured.server.roles;
             let mut address = None;
             if roles.broker {
                 let listeners = &configured.server.listeners.clients;
@@ -194,14 +197,11 @@ impl Compose {
         let project = format!("--label={PROJECT_LABEL}={}", self.project);
         for Member { container, .. } in &self.members {
             let home = serde_json::to_string(&container.networks()).context("encode networks")?;
-            let (home, name) = (
-                format!("--label={NETWORKS_LABEL}={home}"),
-                own_network(container),
-            );
-            (self
-                .docker
-                .run(&["network", "create", &project, &home, &name]))
-            .await?;
+            let home = format!("--label={NETWORKS_LABEL}={home}");
+            let name = own_network(container);
+            self.docker
+                .run(&["network", "create", &project, &home, &name])
+                .await?;
         }
         Ok(())
     }
@@ -236,12 +236,21 @@ fn own_network(container: &Container) -> String {
 
 /// Makes `wanted` the networks of a container, whatever they are now.
 async fn move_to(docker: &Docker, container: &Container, wanted: &Networks) -> Result {
-    let (id, current) = (container.id(), container.networks());
+    let id = container.id();
+    let current = container.networks();
     // Leaving a network removes the container's own name from its /etc/hosts, so that comes first.
-    for name in (current.0.keys()).filter(|name| !wanted.0.contains_key(*name)) {
+    for name in current
+        .0
+        .keys()
+        .filter(|name| !wanted.0.contains_key(*name))
+    {
         docker.run(&["network", "disconnect", name, id]).await?;
     }
-    for (name, options) in (wanted.0.iter()).filter(|(name, _)| !current.0.contains_key(*name)) {
+    for (name, options) in wanted
+        .0
+        .iter()
+        .filter(|(name, _)| !current.0.contains_key(*name))
+    {
         let mut command = vec!["network", "connect", name, id];
         command.extend(options.iter().map(String::as_str));
         docker.run(&command).await?;
@@ -254,7 +263,8 @@ async fn move_to(docker: &Docker, container: &Container, wanted: &Networks) -> R
 async fn undo_faults(docker: &Docker, project: &str) -> Result<bool> {
     let filter = format!("--filter=label={PROJECT_LABEL}={project}");
     let list = ["network", "ls", &filter, "--format={{.Name}}"];
-    let (names, all) = (docker.run(&list).await?, docker.containers().await?);
+    let names = docker.run(&list).await?;
+    let all = docker.containers().await?;
     let mut result = Ok(!names.is_empty());
     for name in names.lines() {
         let container = all.iter().find(|container| own_network(container) == name);
@@ -310,11 +320,16 @@ impl Cluster for Compose {
     fn cut_obstacle(&self) -> Option<String> {
         let obstacle =
             |member: &Member| discovery::cut_obstacle(&member.container, &member.configured.server);
-        (self.members.iter().find_map(obstacle)).filter(|_| self.members.len() > 1)
+        self.members
+            .iter()
+            .find_map(obstacle)
+            .filter(|_| self.members.len() > 1)
     }
 
     fn wipe_obstacle(&self) -> Option<String> {
-        (self.members.iter()).find_map(|member| member.wipe_obstacle.clone())
+        self.members
+            .iter()
+            .find_map(|member| member.wipe_obstacle.clone())
     }
 
     async fn state(&self, node: BrokerId) -> Result<State> {

@@ -8,7 +8,8 @@ pub(super) fn is_panic(line: &str) -> bool {
 
 /// Describes an exit by its `status` and the last errors among `lines`.
 pub(super) fn describe_exit(status: &str, lines: impl Iterator<Item = String>) -> String {
-    let (mut errors, mut is_exit_message) = (Vec::new(), false);
+    let mut errors = Vec::new();
+    let mut is_exit_message = false;
     for line in lines {
         // The message that a node prints as it exits can have several lines, none with a timestamp.
         is_exit_message = line.starts_with("ottla: ")

@@ -85,11 +85,14 @@ impl Processes {
         setup: &Setup,
     ) -> Result<Processes> {
         let log_dirs = setup.log_dirs;
-        let count = (u16::try_from(count).ok())
+        let count = u16::try_from(count)
+            .ok()
             .filter(|count| (1..=NODES_MAX).contains(count))
             .ok_or_else(|| ChaosError(format!("a run has 1 to {NODES_MAX} nodes, not {count}")))?;
         let layout = Layout::claim(count)?;
-        let (mut nodes, mut children, mut forwards) = (Vec::new(), Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut children = Vec::new();
+        let mut forwards = Vec::new();
         for id in 1..=count {
             let addresses = layout.addresses(id);
             nodes.push(Node {
@@ -269,7 +272,8 @@ impl Cluster for Processes {
 
     async fn state(&self, node: BrokerId) -> Result<State> {
         let (_, child) = self.child(node)?;
-        let (status, log) = (child.status.borrow().clone(), child.log_path());
+        let status = child.status.borrow().clone();
+        let log = child.log_path();
         Ok(match status.pid {
             Some(_) if status.is_frozen => State::Frozen,
             Some(_) => State::Running,
@@ -316,7 +320,8 @@ impl Cluster for Processes {
             status.is_frozen = false;
             status.log_start = log_start;
         });
-        let (relay, status) = (Arc::clone(&self.relay), child.status.clone());
+        let relay = Arc::clone(&self.relay);
+        let status = child.status.clone();
         let mut supervisors = self.supervisors.lock();
         while supervisors.try_join_next().is_some() {}
         supervisors.spawn(async move {
@@ -338,7 +343,9 @@ impl Cluster for Processes {
         } else {
             Signal::CONT
         });
-        (child.status).send_modify(|status| status.is_frozen = is_frozen);
+        child
+            .status
+            .send_modify(|status| status.is_frozen = is_frozen);
         Ok(())
     }
 
@@ -359,13 +366,15 @@ impl Cluster for Processes {
     }
 
     fn is_blocking(&self, node: BrokerId) -> bool {
-        (self.child(node)).is_ok_and(|(index, _)| self.relay.is_blocking(index))
+        self.child(node)
+            .is_ok_and(|(index, _)| self.relay.is_blocking(index))
     }
 
     async fn begin_offered(&self, fault: &Fault, nodes: &[BrokerId]) -> Result {
         let text = format!("{} {}", fault.kind.name, fault.latency.as_millis());
         let request = self.child(nodes[0])?.1.directory.join("fault");
-        let (complete, step) = (request.with_extension("new"), "request a disk fault");
+        let complete = request.with_extension("new");
+        let step = "request a disk fault";
         tokio::fs::write(&complete, text).await.context(step)?;
         tokio::fs::rename(complete, request).await.context(step)
     }
@@ -392,7 +401,9 @@ impl Cluster for Processes {
 
     async fn panics(&self) -> Vec<String> {
         let logs = self.nodes.iter().zip(&self.children);
-        let logs: Vec<_> = (logs.map(|(node, child)| (node.id, child.log_path()))).collect();
+        let logs: Vec<_> = logs
+            .map(|(node, child)| (node.id, child.log_path()))
+            .collect();
         let search = move || {
             let panics = logs.into_iter().flat_map(|(id, log)| {
                 let lines = log_lines(&log, 0).filter(|line| node_log::is_panic(line));

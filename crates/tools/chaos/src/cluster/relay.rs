@@ -131,7 +131,9 @@ impl Relay {
     pub(super) fn is_blocking(&self, node: usize) -> bool {
         let host = &self.hosts[node];
         let status = host.status.lock();
-        (GATES.into_iter()).any(|gate| status.blocks(gate) && !host.link(gate).is_closed())
+        GATES
+            .into_iter()
+            .any(|gate| status.blocks(gate) && !host.link(gate).is_closed())
     }
 
     /// Notes that a node's process has started or ended. A start ends a power loss.
@@ -232,9 +234,14 @@ impl Relay {
     }
 
     async fn source_of(&self, inbound: &TcpStream) -> Option<usize> {
-        let (peer, local) = (inbound.peer_addr().ok()?, inbound.local_addr().ok()?);
+        let peer = inbound.peer_addr().ok()?;
+        let local = inbound.local_addr().ok()?;
         let _turn = self.search.lock().await;
-        let pids: Vec<_> = (self.hosts.iter().map(|host| host.status.lock().pid)).collect();
+        let pids: Vec<_> = self
+            .hosts
+            .iter()
+            .map(|host| host.status.lock().pid)
+            .collect();
         let search = move || {
             let lookup = |_| socket_owner(peer, local, pids.iter().flatten().copied());
             let owner = (0..OWNER_LOOKUPS).find_map(lookup)?;
@@ -250,8 +257,8 @@ async fn forward(mut inbound: TcpStream, bound: SocketAddr, mut route: Route) {
         return;
     };
     let _ = (inbound.set_nodelay(true), outbound.set_nodelay(true));
-    let ((mut requests, mut to_source), (mut responses, mut to_target)) =
-        (inbound.split(), outbound.split());
+    let (mut requests, mut to_source) = inbound.split();
+    let (mut responses, mut to_target) = outbound.split();
     // Each direction ends by itself, so that a failed write drops nothing that is on its way back.
     let _ = tokio::join!(
         route.clone().pass(&mut requests, &mut to_target),

@@ -90,7 +90,8 @@ impl Rig {
     async fn call<T: DeserializeOwned>(&self, request: Value) -> Result<T> {
         let step = "call the rig";
         let mut stream = UnixStream::connect(&self.socket).await.context(step)?;
-        let (line, mut response) = (format!("{request}\n"), Vec::new());
+        let line = format!("{request}\n");
+        let mut response = Vec::new();
         stream.write_all(line.as_bytes()).await.context(step)?;
         stream.read_to_end(&mut response).await.context(step)?;
         let result: std::result::Result<T, String> =
@@ -142,7 +143,8 @@ impl Cluster for Rig {
     }
 
     async fn begin_offered(&self, fault: &Fault, nodes: &[BrokerId]) -> Result {
-        let (name, seconds) = (fault.kind.name, fault.duration.as_secs_f64());
+        let name = fault.kind.name;
+        let seconds = fault.duration.as_secs_f64();
         self.call(json!(["begin", name, ids(nodes), seconds])).await
     }
 

@@ -111,7 +111,9 @@ impl Log {
 
     /// Returns the batches that have an offset in `offsets`.
     pub(crate) fn overlapping(&self, offsets: &Range<i64>) -> &[Stored] {
-        let first = (self.batches).partition_point(|batch| batch.offsets.end <= offsets.start);
+        let first = self
+            .batches
+            .partition_point(|batch| batch.offsets.end <= offsets.start);
         let rest = &self.batches[first..];
         &rest[..rest.partition_point(|batch| batch.offsets.start < offsets.end)]
     }
@@ -120,12 +122,17 @@ impl Log {
 impl Stored {
     /// Returns how many offsets compaction has emptied.
     fn removed(&self) -> u64 {
-        (self.offsets.end.abs_diff(self.offsets.start)).saturating_sub(self.count)
+        self.offsets
+            .end
+            .abs_diff(self.offsets.start)
+            .saturating_sub(self.count)
     }
 
     /// Returns how many of its records are certainly in `offsets`.
     pub(crate) fn count_in(&self, offsets: &Range<i64>) -> u64 {
         let shared = self.offsets.end.min(offsets.end) - self.offsets.start.max(offsets.start);
-        (u64::try_from(shared).unwrap_or(0)).saturating_sub(self.removed())
+        u64::try_from(shared)
+            .unwrap_or(0)
+            .saturating_sub(self.removed())
     }
 }

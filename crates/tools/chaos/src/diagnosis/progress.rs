@@ -137,7 +137,8 @@ fn has_work(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
 /// Returns whether other producers in a consuming process have gone on with all of this one's topics.
 /// Kafka Streams has a producer for each thread, and a rebalance can leave a thread without a task.
 fn is_relieved(history: &History, producer: &Peer, since_ms: RunMs) -> bool {
-    let (mut own, mut continued) = (BTreeSet::new(), BTreeSet::new());
+    let mut own = BTreeSet::new();
+    let mut continued = BTreeSet::new();
     for (partition, traffic) in &history.partitions {
         for sent in &traffic.attempts {
             let sender = &history.clients[sent.client];

@@ -109,10 +109,8 @@ fn follow_deliveries(
     // The highest offset so far, and the last delivery.
     let mut progress = BTreeMap::<Reader<'_>, (i64, &Delivery)>::new();
     for delivery in &traffic.deliveries {
-        let (peer, report) = (
-            &history.clients[delivery.client],
-            &mut reports[delivery.client],
-        );
+        let peer = &history.clients[delivery.client];
+        let report = &mut reports[delivery.client];
         let Range { start, end } = delivery.offsets;
         report.delivered += delivery.count;
         let reader = match peer.groups.first() {
@@ -198,7 +196,8 @@ impl<'a> Group<'a> {
     /// Returns the highest commit, and the offsets below it that the group was never delivered.
     /// Offsets that a tool or an unseen member has moved the group past do not count.
     fn undelivered(&self) -> Option<(&'a Commit, Vec<Range<i64>>)> {
-        let (commits, clients) = (&self.offsets.commits, &self.history.clients);
+        let commits = &self.offsets.commits;
+        let clients = &self.history.clients;
         let last = commits.iter().max_by_key(|commit| commit.offset)?;
         let has_members = commits.iter().any(|commit| !commit.is_standalone);
         let readers = self.traffic.first_positions.keys();
@@ -209,7 +208,9 @@ impl<'a> Group<'a> {
         let seen = BTreeSet::from_iter(commits.iter().map(|commit| commit.offset));
         let unseen = self.offsets.fetched.difference(&seen).copied();
         // The first fetch of a `client.id` that is in several groups may have been another group's.
-        let first = (commits.first()).filter(|commit| clients[commit.client].groups.len() > 1);
+        let first = commits
+            .first()
+            .filter(|commit| clients[commit.client].groups.len() > 1);
         let moves = resets.chain(first).map(|commit| commit.offset);
         let mut next = moves.chain(unseen).fold(self.start?, i64::max);
 

@@ -82,14 +82,16 @@ impl<'a> Report<'a> {
         });
         tally.count += count;
         if at_ms < tally.at_ms {
-            (tally.at_ms, tally.example) = (at_ms, example());
+            tally.at_ms = at_ms;
+            tally.example = example();
         }
     }
 
     pub(super) fn produced(&mut self, sent: &Attempt) {
         let key = (sent.acks, sent.is_idempotent(), sent.is_transactional);
         let (first_ms, count) = self.producers.entry(key).or_insert((sent.sent_ms, 0));
-        (*first_ms, *count) = (sent.sent_ms.min(*first_ms), *count + sent.count);
+        *first_ms = sent.sent_ms.min(*first_ms);
+        *count = *count + sent.count;
     }
 
     pub(super) fn latency(&mut self, during: Range<RunMs>) {
@@ -156,7 +158,8 @@ impl<'a> Report<'a> {
     pub(super) fn finish(mut self, is_complete: bool, observed: &mut Observed) {
         self.add_long_waits();
         self.add_risks();
-        let (peer, settings) = (self.peer, library::settings(self.peer).unwrap_or(&JAVA));
+        let peer = self.peer;
+        let settings = library::settings(self.peer).unwrap_or(&JAVA);
         let findings = self.tallies.iter().filter(|_| is_complete);
         observed
             .findings
@@ -164,7 +167,10 @@ impl<'a> Report<'a> {
         observed.unchecked_records += self.unchecked_acknowledged + self.unchecked_others;
         observed.clients.push(Client {
             name: peer.name(),
-            software: (peer.software.as_ref()).map(|(name, version)| format!("{name} {version}")),
+            software: peer
+                .software
+                .as_ref()
+                .map(|(name, version)| format!("{name} {version}")),
             roles: self.roles(),
             records_acknowledged: self.acknowledged,
             records_delivered: self.delivered,

@@ -104,9 +104,10 @@ impl Run {
 
     fn store_transactional(&mut self, values: &str, sequence: i32) {
         self.store_with(&batch(values), |header| {
-            (header.producer_id, header.producer_epoch) = (7, 0);
-            (header.attributes, header.base_sequence) =
-                (header.attributes.transactional(), sequence);
+            header.producer_id = 7;
+            header.producer_epoch = 0;
+            header.attributes = header.attributes.transactional();
+            header.base_sequence = sequence;
         });
     }
 
@@ -118,7 +119,10 @@ impl Run {
 
     fn deliver(&mut self, client: usize, offsets: Range<i64>) -> &mut Delivery {
         self.now_ms += 10;
-        (self.traffic.first_positions.entry(client)).or_insert(offsets.start);
+        self.traffic
+            .first_positions
+            .entry(client)
+            .or_insert(offsets.start);
         self.traffic.deliveries.push(Delivery {
             client,
             node: BrokerId(1),
@@ -230,7 +234,9 @@ fn what_retention_or_compaction_removed_is_unknown() {
     for (offset, values) in [(0, "a"), (1, "b"), (2, "cd"), (4, "e")] {
         run.send(1, values, acked(offset));
     }
-    (run.log.offsets.start, run.log.next, run.log.is_compacted) = (1, 1, true);
+    run.log.offsets.start = 1;
+    run.log.next = 1;
+    run.log.is_compacted = true;
     run.store_with(&batch("d"), |header| {
         (header.base_offset, header.last_offset_delta) = (2, 1)
     });
@@ -298,11 +304,9 @@ fn an_idempotent_producer_duplicates_what_it_sends_again_in_a_new_epoch() {
         };
         for (epoch, sequence) in [(0, 0), (epoch, next)] {
             run.store_with(&batch("a"), |header| {
-                (
-                    header.producer_id,
-                    header.producer_epoch,
-                    header.base_sequence,
-                ) = (7, epoch, sequence);
+                header.producer_id = 7;
+                header.producer_epoch = epoch;
+                header.base_sequence = sequence;
             });
         }
         assert_eq!(run.findings(), expected);
@@ -330,7 +334,8 @@ fn equal_records_that_were_sent_on_purpose_are_no_duplicates() {
 
 #[test]
 fn only_a_newer_record_of_the_same_producer_overtakes_a_retry() {
-    let (fails, warns) = ("reordered 1!", "reordered 1");
+    let fails = "reordered 1!";
+    let warns = "reordered 1";
     for (connection, newer, expected) in [(2, "b", fails), (2, "B", warns), (3, "b", "")] {
         let mut run = Run::new(-1);
         run.send(1, "a", NOT_LEADER);

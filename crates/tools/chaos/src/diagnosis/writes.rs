@@ -49,7 +49,8 @@ pub(super) fn judge<'a>(
         by_client.entry(sent.0.client).or_default().push(sent);
     }
     for (client, attempts) in by_client {
-        let (stream, report) = (Stream::new(partition, attempts), &mut reports[client]);
+        let stream = Stream::new(partition, attempts);
+        let report = &mut reports[client];
         stream.measure(report);
         stream.find_losses(log, report);
         stream.find_retry_damage(report);
@@ -196,7 +197,9 @@ impl<'a> Stream<'a> {
                     continue;
                 };
                 *entry = entry.take().filter(|history: &Vec<(usize, i64)>| {
-                    (history.last()).is_none_or(|(last, _)| may_retry(self.attempts[*last].0, sent))
+                    history
+                        .last()
+                        .is_none_or(|(last, _)| may_retry(self.attempts[*last].0, sent))
                 });
                 if let Some(history) = entry {
                     history.push((index, position));
@@ -211,7 +214,9 @@ impl<'a> Stream<'a> {
         let attempts = self.attempts.iter().enumerate();
         let attempts = attempts.map(|(index, (sent, fate))| (index, *sent, *fate));
         attempts.filter(|(index, sent, _)| {
-            (self.sequences.get(&sent.id)).is_none_or(|(_, decisive)| decisive == index)
+            self.sequences
+                .get(&sent.id)
+                .is_none_or(|(_, decisive)| decisive == index)
         })
     }
 
@@ -334,7 +339,8 @@ impl<'a> Stream<'a> {
             let Some(history) = history else {
                 continue;
             };
-            let (first, last) = (history[0].0, history[history.len() - 1].0);
+            let first = history[0].0;
+            let last = history[history.len() - 1].0;
             let copies =
                 history
                     .iter()
@@ -402,7 +408,8 @@ impl<'a> Stream<'a> {
     /// Checks that the log has each idempotent batch once, in the order of its sequence (KIP-98).
     fn check_sequences(&self, log: &Log, report: &mut Report<'_>) {
         let is_idempotent = true;
-        let (mut seen, mut highest) = (BTreeSet::new(), BTreeMap::new());
+        let mut seen = BTreeSet::new();
+        let mut highest = BTreeMap::new();
         for batch in &log.batches {
             let (
                 BatchId::Idempotent {

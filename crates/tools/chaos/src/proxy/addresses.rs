@@ -71,7 +71,9 @@ pub(super) fn rewrite(
         _ => return None,
     };
     rewritten.unwrap_or_else(|reason| {
-        (recorder.lock()).gap(format!("a client may have bypassed the proxy: {reason}"));
+        recorder
+            .lock()
+            .gap(format!("a client may have bypassed the proxy: {reason}"));
         None
     })
 }
@@ -88,10 +90,12 @@ impl Rewriter<'_> {
         &self,
         visit: &dyn Fn(&mut R::Response, Redirect<'_>),
     ) -> Result<Option<Bytes>, String> {
-        let (version, correlation_id) = (self.request.version, self.request.correlation_id);
+        let version = self.request.version;
+        let correlation_id = self.request.correlation_id;
         let mut response = decode_response::<R>(version, self.body.clone())
             .map_err(|error| format!("{}: {error}", R::API.name()))?;
-        let (mut is_changed, mut stranger) = (false, None);
+        let mut is_changed = false;
+        let mut stranger = None;
         visit(&mut response, &mut |id, host, port| {
             match self.ports.get(&id.0) {
                 // An error, a field that this version lacks, or a fenced broker (ADR 41).

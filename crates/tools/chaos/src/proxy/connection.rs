@@ -107,10 +107,10 @@ pub(super) async fn serve(
             is_closed: false,
         }),
     };
-    let ((mut from_client, mut to_client), (mut from_node, mut to_node)) =
-        (tokio::io::split(client), node.split());
-    let ((mut requests, mut sent), (mut received, mut responses)) =
-        (duplex(PIPE_BYTES), duplex(PIPE_BYTES));
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (mut from_node, mut to_node) = node.split();
+    let (mut requests, mut sent) = duplex(PIPE_BYTES);
+    let (mut received, mut responses) = duplex(PIPE_BYTES);
     let others = async {
         let _ = tokio::join!(
             async {
@@ -132,7 +132,8 @@ pub(super) async fn serve(
 
 impl Connection<'_> {
     async fn requests(&self, client: Reader<'_>, node: Writer<'_>) {
-        let (mut buffer, mut is_first) = (BytesMut::new(), true);
+        let mut buffer = BytesMut::new();
+        let mut is_first = true;
         loop {
             let mut frame = match read_frame(client, &mut buffer).await {
                 Ok(Some(frame)) => frame,
@@ -170,7 +171,9 @@ impl Connection<'_> {
             // Nothing is awaited between the frame's last byte and this, so no response overtakes it.
             let state = &mut *self.state.lock();
             let mut recorder = self.shared.recorder.lock();
-            (state.pending).extend(recorder.request(&mut state.session, frame, now));
+            state
+                .pending
+                .extend(recorder.request(&mut state.session, frame, now));
         }
         self.close(Presence::Closed);
     }
@@ -234,8 +237,9 @@ impl Connection<'_> {
     fn request_of(&self, frame: &Bytes) -> Option<Pending> {
         let correlation_id = i32::from_be_bytes(*frame.first_chunk()?);
         let pending = &mut self.state.lock().pending;
-        let index =
-            (pending.iter()).position(|request| request.correlation_id == correlation_id)?;
+        let index = pending
+            .iter()
+            .position(|request| request.correlation_id == correlation_id)?;
         pending.drain(..=index).next_back()
     }
 
@@ -295,7 +299,8 @@ async fn write_frame(mut to: Writer<'_>, frame: &[u8]) -> std::io::Result<()> {
 
 /// Returns the process that opened the connection.
 async fn owner(shared: &Arc<Shared>, client: &TcpStream) -> Option<u32> {
-    let (peer, local) = (client.peer_addr().ok()?, client.local_addr().ok()?);
+    let peer = client.peer_addr().ok()?;
+    let local = client.local_addr().ok()?;
     if peer.ip() != local.ip() {
         // A container can connect before Docker has reported its address.
         let mut containers = shared.containers.subscribe();

@@ -54,14 +54,17 @@ pub(super) fn replace(
     let mut is_changed = false;
     let frame = edit(request, body, &mut |code| {
         if *code == old.code() {
-            (*code, is_changed) = (new.code(), true);
+            *code = new.code();
+            is_changed = true;
         }
     });
     frame.filter(|_| is_changed)
 }
 
 fn edit(request: &Pending, body: &Bytes, visit: &mut dyn FnMut(&mut i16)) -> Option<Bytes> {
-    let (api, version, id) = (request.api?, request.version, request.correlation_id);
+    let api = request.api?;
+    let version = request.version;
+    let id = request.correlation_id;
     macro_rules! rows {
         ($request:ty, $topics:ident, $partitions:ident) => {{
             let mut response = decode_response::<$request>(version, body.clone()).ok()?;

@@ -92,7 +92,10 @@ impl Recorder {
     pub(super) fn new(clock: Clock) -> Recorder {
         #[allow(clippy::disallowed_methods, reason = "records have wall-clock times")]
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let start = (now.unwrap_or_default().as_millis()).saturating_sub(clock.now().into());
+        let start = now
+            .unwrap_or_default()
+            .as_millis()
+            .saturating_sub(clock.now().into());
         Recorder {
             start_unix_ms: i64::try_from(start).unwrap_or(0),
             ..Recorder::default()
@@ -145,7 +148,8 @@ impl Recorder {
     }
 
     pub(super) fn client(&mut self, pid: Option<u32>, id: String) -> ClientIndex {
-        let (key, next) = ((pid, id), self.history.clients.len());
+        let key = (pid, id);
+        let next = self.history.clients.len();
         if let Some(index) = self.clients.get(&key) {
             return *index;
         }

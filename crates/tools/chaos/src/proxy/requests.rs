@@ -49,7 +49,8 @@ impl Recorder {
         let Ok(header) = take_header(&mut frame) else {
             return Some(request);
         };
-        (request.api, request.detail) = (Some(header.api), Detail::None);
+        request.api = Some(header.api);
+        request.detail = Detail::None;
         if self.is_full() {
             let is_silent = header.api == Api::Produce
                 && decode::<ProduceRequest>(&request, frame.freeze()).is_ok_and(|r| r.acks == 0);
@@ -129,10 +130,8 @@ impl Recorder {
             }
             Api::ApiVersions => {
                 let versions = decode::<ApiVersionsRequest>(request, body).unwrap_or_default();
-                let (name, version) = (
-                    versions.client_software_name,
-                    versions.client_software_version,
-                );
+                let name = versions.client_software_name;
+                let version = versions.client_software_version;
                 if !name.is_empty() {
                     let short = |text: &str| text.chars().take(64).collect();
                     self.history.clients[request.client].software =
@@ -328,7 +327,8 @@ impl Recorder {
     }
 
     fn active(&mut self, request: &Pending) -> &mut Peer {
-        let (peer, now) = (&mut self.history.clients[request.client], request.sent_ms);
+        let peer = &mut self.history.clients[request.client];
+        let now = request.sent_ms;
         peer.active.get_or_insert((now, now)).1 = now;
         peer
     }

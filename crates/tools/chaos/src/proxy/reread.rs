@@ -35,7 +35,8 @@ pub(super) async fn reread(
     config: &ClientConfig,
     history: &History,
 ) -> Result<(BTreeMap<TopicPartition, Log>, Vec<String>)> {
-    let (mut logs, mut gaps) = (BTreeMap::new(), Vec::new());
+    let mut logs = BTreeMap::new();
+    let mut gaps = Vec::new();
     if !history.gaps.is_empty() {
         return Ok((logs, gaps));
     }
@@ -84,7 +85,10 @@ impl Reader<'_> {
         let mut log = Log::default();
         self.read_settings(&placement, &mut log).await?;
         let end = self.settled_end(&placement).await?;
-        let from = (from.into_iter().chain(self.first_unacknowledged().await?)).min();
+        let from = from
+            .into_iter()
+            .chain(self.first_unacknowledged().await?)
+            .min();
         let needs_id = self
             .traffic
             .attempts
@@ -95,22 +99,22 @@ impl Reader<'_> {
         while log.next < end {
             let next = log.next;
             let isolation = IsolationLevel::ReadUncommitted;
-            let fetched =
-                match (self
-                    .admin
-                    .fetch_batches(self.partition, next, FETCH_BYTES, isolation))
+            let fetched = match self
+                .admin
+                .fetch_batches(self.partition, next, FETCH_BYTES, isolation)
                 .await
-                {
-                    Ok(fetched) => fetched,
-                    Err(error) => match self.offset(OffsetSpec::Earliest).await? {
-                        // Retention has overtaken the read.
-                        Some(start) if start > next => {
-                            (log.offsets.start, log.next) = (start, start);
-                            continue;
-                        }
-                        _ => return Err(error).context("fetch"),
-                    },
-                };
+            {
+                Ok(fetched) => fetched,
+                Err(error) => match self.offset(OffsetSpec::Earliest).await? {
+                    // Retention has overtaken the read.
+                    Some(start) if start > next => {
+                        log.offsets.start = start;
+                        log.next = start;
+                        continue;
+                    }
+                    _ => return Err(error).context("fetch"),
+                },
+            };
             for (header, batch) in batches(&fetched.bytes).map_while(|batch| batch.ok()) {
                 log.push(&header, batch, needs_id)
                     .context("decode a batch")?;
@@ -131,7 +135,8 @@ impl Reader<'_> {
     }
 
     async fn placement(&self) -> Result<Option<Partition>> {
-        let (name, deadline) = (&*self.partition.topic, Instant::now() + CALL_TIMEOUT);
+        let name = &*self.partition.topic;
+        let deadline = Instant::now() + CALL_TIMEOUT;
         let is_replaced = |topic: &Topic| {
             let ids = topic.id.zip(self.traffic.topic_id);
             ids.is_some_and(|(now, before)| now.uuid().as_u128() != before)
@@ -188,10 +193,10 @@ impl Reader<'_> {
         let mut appended = 0;
         if self.traffic.attempts.iter().any(|sent| sent.acks != -1) {
             let leader = Vec::from_iter(placement.leader);
-            for end in (self
+            for end in self
                 .admin
                 .replica_end_offsets(self.partition, &leader)
-                .await)
+                .await
                 .into_values()
             {
                 appended = end.context("read the log end offset")?;
@@ -252,7 +257,7 @@ impl Reader<'_> {
                         && known.partitions.contains(self.partition) =>
                 {
                     let timeout_ms = known.timeout_ms;
-                    (log.transactions)
+                    log.transactions
                         .insert(*producer_id, OpenTransaction::Ongoing { timeout_ms });
                     continue;
                 }

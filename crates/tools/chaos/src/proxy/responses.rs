@@ -182,7 +182,8 @@ impl Recorder {
         let Some(attempt) = traffic.and_then(|traffic| traffic.attempts.get_mut(*index)) else {
             return;
         };
-        (attempt.outcome, attempt.ended_ms) = (outcome, now);
+        attempt.outcome = outcome;
+        attempt.ended_ms = now;
         let peer = &mut self.history.clients[attempt.client];
         peer.has_failed_write = !attempt.is_acknowledged();
         if attempt.is_acknowledged() {

@@ -114,11 +114,9 @@ impl Trap {
         let Ok(header) = take_header(&mut body) else {
             return true;
         };
-        let (api, version, body) = (
-            header.api,
-            i16::from_be_bytes([frame[2], frame[3]]),
-            body.freeze(),
-        );
+        let api = header.api;
+        let version = i16::from_be_bytes([frame[2], frame[3]]);
+        let body = body.freeze();
         let is_commit = |moment| match (api, moment) {
             (Api::OffsetCommit, _) => decode_request(version, body.clone())
                 .is_ok_and(|commit| advances(&recorder.lock(), &commit)),

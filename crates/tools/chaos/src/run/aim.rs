@@ -115,7 +115,8 @@ impl<'a> Aim<'a> {
     }
 
     async fn poison(&self) -> Result<Strike> {
-        let (injected, mut places) = (self.announce(None, ""), Vec::new());
+        let injected = self.announce(None, "");
+        let mut places = Vec::new();
         for feed in &self.engine.plan.feeds {
             places.push(feed::poison(self.engine.direct, &feed.topic).await?);
         }
@@ -125,8 +126,9 @@ impl<'a> Aim<'a> {
     }
 
     async fn hit_instance(&self, moment: Moment) -> Result<Strike> {
-        let (engine, instances, action) =
-            (self.engine, self.engine.instances, self.fault.kind.action);
+        let engine = self.engine;
+        let instances = self.engine.instances;
+        let action = self.fault.kind.action;
         let caught = self.wait_for(moment).await;
         // An application that has stopped committing is left as it is, for the final checks.
         if caught.is_none() && (self.has_committed() || engine.stop.is_cancelled()) {

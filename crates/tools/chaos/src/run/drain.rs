@@ -46,7 +46,8 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
         return true;
     };
     let during = first.start_ms..faults.iter().map(|fault| fault.end_ms).max().unwrap_or(0);
-    let (patience, began) = (engine.plan.checks.patience, Instant::now());
+    let patience = engine.plan.checks.patience;
+    let began = Instant::now();
     let mut shown_at = began;
     while !engine.has_found(FindingKind::Stuck) {
         // An incomplete history cannot show a silence.
@@ -81,7 +82,8 @@ pub(super) async fn wait_for_clients(engine: &Engine<'_>, faults: &[Injected]) -
 
 /// Waits until the application exits by itself, as long as it writes or reads records.
 pub(super) async fn wait_for_exit(engine: &Engine<'_>) {
-    let (patience, began_ms) = (engine.plan.checks.patience, engine.clock.now());
+    let patience = engine.plan.checks.patience;
+    let began_ms = engine.clock.now();
     while engine.sleep(POLL).await {
         let last_ms = engine
             .proxy
@@ -122,7 +124,8 @@ pub(super) fn has_commits(engine: &Engine<'_>) -> bool {
 
 /// Lists the ends of the topics that the groups consume or that are an input of the run.
 pub(super) async fn input_ends(engine: &Engine<'_>) -> Result<Offsets> {
-    let (groups, shares) = (groups(engine), share_offsets(engine).await?);
+    let groups = groups(engine);
+    let shares = share_offsets(engine).await?;
     let consumed = groups
         .values()
         .flat_map(BTreeMap::keys)
@@ -155,13 +158,12 @@ pub(super) async fn has_stopped_committing(engine: &Engine<'_>, waited: Duration
     if !(plan.is_service() && has_input && commits_often) || plan.allows(FindingKind::Stuck) {
         return Ok(false);
     }
-    let (ends, patience) = (
-        input_ends(engine).await?,
-        plan.checks
-            .patience
-            .saturating_sub(waited)
-            .max(STANDSTILL_MIN),
-    );
+    let ends = input_ends(engine).await?;
+    let patience = plan
+        .checks
+        .patience
+        .saturating_sub(waited)
+        .max(STANDSTILL_MIN);
     if wait_for_groups(engine, &ends, patience).await? || engine.stop.is_cancelled() {
         return Ok(false);
     }
@@ -237,7 +239,8 @@ fn describe(backlogs: &[Backlog]) -> String {
 }
 
 async fn backlogs(engine: &Engine<'_>, ends: &Offsets) -> Result<Vec<Backlog>> {
-    let (mut all, uncommitted) = (Vec::new(), uncommitted_groups(engine));
+    let mut all = Vec::new();
+    let uncommitted = uncommitted_groups(engine);
     let backlog = |group: &str, partition, position| Backlog {
         group: group.to_owned(),
         position,
@@ -336,10 +339,8 @@ async fn has_records(admin: &Admin, backlog: &Backlog) -> Result<bool> {
                 IsolationLevel::ReadCommitted,
             )
             .await;
-        let (mut fetched, from) = (
-            fetched.context(format_args!("read {}", backlog.partition))?,
-            next,
-        );
+        let mut fetched = fetched.context(format_args!("read {}", backlog.partition))?;
+        let from = next;
         for (header, _) in batches(&fetched.bytes).map_while(|batch| batch.ok()) {
             let covers = |(producer_id, first): &(i64, i64)| {
                 *producer_id == header.producer_id && *first <= header.base_offset

@@ -82,7 +82,8 @@ fn claims(fault: &Fault, nodes: &[BrokerId]) -> impl Iterator<Item = (Resource, 
 
 impl Injection<'_> {
     async fn run(&self, fault: &Fault) -> Result {
-        let (engine, name) = (self.engine, fault.kind.name);
+        let engine = self.engine;
+        let name = fault.kind.name;
         let turn = self.turn.lock().await;
         if !engine.sleep(fault.after).await {
             return Ok(());
@@ -98,7 +99,8 @@ impl Injection<'_> {
             fault.duration.as_secs_f64()
         );
         engine.progress(&format!("{:>7}  {description}", seconds(start_ms)));
-        let (mut begun, mut seen) = (self.begin(fault, &nodes).await, Seen::default());
+        let mut begun = self.begin(fault, &nodes).await;
+        let mut seen = Seen::default();
         if begun.is_ok() {
             let [is_probed, is_due, is_over] = std::array::from_fn(|_| CancellationToken::new());
             let hold = async {
@@ -114,7 +116,8 @@ impl Injection<'_> {
                 is_due.cancel();
             };
             // A run that ends early has not checked the progress.
-            let writes = (self.probe_topic)
+            let writes = self
+                .probe_topic
                 .map(|topic| engine.stop.run_until_cancelled(topic.write_until(&is_due)));
             let watch = async {
                 let ((), progress) = tokio::join!(hold, OptionFuture::from(writes));
@@ -133,7 +136,9 @@ impl Injection<'_> {
             undone.push(ended.map(|evidence| seen.evidence = evidence));
         }
         let evidence = match seen.is_fenced {
-            Some(true) => (seen.evidence).map(|seen| seen + "; the controller fenced it"),
+            Some(true) => seen
+                .evidence
+                .map(|seen| seen + "; the controller fenced it"),
             Some(false) => None,
             None => seen.evidence,
         };
@@ -163,7 +168,10 @@ impl Injection<'_> {
             let found = match &fault.target {
                 Target::All => Some((all.clone().collect(), "every node".to_owned())),
                 Target::Node(node) => Some((vec![*node], format!("node {node}"))),
-                role => (engine.survey.resolve(role, engine.proxy).await)
+                role => engine
+                    .survey
+                    .resolve(role, engine.proxy)
+                    .await
                     .map(|(node, role)| (vec![node], format!("node {node} ({role})"))),
             };
             // If another fault occupies the node, its role is about to move, or that fault to end.
@@ -178,7 +186,8 @@ impl Injection<'_> {
                 deadline = Instant::now() + RESOLVE_LIMIT;
             }
             if Instant::now() >= deadline {
-                let (name, target) = (fault.kind.name, &fault.target);
+                let name = fault.kind.name;
+                let target = &fault.target;
                 return Err(ChaosError(format!(
                     "{name} {target}: no node has that role; if a topic is missing, add --topic"
                 )));
@@ -312,8 +321,10 @@ impl Injection<'_> {
         }
         // A dry run changes nothing, but passes through the quorum, so it needs the node's links.
         let change = [("log.cleaner.backoff.ms".to_owned(), ConfigChange::Delete)].into();
-        let (prober, resource) = (prober?, ConfigResource::Broker(nodes[0]));
-        let (began, limit) = (Instant::now(), fault.duration.clamp(POLL, PROBE_LIMIT));
+        let prober = prober?;
+        let resource = ConfigResource::Broker(nodes[0]);
+        let began = Instant::now();
+        let limit = fault.duration.clamp(POLL, PROBE_LIMIT);
         let response = timeout(limit, prober.alter_configs(&resource, &change, true)).await;
         let millis = began.elapsed().as_millis();
         let is_delayed = fault.kind.action == Action::Delay && began.elapsed() >= fault.latency;

@@ -242,10 +242,12 @@ impl Plan {
     /// Returns the faults that the user has named, each with where that was.
     fn named(&self) -> Vec<(String, Round)> {
         match &self.faults {
-            Faults::Seeded { choices, .. } => (choices.iter())
+            Faults::Seeded { choices, .. } => choices
+                .iter()
                 .map(|choice| (format!("--faults {}", choice.kind.name), choice.example()))
                 .collect(),
-            Faults::Scenario(rounds) => (rounds.iter())
+            Faults::Scenario(rounds) => rounds
+                .iter()
                 .map(|(line, round)| (format!("line {line} ({round})"), round.clone()))
                 .collect(),
             Faults::OnCall => Vec::new(),
@@ -309,7 +311,9 @@ impl Plan {
                 }
                 let obstacle = obstacle(kind, cluster);
                 notes.extend(
-                    (obstacle.iter()).map(|why| format!("{} is left out: {why}", kind.name)),
+                    obstacle
+                        .iter()
+                        .map(|why| format!("{} is left out: {why}", kind.name)),
                 );
                 obstacle.is_none()
             }));

@@ -68,7 +68,8 @@ impl ProbeTopic {
             ..engine.direct.clone()
         });
         // A producer id would come from the controller, and a repeat does no harm here.
-        (config.idempotent, config.create_missing_topics) = (false, false);
+        config.idempotent = false;
+        config.create_missing_topics = false;
         let probe = ProbeTopic {
             name: format!("chaos-{:08x}-probe", rand::random::<u32>()),
             partitions: i32::try_from(health.brokers.len()).unwrap_or(i32::MAX),
@@ -76,7 +77,8 @@ impl ProbeTopic {
             limit,
         };
         let topic = NewTopic::new(&probe.name).partitions(probe.partitions);
-        let topic = (topic.replication_factor(3))
+        let topic = topic
+            .replication_factor(3)
             .config("min.insync.replicas", "2")
             .config("cleanup.policy", "delete");
         let created = engine.admin.create_topic(topic).await;
@@ -133,7 +135,10 @@ impl ProbeTopic {
         self.producer.close(Duration::ZERO).await;
         let step = format!("delete the topic {}", self.name);
         let deleted = engine.admin.delete_topics(&[&self.name]).await;
-        (deleted.context(&step)?.into_values()).try_for_each(|one| one.context(&step))
+        deleted
+            .context(&step)?
+            .into_values()
+            .try_for_each(|one| one.context(&step))
     }
 }
 
@@ -150,7 +155,9 @@ async fn session_timeout(engine: &Engine<'_>, broker: BrokerId) -> Result<Durati
     let configs = engine.admin.describe_configs(&resource).await;
     let value = configs.context(&step)?.remove(SESSION);
     let millis = value.and_then(|entry| entry.value?.parse().ok());
-    (millis.map(Duration::from_millis)).ok_or_else(|| ChaosError(format!("{step}: no {SESSION}")))
+    millis
+        .map(Duration::from_millis)
+        .ok_or_else(|| ChaosError(format!("{step}: no {SESSION}")))
 }
 
 #[cfg(test)]

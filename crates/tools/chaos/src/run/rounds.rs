@@ -164,8 +164,11 @@ impl Engine<'_> {
         outcome.scenario += &scenario::print(std::slice::from_ref(round));
         round.faults.truncate(injected.len());
         outcome.rounds.push(round.clone());
-        let (first, count) = (outcome.faults.len(), injected.len());
-        (outcome.timeouts).extend(injected.iter().filter_map(Injected::stall));
+        let first = outcome.faults.len();
+        let count = injected.len();
+        outcome
+            .timeouts
+            .extend(injected.iter().filter_map(Injected::stall));
         outcome.faults.extend(injected);
         outcome.healthy_period = healthy_period(round, outcome);
         let recovered = self.recover(outcome).await;
@@ -237,7 +240,8 @@ impl Engine<'_> {
     /// Waits for a healthy cluster, and records a failure if there is none in time. A node that has
     /// exited is a failure too, and is started once more so that the logs can be checked.
     async fn recover(&self, outcome: &mut Outcome) -> Result<Option<Health>> {
-        let (mut restarted, limit) = (BTreeSet::new(), RECOVERY_LIMIT + outcome.healthy_period);
+        let mut restarted = BTreeSet::new();
+        let limit = RECOVERY_LIMIT + outcome.healthy_period;
         loop {
             match health::wait(self.cluster, self.admin, limit).await? {
                 Ok(health) => return Ok(Some(health)),

@@ -28,7 +28,9 @@ pub(super) struct Site {
 }
 
 pub(super) async fn open(plan: &Plan, progress: fn(&str), directory: &Path) -> Result<Site> {
-    let (credentials, mut upstream, mut service) = (Credentials::new(plan.protocol), None, None);
+    let credentials = Credentials::new(plan.protocol);
+    let mut upstream = None;
+    let mut service = None;
     let mut registry_urls = match &plan.registry {
         Some(Registry::At(urls)) => Some(urls.clone()),
         Some(Registry::Own) | None => None,

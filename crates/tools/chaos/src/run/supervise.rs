@@ -22,7 +22,8 @@ const FENCED_EXIT_MS: u64 = 10_000;
 /// Ends the faults when an instance has failed, or all have finished. Returns only with a reason why the run cannot go on.
 pub(super) async fn watch(engine: &Engine<'_>) -> Result<Infallible> {
     let may_crash = engine.plan.allows(FindingKind::Crashed);
-    let (mut finished, mut restarts) = (0, 0);
+    let mut finished = 0;
+    let mut restarts = 0;
     loop {
         sleep(SURVEY_INTERVAL).await;
         let Some(Exit {

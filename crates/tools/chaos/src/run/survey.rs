@@ -147,7 +147,10 @@ impl Survey {
         for view in views.values() {
             let missing = self.brokers.iter();
             let missing = missing.filter(|id| !view.brokers.contains_key(id));
-            (self.log.lock().fenced).extend(missing.map(|id| (*id, asked_at)));
+            self.log
+                .lock()
+                .fenced
+                .extend(missing.map(|id| (*id, asked_at)));
             for (name, topic) in &view.topics {
                 for (index, state) in &topic.partitions {
                     let known = newest.entry(TopicPartition::new(name.clone(), *index));

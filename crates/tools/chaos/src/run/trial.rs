@@ -64,7 +64,8 @@ impl Trial<'_> {
         course: Course<'_>,
         outcome: &mut Outcome,
     ) -> Result<Option<Tally>> {
-        let (engine, instances) = (self.engine, self.engine.instances);
+        let engine = self.engine;
+        let instances = self.engine.instances;
         let mut audits = try_join_all(
             engine
                 .plan
@@ -75,7 +76,8 @@ impl Trial<'_> {
         )
         .await?;
         instances.start_all().await?;
-        let (mut lag, mut gap) = (BTreeMap::new(), None);
+        let mut lag = BTreeMap::new();
+        let mut gap = None;
         let supervised = async {
             let Err(error) = supervise::watch(engine).await;
             gap = Some(error.0);
@@ -181,7 +183,8 @@ impl Trial<'_> {
     }
 
     async fn feed(&self, finish: &CancellationToken) -> Result {
-        let (engine, plan) = (self.engine, self.engine.plan);
+        let engine = self.engine;
+        let plan = self.engine.plan;
         let supplies = plan.feeds.iter().map(async |feed| {
             let partitions = audit::ends(engine.admin, &[&feed.topic]).await?.len();
             // A new group may start at the end of the log, so nothing is fed before it fetches.
@@ -245,7 +248,8 @@ impl Trial<'_> {
 
     /// Waits for the groups, and moves `ends` on while one stage of a pipeline gives the next more work.
     async fn wait_for_stages(&self, ends: &mut Offsets) -> Result<bool> {
-        let (engine, patience) = (self.engine, self.engine.plan.checks.patience);
+        let engine = self.engine;
+        let patience = self.engine.plan.checks.patience;
         // An application that makes its own input never reaches an end.
         for _ in 1..if engine.plan.feeds.is_empty() {
             1
@@ -268,7 +272,8 @@ impl Trial<'_> {
 
     /// An application without a group, or with a queue of its own, shows its progress only by its output.
     async fn wait_for_outputs(&self, audits: &mut [Audit<'_>], ends: &Offsets) {
-        let (engine, mut source) = (self.engine, self.source());
+        let engine = self.engine;
+        let mut source = self.source();
         let has_commits = drain::has_commits(engine);
         let patience = if has_commits {
             QUIET
@@ -350,7 +355,8 @@ impl Trial<'_> {
 
     /// The command reaches the nodes directly, so that its clients are not judged as the application's.
     async fn check(&self, command: &str, outcome: &mut Outcome) -> Result {
-        let (engine, mut environment) = (self.engine, self.engine.instances.environment.clone());
+        let engine = self.engine;
+        let mut environment = self.engine.instances.environment.clone();
         for name in ["KAFKA_BOOTSTRAP_SERVERS", "OTTLA_BOOTSTRAP"] {
             environment.insert(name, engine.direct.bootstrap.join(","));
         }

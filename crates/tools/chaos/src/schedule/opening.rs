@@ -51,7 +51,8 @@ pub(crate) struct Opening(Vec<(Round, Applies)>);
 impl Opening {
     /// `hold` replaces the duration of every fault.
     pub(crate) fn new(seed: u64, hold: Option<Duration>) -> Opening {
-        let (mut random, mut rounds) = (StdRng::seed_from_u64(seed), Vec::new());
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut rounds = Vec::new();
         for stage in STAGES {
             let mut stage = stage.to_vec();
             stage.shuffle(&mut random);
@@ -90,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_round_waits_until_a_client_gives_it_a_purpose() {
-        let (mut opening, mut in_use) = (Opening::new(1, None), InUse::default());
+        let mut opening = Opening::new(1, None);
+        let mut in_use = InUse::default();
         assert_eq!(std::iter::from_fn(|| opening.deal(&in_use)).count(), 4);
         in_use.has_weak_acks = true;
         assert_eq!(

@@ -85,7 +85,8 @@ impl Instance<'_> {
     }
 
     async fn transact(&mut self, inputs: &[ConsumerRecord], offsets: &GroupOffsets) -> Result<End> {
-        let (history, process) = (&self.load.history, self.process);
+        let history = &self.load.history;
+        let process = self.process;
         if self.producer.begin().is_err() {
             return Ok(End::Failed);
         }
@@ -113,7 +114,8 @@ impl Instance<'_> {
 
     /// Writes a copy of each input to the same partition. Returns whether all were acknowledged.
     async fn send(&mut self, inputs: &[ConsumerRecord]) -> Result<bool> {
-        let (topic, process) = (self.load.names.copies.as_str(), self.process);
+        let topic = self.load.names.copies.as_str();
+        let process = self.process;
         let copy = |input| {
             let value = format!("{}@{process}.{}", identity(input), self.transactions);
             SendRecord {

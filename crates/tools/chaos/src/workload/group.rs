@@ -17,7 +17,8 @@ use crate::error::Result;
 const SLOW_COMMIT: Duration = Duration::from_millis(400);
 
 pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
-    let (history, group) = (&load.history, load.names.group.as_str());
+    let history = &load.history;
+    let group = load.names.group.as_str();
     let mut consumer = subscribe(&load, process, process, group).await?;
     let mut committed = BTreeMap::new();
     while load.keeps_reading(200).await {
@@ -35,7 +36,8 @@ pub(super) async fn consume(load: Arc<Load>, process: &'static str) -> Result {
             history.note(process, Op::Ownership, ownership)?;
             committed.clear();
         }
-        let (mut positions, assignment) = (consumer.positions(), consumer.assignment());
+        let mut positions = consumer.positions();
+        let assignment = consumer.assignment();
         positions.retain(|partition, _| assignment.contains(partition));
         if positions.is_empty() || positions == committed {
             continue;

@@ -137,7 +137,9 @@ pub(super) async fn verify(path: PathBuf, outcome: &mut Outcome) -> Result {
     let mut anomalies = verdict.groups;
     anomalies.retain(|group| group.severity == Severity::Anomaly);
     for group in &anomalies {
-        let (rule, subject, count) = (group.rule, &group.subject, group.count);
+        let rule = group.rule;
+        let subject = &group.subject;
+        let count = group.count;
         let first = group.findings.first().map_or("", |first| &first.summary);
         outcome.failures.push(format!(
             "{rule} in {subject}, {count} found; the first: {first}"

@@ -19,7 +19,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Records the offsets of the topic of records and of its group until the workload stops.
 pub(super) async fn watch(load: Arc<Load>) -> Result {
-    let (process, history, group) = ("watcher", &load.history, load.names.group.as_str());
+    let process = "watcher";
+    let history = &load.history;
+    let group = load.names.group.as_str();
     let admin = Admin::new(load.client(process)).context("create a client")?;
     let admin = admin.timeout(Duration::from_secs(5));
     let partitions = partitions(&[&load.names.records]);

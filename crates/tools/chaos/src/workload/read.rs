@@ -41,10 +41,8 @@ pub(super) async fn subscribe(
     process: &str,
     group: &str,
 ) -> Result<Consumer> {
-    let (mut consumer, topic) = (
-        consumer(load.client(client_id), Some(group))?,
-        &load.names.records,
-    );
+    let mut consumer = consumer(load.client(client_id), Some(group))?;
+    let topic = &load.names.records;
     let subscription = Line {
         topics: Some(vec![topic.into()]),
         group: Some(group.into()),
@@ -89,7 +87,8 @@ pub(super) async fn tail(load: Arc<Load>) -> Result {
 
 /// Reads every partition from its beginning to its end, with a new consumer.
 pub(super) async fn all(load: &Load, direct: &ClientConfig, admin: &Admin) -> Result {
-    let (process, history) = ("final-reader", &load.history);
+    let process = "final-reader";
+    let history = &load.history;
     let read = history.invoke(process, Op::FinalRead, Line::default())?;
     let partitions = partitions(&load.names.topics());
     let ends = ends(admin, &partitions, IsolationLevel::ReadCommitted).await;

@@ -49,15 +49,14 @@ pub(super) async fn run(session: &Session, arguments: &CheckArguments) -> Outcom
             .unwrap_or(Ipv4Addr::UNSPECIFIED.into())
             .to_canonical(),
     };
-    let (mut rows, mut columns) = (Vec::new(), Columns::new(&["RESOURCE", "RESULT", "REASON"]));
+    let mut rows = Vec::new();
+    let mut columns = Columns::new(&["RESOURCE", "RESULT", "REASON"]);
     let mut outcome = Ok(());
     for resource in resources {
         let decision = authorizer.authorize(&acls, subject, arguments.operation, resource);
-        let (resource, allowed, reason) = (
-            resource.to_string(),
-            decision.is_allowed(),
-            decision.to_string(),
-        );
+        let resource = resource.to_string();
+        let allowed = decision.is_allowed();
+        let reason = decision.to_string();
         let acl = if let Decision::Rule(acl) = decision {
             Some(to_json(acl))
         } else {

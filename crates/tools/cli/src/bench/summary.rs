@@ -128,7 +128,8 @@ impl<'a> Summary<'a> {
 
     /// Warns about failed records, a missed target rate or an early stop.
     pub(super) fn print_warnings(&self, is_interrupted: bool) {
-        let (report, arguments) = (self.report, self.arguments);
+        let report = self.report;
+        let arguments = self.arguments;
         if let Some(failure) = &report.failure {
             eprintln!(
                 "ottla: {} records failed; first error: {failure}",

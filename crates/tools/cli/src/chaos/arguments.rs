@@ -300,7 +300,10 @@ pub(super) fn plan(arguments: &ChaosArguments) -> Outcome<Plan> {
             project: arguments.project_name.clone(),
         },
         (None, None) => Nodes::Processes {
-            binary: (arguments.binary.clone()).map_or_else(std::env::current_exe, Ok)?,
+            binary: arguments
+                .binary
+                .clone()
+                .map_or_else(std::env::current_exe, Ok)?,
             overrides: arguments.overrides.clone(),
             log_dirs: arguments.log_dirs,
         },

@@ -50,8 +50,8 @@ impl Server {
     /// Listens on a free port. The run prints the ready line through the [`Service`].
     pub(super) async fn bind() -> io::Result<(Server, Service)> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (token, (calls, received)) =
-            (uuid::Uuid::new_v4().simple().to_string(), mpsc::channel(1));
+        let token = uuid::Uuid::new_v4().simple().to_string();
+        let (calls, received) = mpsc::channel(1);
         let ready = json!({"url": format!("http://{}", listener.local_addr()?), "token": token});
         let service = Service {
             on_ready: Box::new(move |environment| {
@@ -78,7 +78,8 @@ impl Server {
         &self,
         run: impl Future<Output = Result<ottla_chaos::Outcome, E>>,
     ) -> Result<ottla_chaos::Outcome, E> {
-        let (mut run, mut connections) = (pin!(run), FuturesUnordered::new());
+        let mut run = pin!(run);
+        let mut connections = FuturesUnordered::new();
         let outcome = loop {
             tokio::select! {
                 outcome = &mut run => break outcome?,

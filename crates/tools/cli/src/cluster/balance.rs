@@ -56,7 +56,8 @@ enum BalanceCommand {
 }
 
 pub(crate) async fn run(session: &Session, arguments: BalanceArguments) -> Outcome {
-    let (admin, scope) = (&session.admin, BalancerScope::Cluster);
+    let admin = &session.admin;
+    let scope = BalancerScope::Cluster;
     let adoption;
     let (done, result) = match arguments.command {
         Some(_) if arguments.dry_run || arguments.wait => {

@@ -320,7 +320,12 @@ pub(crate) async fn unregister(session: &Session, arguments: &UnregisterArgument
         .describe_balancer(BalancerScope::Broker(arguments.broker))
         .await;
     let done = match status {
-        Ok(status) if (status.brokers.iter()).any(|broker| broker.id == arguments.broker.get()) => {
+        Ok(status)
+            if status
+                .brokers
+                .iter()
+                .any(|broker| broker.id == arguments.broker.get()) =>
+        {
             "is being decommissioned, because it has replicas"
         }
         Err(AdminError::TimedOut(_)) => "is unregistered, or is being decommissioned",

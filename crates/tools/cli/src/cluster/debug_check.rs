@@ -122,7 +122,9 @@ pub(crate) async fn check_replicas(config: ClientConfig, topics: Vec<String>) ->
             .map(|violation| format!("{partition}: {} ({})", violation.what, violation.id));
         result.violations.extend(violations);
         let unchecked = found.unchecked.iter();
-        (result.unchecked).extend(unchecked.map(|what| format!("{partition}: {what}")));
+        result
+            .unchecked
+            .extend(unchecked.map(|what| format!("{partition}: {what}")));
     }
     result
 }
@@ -295,7 +297,9 @@ fn print_report(format: Format, checked: BTreeMap<TopicPartition, CheckResult>) 
 fn text(report: &Report) -> String {
     let mut text = String::new();
     for row in report.violations.iter().chain(&report.unchecked) {
-        let (id, topic, partition) = (row.id.unwrap_or("?"), &row.topic, row.partition);
+        let id = row.id.unwrap_or("?");
+        let topic = &row.topic;
+        let partition = row.partition;
         text.push_str(&format!(
             "{id} {topic}-{partition}: {}\n",
             one_line(&row.what)

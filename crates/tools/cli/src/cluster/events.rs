@@ -120,7 +120,9 @@ pub(super) async fn run(session: &Session, arguments: EventsArguments) -> Outcom
 /// Most polls ask only for recent events. But a broker that was away or has a wrong clock has new
 /// events with old times, so some polls read everything.
 async fn follow(session: &Session, mut filter: EventFilter, first: EventHistory) -> Outcome {
-    let (since_ms, mut seen, mut is_down) = (filter.since_ms, Seen::default(), false);
+    let since_ms = filter.since_ms;
+    let mut seen = Seen::default();
+    let mut is_down = false;
     let newest = |history: &EventHistory| history.events.last().map(|event| event.time_ms);
     let mut newest_ms = newest(&first);
     seen.keep_new(first.events);
@@ -156,7 +158,8 @@ async fn follow(session: &Session, mut filter: EventFilter, first: EventHistory)
             warn("Events may have been skipped, because too many arrived at once.");
         }
         print_lines(session.format, &summarize_events(events))?;
-        (missing, is_down) = (history.unreachable, false);
+        missing = history.unreachable;
+        is_down = false;
     }
     Ok(())
 }
@@ -235,7 +238,8 @@ mod tests {
     #[test]
     fn following_forgets_only_events_that_no_broker_returns() {
         let event = |id: usize| ClusterEvent::default().with_id(id.to_string().into());
-        let (mut seen, step) = (Seen::default(), SEEN_MAX / 4);
+        let mut seen = Seen::default();
+        let step = SEEN_MAX / 4;
         seen.keep_new(vec![event(0)]);
         for read in 0..6 {
             let ids = (1..=step).map(|id| read * step + id).chain([0]);

@@ -49,7 +49,8 @@ pub(crate) struct HealthArguments {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &HealthArguments) -> Outcome {
-    let (began, mut reported) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut reported = String::new();
     loop {
         let health = session.admin.health().await;
         let mut problems = health.problems();
@@ -146,7 +147,10 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
             status => status.map(|status| status.label()),
         };
         let flags = health.flags.get(&id).cloned().unwrap_or_default();
-        let broker = (health.brokers.get(&id)).map(|status| show_state(status.label(), &flags));
+        let broker = health
+            .brokers
+            .get(&id)
+            .map(|status| show_state(status.label(), &flags));
         columns.row([id.to_string(), or_dash(broker), or_dash(controller)]);
     }
     columns.print()

@@ -57,9 +57,12 @@ pub(crate) async fn run(session: &Session, arguments: &MoveArguments) -> Outcome
         if *wait && result.is_ok() {
             result = wait_for(session, arguments, partition).await;
         }
-        let stays =
-            (dirs.iter()).any(|dir| dir.path == *to && dir.replicas.contains_key(partition));
-        let was_moving = (dirs.iter()).any(|dir| dir.future_replicas.contains_key(partition));
+        let stays = dirs
+            .iter()
+            .any(|dir| dir.path == *to && dir.replicas.contains_key(partition));
+        let was_moving = dirs
+            .iter()
+            .any(|dir| dir.future_replicas.contains_key(partition));
         let done = match (stays, was_moving) {
             (true, true) => format!("stays in {to}; its move is cancelled"),
             (true, false) => format!("is already in {to}"),

@@ -24,7 +24,8 @@ pub(crate) struct UpgradeArguments {
 }
 
 pub(crate) async fn run(session: &Session, arguments: &UpgradeArguments) -> Outcome {
-    let (mut finalized, mut highest) = (None, None);
+    let mut finalized = None;
+    let mut highest = None;
     for broker in session.admin.broker_ids().await? {
         let versions = session.admin.broker_versions(broker).await?;
         let level = versions.finalized_features.get(Level::FEATURE);

@@ -98,7 +98,8 @@ impl Decoder {
                 Err(error) => one_line(&error.to_string()),
             },
         };
-        let (partition, offset) = (&record.partition, record.offset);
+        let partition = &record.partition;
+        let offset = record.offset;
         eprintln!("ottla: {partition} offset {offset}: {name} not decoded: {reason}");
         Ok(None)
     }

@@ -112,11 +112,13 @@ async fn fixed_offset(
     let first = query_offsets(session, partitions, OffsetSpec::Earliest, isolation).await?;
     let end = query_offsets(session, partitions, OffsetSpec::Latest, isolation).await?;
     for partition in partitions {
-        let (first, end) = (first.get(partition), end.get(partition));
+        let first = first.get(partition);
+        let end = end.get(partition);
         let in_range =
             first.is_none_or(|first| *first <= offset) && end.is_none_or(|end| offset <= *end);
         if !in_range {
-            let (first, end) = (or_dash(first), or_dash(end));
+            let first = or_dash(first);
+            let end = or_dash(end);
             return Err(Failure::not_found(format!(
                 "offset {offset} of {partition} is out of range: earliest is {first}, latest is \
                  {end}"

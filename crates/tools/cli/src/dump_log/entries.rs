@@ -56,7 +56,8 @@ pub(super) fn offset_index(
     let mut last = None;
     entries(dump, path, |dump, at, bytes| {
         let entry = OffsetEntry::decode(*bytes);
-        let (offset, position) = (base.saturating_add(entry.relative.into()), entry.position);
+        let offset = base.saturating_add(entry.relative.into());
+        let position = entry.position;
         dump.item(&Item::OffsetEntry { offset, position })?;
         if last.replace(entry).is_some_and(|last| !entry.follows(last)) {
             dump.problem(at, "index entry is out of order")?;

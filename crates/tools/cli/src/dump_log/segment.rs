@@ -84,7 +84,8 @@ fn dump_batch(
     scan: &mut SegmentScan<'_>,
     found: &LocatedBatch,
 ) -> Outcome<bool> {
-    let (header, position) = (&found.header, found.position);
+    let header = &found.header;
+    let position = found.position;
     let body_bytes = header.size_bytes().saturating_sub(BATCH_OVERHEAD);
     let decodes = dump.arguments.deep || (dump.arguments.print_records && !dump.arguments.quiet);
     let is_buffered = decodes && body_bytes <= BATCH_BYTES_MAX;

@@ -66,7 +66,8 @@ pub(super) fn epochs(dump: &mut Dump<'_>, path: &Path) -> Outcome<Contents> {
     let Some(file) = EpochFile::parse(&text) else {
         return corrupt(dump, 0, "the first line is not version 0");
     };
-    let (mut contents, mut last) = (Contents::default(), None);
+    let mut contents = Contents::default();
+    let mut last = None;
     for (number, line) in (3u64..).zip(file.lines()) {
         let Some(line) = line else {
             dump.problem(

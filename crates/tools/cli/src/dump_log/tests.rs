@@ -230,7 +230,8 @@ fn a_snapshot_shows_its_producers() {
 #[test]
 fn exit_codes_distinguish_missing_and_valid_files() {
     let directory = tempfile::tempdir().unwrap();
-    let (valid, missing) = (directory.path().join(LOG), directory.path().join("1.log"));
+    let valid = directory.path().join(LOG);
+    let missing = directory.path().join("1.log");
     std::fs::write(&valid, segment()).unwrap();
     let exit = |files: Vec<PathBuf>| {
         let done = dump_files(&arguments(files), &mut Vec::new());

@@ -141,7 +141,8 @@ fn notes(group: &Described) -> String {
         (unavailable, "no response from a leader"),
     ] {
         if !rows.is_empty() {
-            let (count, all) = (rows.len(), group.partitions.len());
+            let count = rows.len();
+            let all = group.partitions.len();
             notes += &format!("the lag of {count} of {all} partitions is unknown: {reason}\n");
         }
     }
@@ -340,7 +341,9 @@ async fn blocking_transactions(session: &Session, rows: &[Row]) -> Vec<Blocking>
     let blocking = found.await.into_iter().map(|found| Blocking {
         transactional_id: found.transactional_id,
         start_time_ms: found.start_time_ms,
-        partitions: (found.partitions.iter())
+        partitions: found
+            .partitions
+            .iter()
             .map(|(key, range)| (format!("{}:{}", key.topic, key.partition), range.start))
             .collect(),
     });

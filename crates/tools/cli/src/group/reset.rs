@@ -125,7 +125,8 @@ pub(crate) async fn run(session: &Session, arguments: &ResetArguments) -> Outcom
     let mut rows = Vec::new();
     let plan = session.admin.plan_reset(&current, arguments.target()).await;
     for planned in plan.map_err(|(partition, error)| Failure::from(error).context(partition))? {
-        let (partition, decided) = (planned.partition, planned.outcome);
+        let partition = planned.partition;
+        let decided = planned.outcome;
         if let Ok((offset, _)) = decided {
             offsets.insert(partition.clone(), CommittedOffset::new(offset));
         }

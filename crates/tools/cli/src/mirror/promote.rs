@@ -102,7 +102,8 @@ fn loss(mirror: &DescribedMirror, accepts_incomplete: bool) -> String {
 }
 
 async fn wait(session: &Session, name: &str) -> Outcome {
-    let (mut progress, mut doubted_at) = (Progress::default(), None);
+    let mut progress = Progress::default();
+    let mut doubted_at = None;
     loop {
         sleep(POLL_INTERVAL).await;
         let mirrors = match session.admin.describe_mirrors().await {

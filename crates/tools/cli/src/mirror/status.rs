@@ -84,7 +84,8 @@ async fn wait(
     name: Option<&str>,
     limit: Duration,
 ) -> Outcome<(Vec<DescribedMirror>, bool)> {
-    let (began, mut progress) = (Instant::now(), Progress::default());
+    let began = Instant::now();
+    let mut progress = Progress::default();
     loop {
         let waited = began.elapsed();
         let is_late = waited >= limit;

@@ -205,7 +205,8 @@ mod tests {
             number: 0,
             failure: None,
         };
-        let (mut all, mut bytes_read) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut bytes_read = 0;
         loop {
             let chunk = reader.chunk(&mut bytes_read)?;
             if chunk.is_empty() {

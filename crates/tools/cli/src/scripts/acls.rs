@@ -176,7 +176,8 @@ async fn run(options: &Options) -> Result {
     if !options.has("producer") {
         options.forbid("consumer", &["cluster", "transactional-id"])?;
     }
-    let (settings, filters) = (Settings::for_admin(options)?, filters(options)?);
+    let settings = Settings::for_admin(options)?;
+    let filters = filters(options)?;
     if action == "list" {
         return list(
             &settings.connect().await?.admin,
@@ -264,7 +265,8 @@ fn wanted(options: &Options, mut filters: Vec<Filter>) -> Result<BTreeMap<Filter
         ));
     }
     filters.extend(options.has("idempotent").then(Filter::cluster));
-    let (producer, consumer) = (options.has("producer"), options.has("consumer"));
+    let producer = options.has("producer");
+    let consumer = options.has("consumer");
     let parse = |name: &str| {
         name.trim()
             .parse()

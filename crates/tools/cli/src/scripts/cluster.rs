@@ -118,7 +118,8 @@ async fn api_versions(options: &Options) -> Result {
             Ok(versions) => show_versions(&versions),
             Err(error) => format!("ERROR: {}", Exception::from(error)),
         };
-        let (id, rack) = (node.id, node.rack.as_deref().unwrap_or("null"));
+        let id = node.id;
+        let rack = node.rack.as_deref().unwrap_or("null");
         say(&format!(
             "{}:{} (id: {id} rack: {rack} isFenced: false) -> {text}",
             node.host, node.port

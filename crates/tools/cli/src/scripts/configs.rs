@@ -58,7 +58,8 @@ async fn run(options: &Options) -> Result {
         &["add-config", "add-config-file", "delete-config"],
     )?;
     options.forbid("add-config", &["add-config-file"])?;
-    let (entities, settings) = (entities(options)?, Settings::for_admin(options)?);
+    let entities = entities(options)?;
+    let settings = Settings::for_admin(options)?;
     let Some(first) = entities.first() else {
         return Err(Error::usage("At least one entity type must be specified"));
     };

@@ -109,7 +109,8 @@ impl Settings {
         client.retry_backoff_max = client.retry_backoff_max.max(client.retry_backoff);
         let mut api_timeout = API_TIMEOUT.max(client.request_timeout);
         settings.set_millis("default.api.timeout.ms", &mut api_timeout)?;
-        (settings.client, settings.api_timeout) = (client, api_timeout);
+        settings.client = client;
+        settings.api_timeout = api_timeout;
         Ok(settings)
     }
 

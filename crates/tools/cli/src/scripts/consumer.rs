@@ -242,7 +242,9 @@ impl Console {
     /// Prints records up to the limit, or up to the first one that cannot be deserialized.
     async fn print(&mut self, records: &[ConsumerRecord]) -> Result {
         let room = usize::try_from(self.limit - self.processed).unwrap_or(usize::MAX);
-        let (mut bytes, mut count, mut result) = (Vec::new(), 0, Ok(()));
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        let mut result = Ok(());
         for record in records.iter().take(room) {
             match self.formatter.line(record) {
                 Ok(line) => bytes.extend(line),

@@ -126,13 +126,12 @@ fn check(options: &Options) -> Result<&'static str> {
 }
 
 async fn list(options: &Options, session: &Session) -> Result {
-    let (states, types) = (
-        chosen(options, "state", &STATES)?,
-        chosen(options, "type", &TYPES)?,
-    );
+    let states = chosen(options, "state", &STATES)?;
+    let types = chosen(options, "type", &TYPES)?;
     let mut rows = Vec::new();
     for (name, listing) in lookup::consumer_groups(session).await? {
-        let (state, kind) = (listing.state.to_string(), listing.kind.to_string());
+        let state = listing.state.to_string();
+        let kind = listing.kind.to_string();
         let kind = spelled(&TYPES, &kind).unwrap_or("Unknown");
         if (states.is_empty() || states.contains(&state.as_str()))
             && (types.is_empty() || types.contains(&kind))

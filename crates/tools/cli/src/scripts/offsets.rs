@@ -38,10 +38,8 @@ struct Rule {
 }
 
 async fn run(options: &Options) -> Result {
-    let (rules, spec) = (
-        rules(options)?,
-        spec(options.value("time").unwrap_or("latest"))?,
-    );
+    let rules = rules(options)?;
+    let spec = spec(options.value("time").unwrap_or("latest"))?;
     let admin = Settings::for_admin(options)?.connect().await?.admin;
     let mut wanted = BTreeMap::new();
     for (name, topic) in admin.describe_topics(None).await?.topics {

@@ -94,7 +94,8 @@ async fn run(options: &Options) -> Result {
     }
     let settings = Settings::load(options, "console-producer", &KEYS, &overrides)?;
     let config = config(&settings)?;
-    let (mut limit, record_bytes_max) = (config.delivery_timeout, config.request_bytes_max);
+    let mut limit = config.delivery_timeout;
+    let record_bytes_max = config.request_bytes_max;
     let patience = config.block_max.max(Duration::from_secs(1));
     let producer = Producer::new(config).map_err(|error| Error::Usage(error.to_string()))?;
     settings.connect_within(patience).await?;

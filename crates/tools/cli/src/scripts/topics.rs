@@ -195,7 +195,8 @@ async fn create(options: &Options, settings: &Settings) -> Result {
 fn assignments(list: &str) -> Result<BTreeMap<i32, Vec<BrokerId>>> {
     let mut assignments = BTreeMap::<i32, Vec<BrokerId>>::new();
     for (partition, text) in (0..).zip(split(list, ',')) {
-        let (mut replicas, mut repeated) = (Vec::new(), BTreeSet::new());
+        let mut replicas = Vec::new();
+        let mut repeated = BTreeSet::new();
         for id in split(text, ':').into_iter().map(str::trim) {
             let invalid = |_| Error::failed(format!("For input string: \"{id}\""));
             let broker = BrokerId(id.parse().map_err(invalid)?);

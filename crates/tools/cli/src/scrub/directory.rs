@@ -75,7 +75,8 @@ pub(super) fn scrub(directory: &Path, format: Format) -> Outcome {
     let bar = bar(segments.iter().map(|segment| segment.size).sum());
     for segment in &segments {
         if let Err(error) = check(segment, &mut report, &bar) {
-            let (path, error) = (segment.path.clone(), error.to_string());
+            let path = segment.path.clone();
+            let error = error.to_string();
             report.unread.push(Unread { path, error });
         }
     }
@@ -165,7 +166,8 @@ fn check(segment: &Segment, report: &mut Report, bar: &ProgressBar) -> io::Resul
     let size = file.metadata()?.len();
     let mut file = file.take(size);
     let mut check = StreamCheck::new(segment.base_offset);
-    let (mut buffer, mut found) = (vec![0; BUFFER_BYTES], Vec::new());
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut found = Vec::new();
     loop {
         let read = match file.read(&mut buffer) {
             Ok(0) => break,
@@ -226,7 +228,8 @@ fn text(report: &Report) -> String {
     for path in &report.set_aside {
         text.push_str(&format!("{}: quarantined as damaged\n", shown(path)));
     }
-    let (segments, damaged) = (report.segments, report.damaged.len());
+    let segments = report.segments;
+    let damaged = report.damaged.len();
     text.push_str(&format!(
         "{segments} segments, {}, {} batches: {damaged} damaged\n",
         show_bytes(report.bytes),
@@ -273,7 +276,8 @@ mod tests {
         assert_eq!(exit(root.path()), Some(Exit::NotFound));
         assert_eq!(exit(&root.path().join("no")), Some(Exit::NotFound));
         let partition = root.path().join("t-0");
-        let (first, last) = (segment(&partition, 0), segment(&partition, 6));
+        let first = segment(&partition, 0);
+        let last = segment(&partition, 6);
         segment(&root.path().join("t-1"), 0);
         // Deleted partitions and unrelated files are ignored.
         fs::create_dir(root.path().join("t-0.0123-delete")).unwrap();

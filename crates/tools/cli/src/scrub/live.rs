@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 type Row = (BrokerId, Result<ScrubStatus, AdminError>);
 
 pub(super) async fn scrub(session: &Session, selected: &[i32], start: bool) -> Outcome {
-    let (admin, (brokers, down)) = (&session.admin, session.brokers(selected).await?);
+    let admin = &session.admin;
+    let (brokers, down) = session.brokers(selected).await?;
     let first = async |broker| {
         if start {
             admin.start_scrub(broker).await?;
@@ -85,7 +86,8 @@ async fn wait(admin: &Admin, rows: &mut [Row]) {
 
 fn json_row((broker, status): &Row) -> Value {
     let replica = |row: &DamagedReplica| {
-        let (topic, partition) = (&*row.topic, row.partition);
+        let topic = &*row.topic;
+        let partition = row.partition;
         json!({"topic": topic, "partition": partition, "offset": row.offset, "lost": row.lost})
     };
     match status {
@@ -124,7 +126,8 @@ fn print_table(rows: &[Row]) -> Outcome {
             continue;
         };
         for damaged in &status.found {
-            let (topic, partition) = (&damaged.topic, damaged.partition);
+            let topic = &damaged.topic;
+            let partition = damaged.partition;
             let now = status.damaged.iter().find(|now| is_same(now, damaged));
             let state = match now {
                 None => "repaired, or being repaired from another replica",

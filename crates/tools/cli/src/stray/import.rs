@@ -47,7 +47,9 @@ pub(super) struct ImportArguments {
 
 pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outcome {
     let selection = &arguments.selection;
-    let name = (arguments.name.as_deref())
+    let name = arguments
+        .name
+        .as_deref()
         .or(selection.topic.as_deref())
         .unwrap_or_default();
     let strays = selection.require(session).await?;
@@ -86,7 +88,8 @@ pub(super) async fn run(session: &Session, arguments: &ImportArguments) -> Outco
         eprintln!("nothing was changed: --execute imports these copies into {name}");
         return Ok(());
     }
-    (session.admin)
+    session
+        .admin
         .import_strays(&topic, existing == 0, &chosen)
         .await?;
     show(&chosen, session.format)?;
@@ -108,7 +111,8 @@ async fn check_is_complete(session: &Session, topic: &str, chosen: &[StrayPartit
     let mut ends = session.admin.epoch_end_offsets(epochs.collect()).await;
     let mut problems = Vec::new();
     for stray in filled() {
-        let (partition, expected) = (partition(stray), stray.log_end_offset);
+        let partition = partition(stray);
+        let expected = stray.log_end_offset;
         match ends.remove(&partition) {
             Some(Ok(end)) if end >= expected => {}
             Some(Ok(end)) => problems.push(format!(

@@ -95,9 +95,9 @@ async fn replicate(session: &Session, arguments: &AlterArguments, factor: i16) -
         match (arguments.dry_run, weakened.is_empty()) {
             (true, _) => {}
             (false, true) => arguments.confirm.ask(&action)?,
-            (false, false) => {
-                (arguments.confirm).require(&format!("{action}, below min.insync.replicas"))?
-            }
+            (false, false) => arguments
+                .confirm
+                .require(&format!("{action}, below min.insync.replicas"))?,
         }
     }
     let mut results = Vec::new();

@@ -149,7 +149,8 @@ async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
     let live = session.admin.describe_cluster().await?.brokers;
     let brokers = sites(&live, &arguments.brokers)?;
     let moving = session.admin.list_reassignments().await?;
-    let (mut ids, mut partitions) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut partitions = Vec::new();
     for (id, partition) in select::from_metadata(&topics) {
         let mut replicas = partition.replicas.clone();
         let mut factor = replicas.len();
@@ -173,7 +174,9 @@ async fn plan(session: &Session, arguments: &PlanArguments) -> Outcome {
     };
     let planned = ottla_placement::plan(&brokers, &partitions, goals);
     if let Some(&(at, _)) = planned.blocked.iter().min_by_key(|(at, _)| *at) {
-        let (id, factor, count) = (&ids[at], partitions[at].replication_factor, brokers.len());
+        let id = &ids[at];
+        let factor = partitions[at].replication_factor;
+        let count = brokers.len();
         return Err(Failure::usage(format!(
             "{id} needs {factor} replicas but there are only {count} brokers"
         )));

@@ -304,11 +304,9 @@ mod tests {
 
     #[test]
     fn partitions_are_filtered_by_replication_state() {
-        let (healthy, degraded, offline) = (
-            partition(Some(1), &[1, 2, 3]),
-            partition(Some(1), &[1]),
-            partition(None, &[]),
-        );
+        let healthy = partition(Some(1), &[1, 2, 3]);
+        let degraded = partition(Some(1), &[1]);
+        let offline = partition(None, &[]);
         let kept = |filters: &Filters| {
             [&healthy, &degraded, &offline].map(|partition| filters.keeps(partition, Some(2)))
         };

@@ -123,7 +123,8 @@ impl Line<'_> {
     /// The kind or the presence of an id does not fit the operation, a required field is missing, or a
     /// field is not allowed. The error names `line` and the field.
     pub fn stage(&self, line: u64) -> Result<Stage, FormatError> {
-        let (kind, op) = (self.kind, self.op);
+        let kind = self.kind;
+        let op = self.op;
         let wrong =
             |field: &str, message: String| Err(FormatError::new(line, field.to_owned(), message));
         let stage = match (op.is_single(), kind) {

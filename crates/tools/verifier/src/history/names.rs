@@ -19,7 +19,8 @@ impl Interner {
     /// exhausted.
     pub(crate) fn intern(&mut self, name: &str) -> Option<u32> {
         let hash = self.hasher.hash_one(name);
-        let (text, ends) = (&self.text, &self.ends);
+        let text = &self.text;
+        let ends = &self.ends;
         if let Some(number) = self
             .numbers
             .find(hash, |number| get(text, ends, *number) == name)
@@ -31,7 +32,9 @@ impl Interner {
             .filter(|number| *number < u32::MAX)?;
         self.text.push_str(name);
         self.ends.push(self.text.len());
-        let (text, ends, hasher) = (&self.text, &self.ends, &self.hasher);
+        let text = &self.text;
+        let ends = &self.ends;
+        let hasher = &self.hasher;
         self.numbers.insert_unique(hash, number, |number| {
             hasher.hash_one(get(text, ends, *number))
         });

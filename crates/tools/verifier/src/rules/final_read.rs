@@ -45,10 +45,8 @@ pub(super) fn last_final_read(log: &Log<'_>) -> Option<FinalRead> {
 
 /// Returns whether a record was polled as part of the given final read.
 pub(super) fn is_part(log: &Log<'_>, last: &FinalRead, read: &Read) -> bool {
-    let (whole, poll) = (
-        log.history.operation(last.operation),
-        log.history.operation(read.operation),
-    );
+    let whole = log.history.operation(last.operation);
+    let poll = log.history.operation(read.operation);
     poll.process == whole.process
         && poll.invoked_line > whole.invoked_line
         && poll.completed_line < whole.completed_line

@@ -56,7 +56,8 @@ pub(super) fn retained_offsets(log: &Log<'_>) -> Vec<u64> {
 }
 
 pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
-    let (history, settings) = (log.history, log.history.topics.settings(log.partition));
+    let history = log.history;
+    let settings = log.history.topics.settings(log.partition);
     let Some(last) = last_final_read(log).filter(|_| settings.compacted) else {
         return;
     };
@@ -79,7 +80,8 @@ pub(super) fn check(log: &Log<'_>, findings: &mut Findings) {
             log.read(entry)
                 .is_some_and(|read| is_part(log, &last, read))
         });
-        let (name, offset) = (history.texts.get(name), latest.offset);
+        let name = history.texts.get(name);
+        let offset = latest.offset;
         if send.is_tombstone {
             if let Some((old, _)) = read.filter(|(_, send)| !send.is_tombstone) {
                 findings.anomaly(RuleId::DeletedKeyCameBack, log.label(), || Finding {

@@ -45,7 +45,8 @@ fn duplicate(log: &Log<'_>, group: ValueGroup<'_>, findings: &mut Findings) {
     let (Some(first), Some(last)) = (group.entries.first(), group.entries.last()) else {
         return;
     };
-    let (first, last) = (log.entry(*first), log.entry(*last));
+    let first = log.entry(*first);
+    let last = log.entry(*last);
     if first.offset == last.offset {
         return;
     }

@@ -88,14 +88,16 @@ fn tenures(history: &History) -> BTreeMap<(u32, u32), Vec<Tenure>> {
                         continue;
                     };
                     if change == Change::Revoked {
-                        (tenure.until, tenure.until_line) = (time, line);
+                        tenure.until = time;
+                        tenure.until_line = line;
                     }
                     all.entry((group, *partition)).or_default().push(tenure);
                 }
             }
             Event::Proof(group, partition) => {
                 if let Some(tenure) = open.get_mut(&(process, group, partition)) {
-                    (tenure.until, tenure.until_line) = (tenure.until.max(time), line);
+                    tenure.until = tenure.until.max(time);
+                    tenure.until_line = line;
                 }
             }
             Event::Crash => {

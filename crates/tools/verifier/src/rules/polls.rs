@@ -101,7 +101,8 @@ impl Pair<'_> {
         report_only: bool,
         findings: &mut Findings,
     ) {
-        let (before, read) = (self.before.offset, self.read.offset);
+        let before = self.before.offset;
+        let read = self.read.offset;
         let (skip, back) = if within {
             (RuleId::SkipWithinPoll, RuleId::RewindWithinPoll)
         } else {

@@ -53,7 +53,8 @@ pub(super) fn check(history: &History, _: &ObservedOffsets, findings: &mut Findi
 
 impl Observed {
     fn add_reads(&mut self, log: &Log<'_>, findings: &mut Findings) {
-        let (history, settings) = (log.history, log.history.topics.settings(log.partition));
+        let history = log.history;
+        let settings = log.history.topics.settings(log.partition);
         let last = last_final_read(log).filter(|_| !settings.compacted && !settings.trimmed);
         for group in log.values() {
             let Some(send) = group.writer else { continue };
@@ -93,7 +94,8 @@ impl Observed {
     fn add_write_order(&mut self, log: &Log<'_>, findings: &mut Findings) {
         let history = log.history;
         let placed = log.values().filter_map(|group| {
-            let (send, entry) = (group.writer?, *group.entries.first()?);
+            let send = group.writer?;
+            let entry = *group.entries.first()?;
             Some((log.entry(entry), send, writer_of(history, send)?))
         });
         let mut placed: Vec<_> = placed.collect();

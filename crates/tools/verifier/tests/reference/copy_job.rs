@@ -57,7 +57,8 @@ pub(crate) fn history(script: &[u32], defect: Option<Ending>) -> String {
         .collect();
     endings.insert(script[12] as usize % 12, defect.unwrap_or(Committed));
     endings.push(Committed);
-    let (mut job, mut batch) = (Job::default(), None);
+    let mut job = Job::default();
+    let mut batch = None;
     for (attempt, ending) in endings.into_iter().enumerate() {
         let inputs = batch.get_or_insert_with(|| {
             let values = ["a", "b"].map(|name| format!("{name}{attempt}"));

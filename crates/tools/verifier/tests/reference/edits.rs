@@ -139,7 +139,8 @@ fn drop_everywhere(world: &mut World, pick: usize, is_acked: bool) -> bool {
     let mut candidates = Vec::new();
     for (line, record) in places(world, 1, 1) {
         let polled = &world.lines[line].polls.as_ref().unwrap()[0];
-        let (partition, offset) = (polled.partition, polled.records[record].offset);
+        let partition = polled.partition;
+        let offset = polled.records[record].offset;
         let value = polled.records[record].value.0.to_string();
         for other in polls(world, "c", partition) {
             let polled = &world.lines[other].polls.as_ref().unwrap()[0];
@@ -240,7 +241,8 @@ fn flip_fail(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
 fn alter_ack(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let line = choose(completions(world, Kind::Ok), pick)?;
     let send = sends(world, line).last_mut()?;
-    let (partition, offset) = (send.partition?, send.offset? + 1);
+    let partition = send.partition?;
+    let offset = send.offset? + 1;
     send.offset = Some(offset);
     let is_read = polls(world, "reader", partition).into_iter().any(|line| {
         records(world, line)
@@ -262,7 +264,8 @@ fn swap_sends(world: &mut World, pick: usize) -> Option<&'static [RuleId]> {
     let mut candidates = Vec::new();
     for first in &single {
         for second in &single {
-            let (a, b) = (&world.lines[*first], &world.lines[*second]);
+            let a = &world.lines[*first];
+            let b = &world.lines[*second];
             let partition = |line: &Line<'_>| line.sends.as_ref().unwrap()[0].partition;
             if a.process == b.process && partition(a) == partition(b) && a.id < b.id {
                 candidates.push((*first, *second));

@@ -16,9 +16,11 @@ fn history(defect: Option<RuleId>, victim: u64) -> String {
     let mut run = |process: u64, op: &str, invoke: Value, ok: Value| {
         let id = lines.len();
         for (kind, mut line) in [("invoke", invoke), ("ok", ok)] {
-            (line["time"], line["id"], line["process"]) =
-                (json!(lines.len()), json!(id), json!(process.to_string()));
-            (line["kind"], line["op"]) = (json!(kind), json!(op));
+            line["time"] = json!(lines.len());
+            line["id"] = json!(id);
+            line["process"] = json!(process.to_string());
+            line["kind"] = json!(kind);
+            line["op"] = json!(op);
             lines.push(line.to_string());
         }
     };

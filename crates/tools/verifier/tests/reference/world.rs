@@ -68,7 +68,8 @@ impl World {
     }
 
     fn run_action(&mut self, number: u32) {
-        let (action, detail) = (number % 20, number / 20);
+        let action = number % 20;
+        let detail = number / 20;
         match action {
             0..8 => self.send(detail, detail / 64),
             8..11 => self.completion(detail as usize),

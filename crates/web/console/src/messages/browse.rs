@@ -54,7 +54,8 @@ pub(super) async fn page(
 fn step(request: &TopicRequest, cursor: Option<&Cursor>) -> Result<Response, PageError> {
     let TopicRequest { cx, topic, search } = request;
     let mut scan = Scan::open(request, cursor, search.order)?;
-    let (mut rows, deadline) = (Vec::new(), Instant::now() + STEP_TIME);
+    let mut rows = Vec::new();
+    let deadline = Instant::now() + STEP_TIME;
     while rows.len() < PAGE_ROWS
         && let Some(message) = scan.next(deadline)?
     {

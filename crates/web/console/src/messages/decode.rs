@@ -230,7 +230,8 @@ impl Decoder {
         frame: &Frame<'_>,
         part: Part,
     ) -> Result<Decoded<'static>, DecodeError> {
-        let (TopicRequest { cx, topic, .. }, id) = (&self.request, frame.id);
+        let TopicRequest { cx, topic, .. } = &self.request;
+        let id = frame.id;
         let bytes = || {
             self.schemas
                 .values()

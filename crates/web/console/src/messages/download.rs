@@ -30,7 +30,8 @@ pub(super) async fn matches(
     request: TopicRequest,
     Form(position): Form<Position>,
 ) -> Result<Response, PageError> {
-    let (cx, name) = (request.cx.clone(), format!("{}.jsonl", request.topic));
+    let cx = request.cx.clone();
+    let name = format!("{}.jsonl", request.topic);
     let lease = cx.console.admit_download(&cx.tenant())?;
     let mut scan = cx
         .run_blocking(move || Scan::open(&request, position.cursor.as_ref(), request.search.order))
@@ -83,7 +84,8 @@ fn attachment(name: &str, content_type: &str, body: Body) -> Response {
 }
 
 fn next_chunk(scan: &mut Scan) -> Result<Vec<u8>, PageError> {
-    let (mut chunk, deadline) = (Vec::new(), Instant::now() + CHUNK_TIME);
+    let mut chunk = Vec::new();
+    let deadline = Instant::now() + CHUNK_TIME;
     while chunk.len() < CHUNK_BYTES
         && let Some(message) = scan.next(deadline)?
     {

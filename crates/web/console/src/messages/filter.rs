@@ -38,7 +38,9 @@ impl Filter {
         Ok(Filter {
             times: search.times()?,
             text: (!search.q.is_empty()).then(|| Finder::new(&search.q).into_owned()),
-            is_escapable: !(search.q.bytes())
+            is_escapable: !search
+                .q
+                .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b" -_.,:@".contains(&byte)),
             key: search.key.clone(),
             header: Condition::parse(&search.header),

@@ -236,7 +236,8 @@ impl Reader {
         fetched: &FetchedBatches,
         filter: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<(), BrokerError> {
-        let (requested, end) = (self.fetch().offset, fetched.end_offset()?);
+        let requested = self.fetch().offset;
+        let end = fetched.end_offset()?;
         if !self.backwards {
             return self.read(fetched, requested..end.min(self.unread.end), filter);
         }
@@ -268,8 +269,10 @@ impl Reader {
     ) -> Result<(), BrokerError> {
         // After an overflow, the reader is fetched only when its match is the next to be emitted.
         let kept_min = usize::from(self.overflowed);
-        let (mut matches, mut bytes) = (VecDeque::new(), 0);
-        let (mut reached, mut overflow) = (None, None);
+        let mut matches = VecDeque::new();
+        let mut bytes = 0;
+        let mut reached = None;
+        let mut overflow = None;
         fetched.for_each(offsets.clone(), |record| {
             if !self.backwards || reached.is_none() {
                 reached = Some(record.timestamp);
@@ -295,7 +298,8 @@ impl Reader {
             self.unread.start = resume_offset.unwrap_or(offsets.end);
         }
         self.reached = resume_time.or(reached).or(self.reached);
-        (self.matches, self.overflowed) = (matches, overflow.is_some());
+        self.matches = matches;
+        self.overflowed = overflow.is_some();
         if !self.overflowed && bytes <= self.buffer_bytes_max / 4 {
             self.fetch_bytes = FETCH_BYTES_MAX.min(self.fetch_bytes * 4);
         }
@@ -348,7 +352,8 @@ mod tests {
     /// Reads the records whose offset is a multiple of 3, with a new merge for every 25 of them.
     fn read(backwards: bool, budget: usize, time: fn(i32, i64) -> i64) -> Vec<Entry> {
         let cursor = Cursor((0..6).map(|partition| (partition, 1..END - 4)).collect());
-        let (mut merge, mut found) = (Merge::new(&cursor, backwards, budget), Vec::new());
+        let mut merge = Merge::new(&cursor, backwards, budget);
+        let mut found = Vec::new();
         loop {
             match merge.step() {
                 Step::Done => return found,

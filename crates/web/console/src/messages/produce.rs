@@ -162,7 +162,8 @@ impl Draft {
         let lines: Vec<_> = lines.collect();
         let notice = (lines.len() < record.headers.len())
             .then_some("Null, binary and multi-line headers were not copied.");
-        let (headers, partition) = (lines.join("\n"), message.partition.to_string());
+        let headers = lines.join("\n");
+        let partition = message.partition.to_string();
         Ok((
             Draft {
                 key,
@@ -230,10 +231,8 @@ fn encode(
         Input::Hex => hex::decode(text.replace(char::is_whitespace, ""))
             .map_err(|error| PageError::bad_request(format!("Invalid hex: {error}.")))?,
         Input::Schema => {
-            let (snapshot, subject) = (
-                registry_snapshot(&request.cx)?,
-                part.subject(&request.topic),
-            );
+            let snapshot = registry_snapshot(&request.cx)?;
+            let subject = part.subject(&request.topic);
             request
                 .cx
                 .require(Operation::Describe, Resource::topic(&request.topic))?;
@@ -262,7 +261,8 @@ pub(super) fn check_destination(cx: &Context, topic: &str) -> Result<(), PageErr
 /// Returns an idempotent producer with `acks=all` that acts as the user.
 pub(super) fn producer(cx: &Context) -> Result<Producer, PageError> {
     let mut config = ProducerConfig::new(cx.console.client_config(cx.identity()));
-    (config.block_max, config.delivery_timeout) = (CALL_TIMEOUT, 2 * CALL_TIMEOUT);
+    config.block_max = CALL_TIMEOUT;
+    config.delivery_timeout = 2 * CALL_TIMEOUT;
     // The topic's `max.message.bytes` decides which records are too large.
     config.request_bytes_max = config.buffer_bytes;
     config.create_missing_topics = false;

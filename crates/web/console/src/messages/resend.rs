@@ -134,7 +134,8 @@ fn preview(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Outcom
         *counts.entry(copy.topic).or_default() += 1;
         Ok(())
     });
-    let (mut covered, rest) = (scan.planned.clone(), scan.remaining());
+    let mut covered = scan.planned.clone();
+    let rest = scan.remaining();
     for (partition, range) in &mut covered.0 {
         range.end = rest.0.get(partition).map_or(range.end, |rest| rest.start);
     }
@@ -148,7 +149,8 @@ fn preview(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Outcom
 
 fn send(request: &TopicRequest, form: &ResendForm, scan: &mut Scan) -> Result<Outcome, PageError> {
     let TopicRequest { cx, topic, .. } = request;
-    let (producer, mut deliveries) = (producer(cx)?, Vec::new());
+    let producer = producer(cx)?;
+    let mut deliveries = Vec::new();
     let queued = for_each_copy(request, form, scan, |copy| {
         deliveries.push(
             cx.console

@@ -46,9 +46,11 @@ impl Scan {
         let TopicRequest { cx, topic, search } = request;
         // Brokers check every fetch. Checking here as well gives a denial a clear message.
         cx.require(Operation::Read, Resource::topic(topic))?;
-        let (admin, filter) = (cx.admin(), Filter::new(search)?);
-        let (mut whole, mut planned, mut failed) =
-            (Cursor::default(), Cursor::default(), BTreeMap::new());
+        let admin = cx.admin();
+        let filter = Filter::new(search)?;
+        let mut whole = Cursor::default();
+        let mut planned = Cursor::default();
+        let mut failed = BTreeMap::new();
         for (partition, found) in cx.console.block_on(find_offsets(request, &admin))?? {
             let wanted = match cursor.map(|cursor| cursor.0.get(&partition)) {
                 Some(Some(range)) => range.clone(),
@@ -219,7 +221,8 @@ async fn find_offsets(
     request: &TopicRequest,
     admin: &Admin,
 ) -> Result<BTreeMap<i32, Result<Range<i64>, OffsetsError>>, PageError> {
-    let (TopicRequest { topic, search, .. }, image) = (request, request.cx.image());
+    let TopicRequest { topic, search, .. } = request;
+    let image = request.cx.image();
     let requested = match (search.offset, search.order) {
         (Some(offset), Order::Newest) => 0..offset.saturating_add(1),
         (Some(offset), Order::Oldest | Order::Live) => offset..i64::MAX,

@@ -44,7 +44,8 @@ const COLUMNS: &[Column<DescribedClient>] = &[
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
     params.allow(&["q", "sort", "order", "page"])?;
     let found = sources::reader(&cx).describe_clients(None).await?;
-    let (mut rows, matches) = (found.clients, params.matcher());
+    let mut rows = found.clients;
+    let matches = params.matcher();
     rows.retain(|client| {
         let texts = [
             &client.client_id,
@@ -96,8 +97,11 @@ pub(super) async fn show(
     let mut found = sources::reader(&cx)
         .describe_clients(Some(id.uuid()))
         .await?;
-    (found.clients).retain(|client| client.principal.as_str() == params.get("user"));
-    let (mut client, matches) = (found.clients.pop().ok_or_else(missing)?, params.matcher());
+    found
+        .clients
+        .retain(|client| client.principal.as_str() == params.get("user"));
+    let mut client = found.clients.pop().ok_or_else(missing)?;
+    let matches = params.matcher();
     client.metrics.retain(|metric| {
         let mut topics = metric
             .labels

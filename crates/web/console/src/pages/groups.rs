@@ -59,7 +59,8 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     params.allow(&["q", "topic", "type", "sort", "order", "page"])?;
     let kind = params.choice("type", &GroupType::NAMES)?;
     let mut groups = cx.stats()?.groups().await;
-    let (matches, topic) = (params.matcher(), params.get("topic"));
+    let matches = params.matcher();
+    let topic = params.get("topic");
     let mut rows = Vec::new();
     for (id, group) in &mut groups.value {
         if matches(id)

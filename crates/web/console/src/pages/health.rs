@@ -90,7 +90,10 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
         (cx.is_unreachable(broker.broker_id), NodeStatus::Unreachable),
         (
             !broker.offline_directories.is_empty()
-                || (cx.failed_disks.get()).is_some_and(|ids| ids.contains(&broker.broker_id)),
+                || cx
+                    .failed_disks
+                    .get()
+                    .is_some_and(|ids| ids.contains(&broker.broker_id)),
             NodeStatus::FailedDisk,
         ),
         (
@@ -110,7 +113,10 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     ];
     let found = conditions.into_iter().find(|(applies, _)| *applies);
     let found = found.map_or(NodeStatus::Up, |(_, status)| status);
-    let reported = (cx.self_reports.get()).and_then(|all| all.worst_impairment(broker.broker_id));
+    let reported = cx
+        .self_reports
+        .get()
+        .and_then(|all| all.worst_impairment(broker.broker_id));
     reported.map_or(found, |reported| reported.min(found))
 }
 

@@ -113,7 +113,9 @@ pub(super) async fn show(cx: Context) -> Result<Response, PageError> {
         image: &image,
         has_mirrors: mirror_problems.is_some(),
         health: Health {
-            brokers: (image.brokers.iter())
+            brokers: image
+                .brokers
+                .iter()
                 .map(|(id, record)| (*id, health::broker_status(&cx, record)))
                 .collect(),
             lacks_quorum,
@@ -159,7 +161,8 @@ async fn add_paths(cx: &Context, health: &mut Health) {
 impl Overview<'_> {
     /// Counts the partitions of the visible topics, and puts the least healthy topics on the map.
     fn survey_topics(&mut self) {
-        let (cx, image) = (self.cx, self.image);
+        let cx = self.cx;
+        let image = self.image;
         let mut ranked = Vec::new();
         for topic in image
             .topics

@@ -11,12 +11,14 @@ pub(super) fn status(cx: &Context, topic: &str, partition: &PartitionRecord) -> 
     if cx.staleness().is_some() || partition.isr().iter().any(|id| cx.doubts(*id)) {
         return Status::Unknown;
     }
-    let (replicas, in_sync) = (partition.replicas().len(), partition.isr().len());
+    let replicas = partition.replicas().len();
+    let in_sync = partition.isr().len();
     let adding = partition.adding_replicas().iter();
     let adding = adding.filter(|id| !partition.isr().contains(id)).count();
     // Pages call this for every partition, and a full ISR needs no config.
     let min_isr = if in_sync < replicas {
-        (cx.image()).min_insync_replicas(topic, partition.replication_factor())
+        cx.image()
+            .min_insync_replicas(topic, partition.replication_factor())
     } else {
         0
     };

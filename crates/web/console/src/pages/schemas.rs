@@ -48,7 +48,8 @@ fn columns<'a>() -> [Column<&'a Version>; 4] {
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
     params.allow(&["q", "sort", "order", "page"])?;
-    let (snapshot, matches) = (cx.schemas().await?, params.matcher());
+    let snapshot = cx.schemas().await?;
+    let matches = params.matcher();
     let subjects = snapshot
         .subjects()
         .filter(|subject| matches(subject) && sources::sees_topic(&cx, topic_of(subject)));

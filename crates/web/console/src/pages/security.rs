@@ -61,7 +61,8 @@ pub(super) async fn alter_user(
     cx: Context,
     Form(params): Form<Params>,
 ) -> Result<Response, PageError> {
-    let (admin, name) = (cx.admin(), params.required::<String>("name")?);
+    let admin = cx.admin();
+    let name = params.required::<String>("name")?;
     for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
         if params.has("delete") {
             match admin.delete_scram_password(&name, mechanism).await {
@@ -181,7 +182,8 @@ pub(super) async fn quotas(
 ) -> Result<Response, PageError> {
     params.allow(&["q", "sort", "order", "page", "saved"])?;
     let quotas = cx.admin().quotas().await?;
-    let (matches, mut rows) = (params.matcher(), Vec::new());
+    let matches = params.matcher();
+    let mut rows = Vec::new();
     for (entity, values) in &quotas {
         let entity = ENTITY_TYPES.map(|kind| match entity.get(kind) {
             Some(name) => (kind, name.as_deref().unwrap_or(DEFAULT_ENTITY)),

@@ -193,7 +193,8 @@ mod tests {
             ("sort=size&order=asc&page=2", [Some(26), None], "desc"),
             ("page=2", [Some(25), Some(26)], "desc"),
         ] {
-            let (params, mut rows) = (serde_urlencoded::from_str(query).unwrap(), all());
+            let params = serde_urlencoded::from_str(query).unwrap();
+            let mut rows = all();
             let loaded = MAIN.rows_to_load(&params, &rows, &COLUMNS, &[]).unwrap();
             assert!(loaded.into_iter().map(|at| rows[at]).eq(expected));
             let sorted = MAIN.show(&params, &mut rows, &COLUMNS).unwrap();

@@ -61,7 +61,8 @@ pub(super) async fn log_dirs(
     });
     let all = Vec::from_iter(join_all(calls).await.into_iter().flatten());
     let failed = all.iter().filter(|(_, dir)| dir.error.is_some());
-    (cx.failed_disks).get_or_init(|| failed.map(|(id, _)| *id).collect());
+    cx.failed_disks
+        .get_or_init(|| failed.map(|(id, _)| *id).collect());
     all
 }
 

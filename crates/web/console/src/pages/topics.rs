@@ -91,7 +91,8 @@ fn topic_columns<'a>() -> [Column<TopicRow<'a>>; 9] {
 
 pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Response, PageError> {
     params.allow(&["q", "show", "sort", "order", "page"])?;
-    let (image, matches) = (cx.image(), params.matcher());
+    let image = cx.image();
+    let matches = params.matcher();
     let show = params.choice("show", &["all", "unhealthy"])?;
     let is_shown = |name: &str| match show {
         "all" => true,
@@ -183,7 +184,8 @@ pub(super) async fn show(
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> Result<Response, PageError> {
-    let (image, topic) = (cx.image(), sources::topic(&cx, &name)?);
+    let image = cx.image();
+    let topic = sources::topic(&cx, &name)?;
     let rows = topic.partitions.iter().map(|(index, state)| PartitionRow {
         index: index.get(),
         state,
@@ -192,7 +194,8 @@ pub(super) async fn show(
         end: None,
         size_bytes: None,
     });
-    let (mut rows, remote) = (Vec::from_iter(rows), ["start", "end", "size"]);
+    let mut rows = Vec::from_iter(rows);
+    let remote = ["start", "end", "size"];
     let loaded = MAIN.rows_to_load(&params, &rows, &partition_columns(), &remote)?;
     let key = |index: i32| TopicPartition::new(name.as_str(), index);
     // A query for a partition without a leader would only time out.

@@ -55,7 +55,8 @@ pub(super) async fn list(cx: Context, Query(params): Query<Params>) -> Result<Re
     let calls = brokers
         .into_iter()
         .map(|broker| async move { (broker, admin.list_transactions_on(broker).await) });
-    let (mut listed, mut unreachable) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut unreachable = Vec::new();
     for (broker, response) in join_all(calls).await {
         match response {
             Ok(rows) => listed.extend(rows),

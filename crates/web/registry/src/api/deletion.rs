@@ -14,7 +14,8 @@ use crate::{
 };
 
 pub(super) fn subject(call: &Call<'_>) -> Result<Reply> {
-    let (subject, permanent) = (call.subject, call.flag("permanent"));
+    let subject = call.subject;
+    let permanent = call.flag("permanent");
     call.check_subject_exists(true)?;
     let versions: Vec<&Version> = call.state.versions(subject, permanent).collect();
     if versions.is_empty() {
@@ -88,7 +89,9 @@ pub(super) fn context(call: &Call<'_>) -> Result<Reply> {
 /// Checks that `versions` can be deleted, and returns all records except a soft deletion's own.
 fn delete(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
     call.check_writable()?;
-    let (state, subject, permanent) = (call.state, call.subject, call.flag("permanent"));
+    let state = call.state;
+    let subject = call.subject;
+    let permanent = call.flag("permanent");
     let remains = |other: &Version| {
         let found = versions.binary_search_by_key(&other.version, |version| version.version);
         *other.subject != *subject || found.is_err()

@@ -177,7 +177,8 @@ impl Route {
         proceed: Proceed<'_>,
     ) -> Result<Reply> {
         let state = &*snapshot.state;
-        let (named, mut resolved) = (qualify(&request.context, &request.subject), None);
+        let named = qualify(&request.context, &request.subject);
+        let mut resolved = None;
         // Config and mode requests address the alias itself.
         if !self.path.ends_with("{subject?}")
             && !request.subject.is_empty()
@@ -208,7 +209,9 @@ impl Route {
 
     /// Matches a path, and returns its subject and its other variable, each empty if there is none.
     fn variables<'a>(&self, segments: &[&'a str]) -> Option<(&'a str, &'a str)> {
-        let (mut subject, mut item, mut segments) = ("", "", segments.iter().copied());
+        let mut subject = "";
+        let mut item = "";
+        let mut segments = segments.iter().copied();
         for part in self.path.split_terminator('/') {
             match (part, segments.next()) {
                 ("{subject?}", segment) => subject = segment.unwrap_or_default(),

@@ -43,7 +43,8 @@ pub(super) fn register(call: &Call<'_>) -> Result<Reply> {
     let owner = call.request.caller.tenant();
     let version = candidate.into_version([id, number], owner, &|subject| call.can_see(subject))?;
     call.state.charges.check(owner, version.bytes())?;
-    let (context, mut records) = (split(call.subject).0, vec![Record::schema(&version, false)]);
+    let context = split(call.subject).0;
+    let mut records = vec![Record::schema(&version, false)];
     let has_new_id = id.is_none() && version.id > call.state.id_max(context);
     if has_new_id && call.state.must_skip_ids(context) {
         records.push(Record::skipped_ids(context, call.state.timeline));
@@ -167,7 +168,8 @@ pub(super) fn list(call: &Call<'_>) -> Result<Reply> {
 }
 
 pub(super) fn list_schemas(call: &Call<'_>) -> Result<Reply> {
-    let (deleted, latest_only) = (call.flag("deleted"), call.flag("latestOnly"));
+    let deleted = call.flag("deleted");
+    let latest_only = call.flag("latestOnly");
     let all = matching(call).flat_map(|subject| {
         let versions = call.state.versions(subject, deleted);
         let older = if latest_only {
@@ -198,7 +200,8 @@ fn matching<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a str> {
         .keys()
         .map(|subject| &**subject)
         .filter(move |subject| {
-            let ((context, name), wanted) = (split(subject), split(&prefix));
+            let (context, name) = split(subject);
+            let wanted = split(&prefix);
             (any_context || context == wanted.0)
                 && name.starts_with(wanted.1)
                 && call.can_see(subject)

@@ -61,7 +61,8 @@ impl Model {
         proceed: Proceed<'_>,
     ) -> Result<Reply, Error> {
         let (method, path) = request.split_once(' ').unwrap();
-        let (method, path) = (method.parse().unwrap(), path.parse().unwrap());
+        let method = method.parse().unwrap();
+        let path = path.parse().unwrap();
         let (route, mut request) =
             routes::find(&method, &path, Arc::new(User(Tenant::named(user))))?;
         route.authorize(&request)?;
@@ -157,7 +158,8 @@ fn a_deleted_schema_stays_deleted_if_its_key_had_another_field_order() {
 
 #[test]
 fn a_full_registry_accepts_only_known_schemas_until_one_is_deleted() {
-    let (mut model, body) = (Model::default(), json!({"schema": "\"int\""}));
+    let mut model = Model::default();
+    let body = json!({"schema": "\"int\""});
     model.set_capacity(3600);
     for (method, path, error) in [
         ("POST", "/subjects/a/versions", None),

@@ -46,7 +46,8 @@ impl Reader {
     ) {
         // After a panic the state may have half of a change, so the first refresh loads it again.
         self.publish(Arc::default());
-        let (mut waiters, mut leader_epoch) = (Vec::new(), None);
+        let mut waiters = Vec::new();
+        let mut leader_epoch = None;
         while waiting.recv_many(&mut waiters, usize::MAX).await > 0 {
             let result = self.refresh(&mut leader_epoch).await;
             for waiter in waiters.drain(..) {
@@ -93,7 +94,8 @@ impl Reader {
 
     async fn catch_up(&self, topic_id: TopicId, timeline: Timeline, end: i64) -> Result<()> {
         // Large changes go to a copy, which is published when it is complete.
-        let (mut copy, mut position) = (None, self.state().position);
+        let mut copy = None;
+        let mut position = self.state().position;
         while position < end {
             let (records, next) = self.read(position).await?;
             if has_gap(&records, position..next) {

@@ -45,7 +45,8 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn pair(&mut self, reader_id: TypeId, writer_id: TypeId, path: &Rc<str>) {
-        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        let reader = &self.reader[reader_id];
+        let writer = &self.writer[writer_id];
         if reader.name.is_some() && !self.seen.insert((reader_id, writer_id)) {
             return;
         }
@@ -69,7 +70,8 @@ impl Check<'_> {
                 } else {
                     "TYPE_MISMATCH"
                 };
-                let (reader, writer) = (reader.label(), writer.label());
+                let reader = reader.label();
+                let writer = writer.label();
                 self.report(
                     rule,
                     path,

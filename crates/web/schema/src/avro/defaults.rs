@@ -19,7 +19,8 @@ pub(crate) fn check_defaults(types: &Types) -> Result<(), SchemaError> {
             if let Some(default) = field.attributes.get("default")
                 && !check.fits(field.type_id, default, 0)
             {
-                let (record, expected) = (record.label(), types[field.type_id].label());
+                let record = record.label();
+                let expected = types[field.type_id].label();
                 return Err(invalid(match check.budget.0 {
                     0 => format!("the default of {record}.{name} is too complex to check"),
                     _ => format!(
@@ -46,7 +47,8 @@ impl Check<'_> {
         if depth > AVRO_DEPTH_MAX / 2 || !self.budget.spend(1 + digits / 32) {
             return false;
         }
-        let (types, depth) = (self.types, depth + 1);
+        let types = self.types;
+        let depth = depth + 1;
         match (&types[id].kind, json) {
             (Kind::Null, Json::Null)
             | (Kind::Boolean, Json::Bool(_))

@@ -281,7 +281,8 @@ impl Parser {
 /// Blanks out `//` and `/* */` comments, which Avro's Java library allows.
 fn without_comments(text: &str) -> Vec<u8> {
     let mut bytes = text.as_bytes().to_vec();
-    let (mut at, mut in_string) = (0, false);
+    let mut at = 0;
+    let mut in_string = false;
     while at < bytes.len() {
         let comment = match (&bytes[at..], in_string) {
             ([b'/', b'/', ..], false) => text[at..].find(['\n', '\r']).unwrap_or(text.len() - at),

@@ -62,7 +62,8 @@ impl<'a> Check<'a> {
         } else {
             usize::MAX
         })?;
-        let (reader, writer) = (self.reader.resolve(reader), self.writer.resolve(writer));
+        let reader = self.reader.resolve(reader);
+        let writer = self.writer.resolve(writer);
         let pair = (reader, writer, types, self.reversed);
         if let Some(known) = self.refuted.get(&pair) {
             return Err(known.clone());

@@ -56,7 +56,8 @@ pub(super) fn is_affordable(graph: &Graph, payload: &[u8], mode: Mode, meter: &M
     }];
     while let Some(mut visit) = pending.pop() {
         meter.tick();
-        let (node, value) = (&graph[visit.schema], visit.value);
+        let node = &graph[visit.schema];
+        let value = visit.value;
         visit.repetitions <<= u8::from(repeats(graph, node));
         visit.in_branch |= matches!(node, Node::Any(_));
         let (mut steps, errors) = match node {

@@ -46,7 +46,8 @@ pub(super) struct Allowance {
 /// Limits the locations and identifiers that compilation stores for a document of `bytes` bytes.
 pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), SchemaError> {
     let mut pending = vec![(document, 0)];
-    let (mut total, mut objects) = (0, 0);
+    let mut total = 0;
+    let mut objects = 0;
     while let Some((value, mut pointer)) = pending.pop() {
         total += pointer;
         match value {
@@ -81,7 +82,8 @@ pub(super) fn check_document(document: &Value, bytes: usize) -> Result<(), Schem
 pub(super) fn check_graph(graph: &SchemaGraph<'_>) -> Result<Allowance, SchemaError> {
     let mut known = vec![None; graph.nodes().count()];
     at_most(known.len(), ELEMENTS_MAX, "subschemas")?;
-    let (mut patterns, mut heap_bytes) = (BTreeSet::new(), 0);
+    let mut patterns = BTreeSet::new();
+    let mut heap_bytes = 0;
     for id in graph.nodes() {
         let expansion = expansion(graph, id, &mut Vec::new(), &mut known)?;
         heap_bytes += compiled_bytes(graph, id, expansion);

@@ -48,7 +48,8 @@ enum Matcher {
 impl Patterns {
     /// Measures the `patternProperties` of a schema, which the library compiles and matches.
     pub(super) fn of_names(graph: &SchemaGraph<'_>) -> Result<Patterns, SchemaError> {
-        let (mut patterns, mut steps) = (Patterns::default(), 0);
+        let mut patterns = Patterns::default();
+        let mut steps = 0;
         for id in graph.nodes() {
             let node = graph.node(id);
             let keys = |keyword: &str| {
@@ -190,7 +191,8 @@ impl<'i> Keyword<'i, MeteredText> for Pattern {
 
 /// Gives `\b`, `\B`, `\<` and `\>` their meaning in ECMA 262, which a DFA can match.
 fn with_ascii_boundaries(pattern: &str) -> String {
-    let (mut out, mut chars) = (String::new(), pattern.chars());
+    let mut out = String::new();
+    let mut chars = pattern.chars();
     while let Some(next) = chars.next() {
         match (next == '\\').then(|| chars.next()).flatten() {
             Some('b') => out.push_str(r"(?-u:\b)"),

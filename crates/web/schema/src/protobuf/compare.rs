@@ -10,7 +10,8 @@ use super::messages::type_name;
 use crate::compatibility::Incompatibility;
 
 pub(super) fn compare(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
-    let (read, written) = (reader.package_name(), writer.package_name());
+    let read = reader.package_name();
+    let written = writer.package_name();
     if read != written {
         let reason = format!("the reader's package is {read:?} and the writer's is {written:?}");
         return vec![Incompatibility::new("PACKAGE_CHANGED", reason)];
@@ -51,7 +52,8 @@ impl Check {
             .chain(renamed.map(|oneof| oneof.name().to_owned()))
             .collect();
         for written in writer.fields() {
-            let (read, path) = (reader.get_field(written.number()), written.full_name());
+            let read = reader.get_field(written.number());
+            let path = written.full_name();
             match &read {
                 Some(read) => self.field(read, &written),
                 None if written.is_required() => {
@@ -112,7 +114,9 @@ impl Check {
     }
 
     fn field(&mut self, reader: &FieldDescriptor, writer: &FieldDescriptor) {
-        let (read, written, path) = (reader.kind(), writer.kind(), reader.full_name());
+        let read = reader.kind();
+        let written = writer.kind();
+        let path = reader.full_name();
         match (&read, &written) {
             (Kind::Message(read), Kind::Message(written)) if reader.is_map() && writer.is_map() => {
                 for (read, written) in read.fields().zip(written.fields()) {
@@ -150,7 +154,8 @@ impl Check {
             _ if family(reader) == family(writer) => return,
             _ => "FIELD_SCALAR_KIND_CHANGED",
         };
-        let (read, written) = (type_name(reader), type_name(writer));
+        let read = type_name(reader);
+        let written = type_name(writer);
         self.report(
             rule,
             path,

@@ -204,7 +204,8 @@ impl Compiler<'_> {
 
     fn encode_custom_options(&mut self, file: &mut File, visible: &BTreeSet<FileId>) -> Result {
         let symbols = self.symbols.visible(visible);
-        let (mut bytes, bytes_max) = (0, guard::decodable_bytes(&self.pool));
+        let mut bytes = 0;
+        let bytes_max = guard::decodable_bytes(&self.pool);
         file.walk(&mut |scope, element| {
             let (Some(options), element) = element.into_options() else {
                 return Ok(());
@@ -237,7 +238,8 @@ impl Compiler<'_> {
 
     /// Connect's converter uses the options of `confluent/meta.proto` without importing it.
     fn import_meta(&mut self, file: &mut File) -> Result<Option<FileId>> {
-        let (mut used, mut declared) = (false, false);
+        let mut used = false;
+        let mut declared = false;
         file.walk(&mut |_, element| {
             declared |= matches!(&element, Element::Field(field)
                 if !field.extendee.is_empty() && field.number.cast_unsigned() == META_NUMBER);
@@ -265,7 +267,8 @@ impl Compiler<'_> {
 
     /// Returns the files that become visible.
     fn import_all(&mut self, names: &[String]) -> Result<BTreeSet<FileId>> {
-        let (mut visible, mut seen) = (BTreeSet::new(), BTreeSet::new());
+        let mut visible = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for name in names {
             if !seen.insert(name) {
                 return Err(invalid(format!("{name} is imported twice")));

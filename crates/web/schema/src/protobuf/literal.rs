@@ -46,7 +46,8 @@ impl<'a> Literals<'a> {
         let fields = message
             .fields()
             .map(|(field, value)| (field.name().to_owned(), field.kind(), value));
-        let (shadowed, with_extensions) = (self.shadowed, self.with_extensions);
+        let shadowed = self.shadowed;
+        let with_extensions = self.with_extensions;
         let extensions = message
             .extensions()
             .filter(|_| with_extensions)

@@ -62,7 +62,8 @@ pub(super) fn lower(
     let mut defaults = Features::default();
     match syntax {
         Syntax::Proto2 => {
-            (defaults.enum_type, defaults.repeated_encoding) = (CLOSED, EXPANDED);
+            defaults.enum_type = CLOSED;
+            defaults.repeated_encoding = EXPANDED;
             defaults.json_format = BEST_EFFORT;
         }
         Syntax::Proto3 => defaults.presence = IMPLICIT,
@@ -209,10 +210,8 @@ impl Lowering<'_> {
     fn field_features(&self, outer: Features, field: &Field, in_map: bool) -> Result<Features> {
         let own = self.inherit(Features::default(), &field.options, FIELD_FEATURES)?;
         let features = self.inherit(outer, &field.options, FIELD_FEATURES)?;
-        let (repeated, is_message) = (
-            field.label() == Label::Repeated,
-            field.kind() == Type::Message,
-        );
+        let repeated = field.label() == Label::Repeated;
+        let is_message = field.kind() == Type::Message;
         let plain = !repeated && field.oneof.is_none() && field.extendee.is_empty();
         let implicit = plain && features.presence == IMPLICIT;
         ensure(

@@ -38,7 +38,8 @@ impl Encoder<'_> {
         message: &MessageDescriptor,
         source: &[String],
     ) -> Result<Vec<u8>> {
-        let (mut out, mut assigned) = (Vec::new(), BTreeSet::new());
+        let mut out = Vec::new();
+        let mut assigned = BTreeSet::new();
         for text in source {
             let name = text.split('=').next().unwrap_or_default().trim();
             self.option(message, &mut Tokens::new(text)?, &mut assigned, &mut out)
@@ -54,7 +55,8 @@ impl Encoder<'_> {
         assigned: &mut BTreeSet<Vec<u32>>,
         out: &mut Vec<u8>,
     ) -> Result {
-        let (mut message, mut parents) = (options.clone(), Vec::new());
+        let mut message = options.clone();
+        let mut parents = Vec::new();
         let slot = loop {
             let slot = if tokens.eat("(")? {
                 let Some(slot) = self.extension(&message, self.scope, tokens, ")")? else {
@@ -206,7 +208,8 @@ impl Encoder<'_> {
         } else {
             tokens.expect("{").map(|()| "}")?
         };
-        let (mut out, mut assigned) = (Vec::new(), BTreeSet::new());
+        let mut out = Vec::new();
+        let mut assigned = BTreeSet::new();
         while !tokens.eat(close)? {
             self.count(depth)?;
             if !tokens.eat("[")? {

@@ -86,7 +86,9 @@ impl Parser<'_> {
             ("edition", "2024") => (Syntax::Edition2024, "editions", EDITION_2024),
             (_, other) => return Err(invalid(format!("unknown {word} {other:?}"))),
         };
-        (self.syntax, file.syntax, file.edition) = (syntax, name.to_owned(), edition);
+        self.syntax = syntax;
+        file.syntax = name.to_owned();
+        file.edition = edition;
         self.tokens.expect(";")
     }
 
@@ -137,7 +139,8 @@ impl Parser<'_> {
         } else if self.tokens.eat("extend")? {
             let extendee = self.tokens.dotted_name()?;
             self.block(&mut |parser| {
-                let (field, extendee) = (parser.field(Place::Extend, messages)?, extendee.clone());
+                let field = parser.field(Place::Extend, messages)?;
+                let extendee = extendee.clone();
                 extensions.push(Field { extendee, ..field });
                 Ok(())
             })?;
@@ -210,11 +213,10 @@ impl Parser<'_> {
             }
             self.tokens.expect(";")
         } else if self.tokens.eat("oneof")? {
-            let (name, mut options) = (self.tokens.identifier()?.to_owned(), None);
-            let (oneof, before) = (
-                u32::try_from(message.oneofs.len()).ok(),
-                message.fields.len(),
-            );
+            let name = self.tokens.identifier()?.to_owned();
+            let mut options = None;
+            let oneof = u32::try_from(message.oneofs.len()).ok();
+            let before = message.fields.len();
             self.block(&mut |parser| {
                 if parser.tokens.token != "option" || !parser.common(&mut options)? {
                     let field = parser.field(Place::Oneof, &mut message.messages)?;
@@ -250,7 +252,8 @@ impl Parser<'_> {
             }
             let name = parser.tokens.identifier()?.to_owned();
             parser.tokens.expect("=")?;
-            let (number, options) = (parser.tokens.integer()?, parser.bracketed(None)?);
+            let number = parser.tokens.integer()?;
+            let options = parser.bracketed(None)?;
             definition.values.push(EnumValue {
                 name,
                 number,

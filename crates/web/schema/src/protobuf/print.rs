@@ -68,8 +68,9 @@ impl<'a> Scope<'a> {
                 "two groups have the same message",
             )?;
         }
-        let (mut entries, mut groups, mut pending) =
-            (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
+        let mut entries = BTreeMap::new();
+        let mut groups = BTreeMap::new();
+        let mut pending = VecDeque::new();
         for (position, message) in messages.iter().enumerate() {
             let type_name = format!(".{}", qualify(&name, &message.name));
             if group_names.contains(&type_name) {
@@ -250,7 +251,8 @@ impl Printer<'_> {
             }
             Label::Optional => "",
         };
-        let (name, number) = (&field.name, field.number);
+        let name = &field.name;
+        let number = field.number;
         let options =
             self.inline_options(literal::pseudo_options(field), "Field", &field.options)?;
         match (scope.declared_by(field), field.kind()) {

@@ -16,7 +16,8 @@ fn check(format: Format, text: &str, payload: &Value) -> usize {
         schema
     };
     // The libraries initialize their statics on first use.
-    let (charged, mut kept) = (load().heap_bytes(), None);
+    let charged = load().heap_bytes();
+    let mut kept = None;
     let held = allocation_counter::measure(|| kept = Some(load()));
     let held = held.bytes_current + ALLOCATION_OVERHEAD * held.count_current;
     let held = usize::try_from(held).unwrap();
@@ -50,7 +51,8 @@ fn ordinary_schemas_are_charged_a_small_multiple_of_their_memory() {
 
 #[test]
 fn dense_schemas_are_charged_at_least_their_memory() {
-    let (nested, long) = (many(200, |_| json!({"": {"": [0]}})), "n".repeat(400));
+    let nested = many(200, |_| json!({"": {"": [0]}}));
+    let long = "n".repeat(400);
     let names = many(200, |n| json!(format!("a{n}")));
     let fields = many(
         200,

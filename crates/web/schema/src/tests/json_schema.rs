@@ -49,7 +49,8 @@ fn references_resolve_only_to_registered_schemas() {
                     &[("b", b), (name, r##"{"$ref":"b#/x"}"##)],
                 )
             };
-            let (old, new) = (with(r#"{"x":{}}"#), with(r#"{"x":{"type":"null"}}"#));
+            let old = with(r#"{"x":{}}"#);
+            let new = with(r#"{"x":{"type":"null"}}"#);
             assert_error(validate(&new, b"[null,1]"), "[1]: ");
             assert_eq!(verdict(&new, &old, Policy::Strict), "TYPE_NARROWED []");
             assert_error(try_parse(Format::Json, &text, &[]), "not fetched");

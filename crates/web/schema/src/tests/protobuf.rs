@@ -236,7 +236,8 @@ fn message_indexes_count_map_entries_and_survive_normalization() {
 
 #[test]
 fn damaged_payloads_are_rejected_with_their_path() {
-    let (trip, order) = (proto(TRIP), proto(LEGACY));
+    let trip = proto(TRIP);
+    let order = proto(LEGACY);
     assert_eq!(
         validate(&trip, b"\0\x78\x01\x22\x02\x10\x01"),
         Ok(()),

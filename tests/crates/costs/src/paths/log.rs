@@ -68,7 +68,8 @@ pub(super) fn locate() -> Result<Iteration> {
     for _ in 0..1_000 {
         fixture.append(batch(100))?;
     }
-    let (reader, end) = (fixture.log.reader(), fixture.log.log_end_offset());
+    let reader = fixture.log.reader();
+    let end = fixture.log.log_end_offset();
     let mut next = Offset::ZERO;
     Ok(Box::new(move || {
         let _kept = &fixture;

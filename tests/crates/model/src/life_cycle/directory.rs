@@ -82,7 +82,8 @@ pub(super) struct Broker {
 impl Broker {
     /// Returns a broker after its first metadata, for each thing that recovery can have found.
     pub(super) fn all() -> Vec<Broker> {
-        let (mut hosted, mut unopened) = (Slots::default(), Slots::default());
+        let mut hosted = Slots::default();
+        let mut unopened = Slots::default();
         hosted.on_opened(id(), ());
         unopened.on_open_failed(id(), (), Retry::NextTick);
         let found = [

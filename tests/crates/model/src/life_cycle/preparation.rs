@@ -104,7 +104,8 @@ impl Broker {
                 offset
             }
         };
-        (self.own_from, self.end) = (end, end);
+        self.own_from = end;
+        self.end = end;
         self.replica.on_truncated(marks(self.start, end), effects);
         Ok(())
     }
@@ -137,11 +138,13 @@ impl Broker {
 
     fn assign(&mut self, assignment: &Assignment, disk: Disk) -> Result<(), Violation> {
         let led_before = self.replica.leader().map(|leader| leader.leader_epoch());
-        let (had_failed, mut effects) = (*self.replica.role() == Role::Failed, Vec::new());
+        let had_failed = *self.replica.role() == Role::Failed;
+        let mut effects = Vec::new();
         self.replica
             .on_assignment(NOW, assignment, &self.epochs(), &mut effects);
         self.perform(effects, disk)?;
-        let (bounds, epoch) = (assignment.bounds, assignment.leader_epoch);
+        let bounds = assignment.bounds;
+        let epoch = assignment.leader_epoch;
         let has_surplus = bounds.cut.is_some_and(|cut| self.has_copied_beyond(cut));
         match self.replica.role() {
             Role::Leader(_) | Role::Follower(_) if has_surplus => Err(Violation::new(

@@ -40,7 +40,8 @@ impl World {
     fn own_moves(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
         let bounds = self.rules.bounds;
         if let Some((first, rest)) = self.unread.get(from.unread[at]).split_first() {
-            let (first, rest) = (*first, rest.to_vec());
+            let first = *first;
+            let rest = rest.to_vec();
             let mut next = *from;
             next.unread[at] = self.unread.intern(rest).0;
             self.single_move(next, Move::Learn(at), Step::Learn, (at, first), moves)?;
@@ -110,7 +111,8 @@ impl World {
     /// Fencing a broker outside the ISR is skipped, because it would only delay its rejoining.
     fn fencing_moves(&mut self, from: &State, at: usize, moves: &mut Moves) -> MoveResult {
         let record = self.controllers.facts(from.controller);
-        let (is_fenced, version) = (record.fenced.contains(at), record.partition_epoch);
+        let is_fenced = record.fenced.contains(at);
+        let version = record.partition_epoch;
         let up_to_date = self.unread.get(from.unread[at]).is_empty();
         if !is_fenced {
             if let Some((next, _)) = self.controller_action(from, ControllerAction::Fence(at), 0)
@@ -177,8 +179,10 @@ impl World {
         if leading.is_none_or(|leading| leading.epoch != epoch) {
             return Ok(());
         }
-        let (sender, receiver) = (self.node(from, follower), self.node(from, leader));
-        let (up, down) = ((follower, leader), (leader, follower));
+        let sender = self.node(from, follower);
+        let receiver = self.node(from, leader);
+        let up = (follower, leader);
+        let down = (leader, follower);
         if !receiver.has_session_of(sender) {
             let transition = Move::Subscribe { follower, leader };
             return self.exchange_move(from, transition, Step::Subscribe, up, moves);
@@ -271,7 +275,8 @@ impl World {
         let mut next = *from;
         let done = self.step(step, next.nodes[sender], next.nodes[receiver]);
         let (a, b) = done.map_err(|violation| (transition, violation))?;
-        (next.nodes[sender], next.nodes[receiver]) = (a, b);
+        next.nodes[sender] = a;
+        next.nodes[receiver] = b;
         if next == *from {
             return Ok(());
         }

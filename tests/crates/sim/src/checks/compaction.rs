@@ -20,7 +20,8 @@ impl Checker<'_> {
         };
 
         let metrics = broker.handle().metrics();
-        let (passes, refills) = (metrics.cleaner_passes.get(), metrics.cleaner_refills.get());
+        let passes = metrics.cleaner_passes.get();
+        let refills = metrics.cleaner_refills.get();
         let before = compaction
             .counted
             .insert((node, at.incarnation), [passes, refills])
@@ -46,7 +47,8 @@ impl Checker<'_> {
         else {
             return;
         };
-        let (broker, marks) = (self.nodes[node].id, seen.stored.marks);
+        let broker = self.nodes[node].id;
+        let marks = seen.stored.marks;
         let touched = marks.touched.get();
         let mut found = std::mem::take(&mut compaction.originals.found);
         let highest = compaction.originals.highest.entry(id).or_default();

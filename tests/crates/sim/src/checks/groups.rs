@@ -22,9 +22,11 @@ impl Checker<'_> {
         let Some(reader) = replica.and_then(|replica| replica.reader.as_ref()) else {
             return;
         };
-        let (mut position, mut records) = (from, Vec::new());
+        let mut position = from;
+        let mut records = Vec::new();
         while position < end {
-            let (from, upper) = (Offset::saturating(position), Offset::saturating(end));
+            let from = Offset::saturating(position);
+            let upper = Offset::saturating(end);
             let Ok((bytes, _)) = reader.read(from, upper, 1 << 20, true) else {
                 return;
             };
@@ -76,7 +78,8 @@ impl Checker<'_> {
                 value: Some(value),
                 ..
             } => {
-                let (partition, topic) = (partition.get(), value.topic_id);
+                let partition = partition.get();
+                let topic = value.topic_id;
                 promises.offset_logged(&group_id, partition, topic, value.offset);
             }
             OffsetsRecord::Offset {
@@ -128,8 +131,10 @@ impl Checker<'_> {
             let batches = self.checks.committed.batches(activated.id).iter().rev();
             let earlier = batches.skip_while(|batch| batch.leader_epoch >= epoch);
             let committed = earlier.map(|batch| batch.next).next().unwrap_or(0);
-            let (partition, applied) = (activated.id.to_string(), activated.applied.get());
-            let (now, id) = (self.now, at.id);
+            let partition = activated.id.to_string();
+            let applied = activated.applied.get();
+            let now = self.now;
+            let id = at.id;
             self.trace.line(now, || {
                 format!("broker {id} coordinates {partition} in {epoch} from {applied} on")
             });

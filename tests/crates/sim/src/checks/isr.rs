@@ -29,7 +29,9 @@ impl Checker<'_> {
             && too_few
             && after.high_watermark > before.high_watermark.max(deleted_below)
         {
-            let (from, to, isr) = (before.high_watermark, after.high_watermark, after.isr);
+            let from = before.high_watermark;
+            let to = after.high_watermark;
+            let isr = after.isr;
             let broker = node + 1;
             let message = format!("broker {broker} {id} commits {from}..{to} with {isr} in sync");
             self.violated("acked-means-replicated", message);

@@ -62,14 +62,16 @@ impl Checker<'_> {
         if !self.params.mix.has(Feature::LoneFault) {
             return;
         }
-        let (brokers, began) = (self.nodes.len(), self.now);
+        let brokers = self.nodes.len();
+        let began = self.now;
         let suspects = self.checks.progress.suspects.get_or_insert_default();
         suspects.extend(sickness.suspects(brokers));
         if sickness.culprits(brokers).is_empty() {
             return;
         }
         let writes = |id: &PartitionId| {
-            let (acked_at, settled) = (began, Latencies::default());
+            let acked_at = began;
+            let settled = Latencies::default();
             (*id, Writes { acked_at, settled })
         };
         let partitions = self.partitions.iter().map(writes).collect();
@@ -101,7 +103,12 @@ impl Checker<'_> {
 
     /// Checks that every partition takes writes.
     pub(crate) fn check_progress(&mut self) {
-        let mut all = (self.checks.progress.episode.iter()).flat_map(|episode| &episode.partitions);
+        let mut all = self
+            .checks
+            .progress
+            .episode
+            .iter()
+            .flat_map(|episode| &episode.partitions);
         let silent = all.find(|(_, writes)| self.now > writes.acked_at + WRITES_WITHIN);
         if let Some((id, _)) = silent {
             let record = self.controllers.image().partition(*id);
@@ -178,7 +185,10 @@ impl Checker<'_> {
     pub(crate) fn remaining_demotion(&mut self) -> Option<String> {
         let brokers = self.controllers.image().brokers.values();
         let all = brokers.flat_map(|broker| {
-            (broker.demotions.iter()).map(|demotion| (broker.broker_id, demotion))
+            broker
+                .demotions
+                .iter()
+                .map(|demotion| (broker.broker_id, demotion))
         });
         let (id, demotion) = all.min_by_key(|(_, demotion)| demotion.healthy_period_ms)?;
         let message = format!("broker {id} is still demoted: {demotion:?}");

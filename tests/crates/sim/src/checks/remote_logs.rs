@@ -63,7 +63,10 @@ impl Checker<'_> {
                 .all_remote_logs()
                 .filter(|(_, log)| !log.may_be_outdated),
         );
-        (self.checks.remote.logs).retain(|id, _| logs.iter().any(|(known, _)| known == id));
+        self.checks
+            .remote
+            .logs
+            .retain(|id, _| logs.iter().any(|(known, _)| known == id));
         for (id, log) in image.all_remote_logs() {
             let confirmed = self.checks.remote.confirmed(id).max(log.end.get());
             self.checks.remote.confirmed.insert(id, confirmed);
@@ -87,7 +90,8 @@ impl Checker<'_> {
 
     fn check_remote_log(&mut self, id: PartitionId, log: RemoteLog) -> Result<(), BucketError> {
         let (before, known) = self.checks.remote.logs.remove(&id).unwrap_or_default();
-        let (start, promises) = (log.start.get(), &mut self.clients.promises);
+        let start = log.start.get();
+        let promises = &mut self.clients.promises;
         if self.params.retention_bytes.is_some() {
             promises.deleting(id, start);
         }
@@ -139,7 +143,8 @@ impl Checker<'_> {
         let Some(segment) = self.segments_of(id, log)?.0.pop() else {
             return Ok(());
         };
-        let (bucket, name) = (&self.objects.direct, names::segment(id, segment.data.id));
+        let bucket = &self.objects.direct;
+        let name = names::segment(id, segment.data.id);
         let epochs = direct(bucket.get_manifest(id, log))?.epochs;
         let index = direct(bucket.get_index(&name, segment.data))?;
         let bytes = direct(bucket.get_chunks(&name, &index.chunks))?.concat();
@@ -180,7 +185,8 @@ impl Checker<'_> {
         id: PartitionId,
         segment: Segment,
     ) -> Result<Vec<i64>, BucketError> {
-        let (bucket, name) = (&self.objects.direct, names::segment(id, segment.data.id));
+        let bucket = &self.objects.direct;
+        let name = names::segment(id, segment.data.id);
         let index = direct(bucket.get_index(&name, segment.data))?;
         let bytes = direct(bucket.get_chunks(&name, &index.chunks))?.concat();
         let valid = batches(&bytes).map_while(Result::ok);
@@ -202,14 +208,16 @@ impl Checker<'_> {
     ) -> (i64, Vec<i64>) {
         let mut offsets = Vec::new();
         for (header, batch) in batches(bytes).map_while(Result::ok) {
-            let (facts, committed) = (BatchFacts::of(&header), self.checks.committed.batches(id));
+            let facts = BatchFacts::of(&header);
+            let committed = self.checks.committed.batches(id);
             let expected =
                 committed.get(committed.partition_point(|batch| batch.next < facts.next));
             let is_valid = match &mut self.checks.compaction {
                 None => expected == Some(&facts) && facts.base <= next,
                 Some(_) if header.record_count == 0 => expected.is_some(),
                 Some(compaction) => {
-                    let (originals, restored) = (&mut compaction.originals, &mut Vec::new());
+                    let originals = &mut compaction.originals;
+                    let restored = &mut Vec::new();
                     let parsed = originals.restore(id, facts.base, batch, restored, &mut offsets);
                     parsed.is_ok() && expected == restored.last()
                 }
@@ -231,7 +239,8 @@ impl Checker<'_> {
         let Some(record) = image.partition(id).filter(|_| self.is_uploaded(id)) else {
             return;
         };
-        let (log, start) = (image.remote_log(id).unwrap_or_default(), seen.log_start);
+        let log = image.remote_log(id).unwrap_or_default();
+        let start = seen.log_start;
         let leads = seen.leads && seen.leader_epoch == record.leader_epoch().get();
         if start > self.checks.remote.confirmed(id)
             || (leads && !log.may_be_outdated && start > log.end.get())
@@ -256,7 +265,9 @@ impl Checker<'_> {
     pub(crate) fn check_deletion(&mut self) {
         self.trace.reach("objects were deleted");
         let contents = self.objects.store.contents.lock();
-        (self.checks.remote.points)
+        self.checks
+            .remote
+            .points
             .retain(|id, _| contents.objects.contains_key(&names::point(*id)));
         drop(contents);
         self.check_needed_objects();
@@ -295,7 +306,8 @@ impl Checker<'_> {
             return Some("no complete restore point was published".to_owned());
         }
         self.nodes.iter().find_map(|at| {
-            let (broker, remote) = (at.broker.as_ref()?.handle(), at.remote.as_ref()?);
+            let broker = at.broker.as_ref()?.handle();
+            let remote = at.remote.as_ref()?;
             let problem = remote.remote.brief_status().problems.pop();
             let download = || {
                 remote
@@ -327,15 +339,16 @@ impl Checker<'_> {
     pub(super) fn both_tiers(&mut self, id: PartitionId) -> Option<ReplicaState> {
         let log = self.controllers.image().remote_log(id)?;
         let mut whole = self.checks.seen.get(&(self.leader_of(id)?, id))?.clone();
-        let (mut offsets, local_start) = (Vec::new(), whole.log_start);
+        let mut offsets = Vec::new();
+        let local_start = whole.log_start;
         for segment in self.segments_of(id, &log).ok()?.0 {
             offsets.extend(self.check_segment(id, segment).ok()?);
         }
         offsets.retain(|offset| *offset < local_start);
         whole.stored.offsets.retain(|offset| *offset >= local_start);
         whole.stored.offsets.splice(..0, offsets);
-        (whole.log_start, whole.batches) =
-            (log.start.get(), self.checks.committed.batches(id).to_vec());
+        whole.log_start = log.start.get();
+        whole.batches = self.checks.committed.batches(id).to_vec();
         // The tiers have different marks. These turn `compaction-keeps-latest` off.
         whole.stored.marks = CleanerMarks {
             purged: Offset::MAX,
@@ -350,7 +363,8 @@ impl Checker<'_> {
     pub(crate) fn check_tiered_keys(&mut self) -> Option<()> {
         self.checks.compaction.as_ref()?;
         for id in [self.partitions, &self.transactions.output].concat() {
-            let (whole, compaction) = (self.both_tiers(id), self.checks.compaction.as_ref()?);
+            let whole = self.both_tiers(id);
+            let compaction = self.checks.compaction.as_ref()?;
             let highest = compaction.originals.highest.get(&id);
             if let Some(whole) =
                 whole.filter(|_| highest.is_some_and(|highest| !highest.lost_replacements))

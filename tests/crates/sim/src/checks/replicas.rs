@@ -25,7 +25,8 @@ impl Checker<'_> {
         replicas.retain(|replica| !self.nodes[node].is_missing_records(replica));
         // Stop tracking replicas that were reassigned away from this node.
         let recovered = self.nodes[node].recovered;
-        let (broker, watch) = (self.nodes[node].id, &mut self.checks.watch);
+        let broker = self.nodes[node].id;
+        let watch = &mut self.checks.watch;
         self.checks.seen.retain(|(of, id), seen| {
             let here = replicas.iter().any(|replica| replica.id == *id);
             let kept = *of != node || here || (seen.incarnation != incarnation && !recovered);
@@ -92,19 +93,20 @@ impl Checker<'_> {
     /// Notes only what faults aim at. The checks of replicas know no logs that come from elsewhere.
     fn note_offsets(&mut self, node: usize) {
         let at = &self.nodes[node];
-        let (incarnation, replicas) = (
-            at.incarnation,
-            at.broker.as_ref().map(|broker| broker.replicas()),
-        );
+        let incarnation = at.incarnation;
+        let replicas = at.broker.as_ref().map(|broker| broker.replicas());
         for replica in replicas.unwrap_or_default() {
-            let (start, end) = (replica.log_start_offset.get(), replica.log_end_offset.get());
+            let start = replica.log_start_offset.get();
+            let end = replica.log_end_offset.get();
             let seen = self.checks.seen.entry((node, replica.id)).or_default();
             let before = if seen.incarnation == incarnation {
                 seen.log_end
             } else {
                 end
             };
-            (seen.incarnation, seen.log_start, seen.log_end) = (incarnation, start, end);
+            seen.incarnation = incarnation;
+            seen.log_start = start;
+            seen.log_end = end;
             seen.stored.marks = replica
                 .reader
                 .map(|reader| reader.cleaner_marks())
@@ -168,16 +170,15 @@ impl Checker<'_> {
             self.log_changes.push(LogChange::BecameLeader(id));
         }
         self.check_min_isr(node, id, before, after);
-        let (now, p) = (self.now, id.partition);
+        let now = self.now;
+        let p = id.partition;
         if before.leads != after.leads || before.leader_epoch != after.leader_epoch {
             self.trace.line(now, || {
                 let role = if after.leads { "leads" } else { "follows" };
-                let (epoch, start, hw, end) = (
-                    after.leader_epoch,
-                    after.log_start,
-                    after.high_watermark,
-                    after.log_end,
-                );
+                let epoch = after.leader_epoch;
+                let start = after.log_start;
+                let hw = after.high_watermark;
+                let end = after.log_end;
                 format!(
                     "broker {} p{p} {role} in epoch {epoch}: start {start} hw {hw} end {end}",
                     node + 1

@@ -38,7 +38,8 @@ impl Checker<'_> {
                 .as_mut()
                 .map(|compaction| compaction.originals_at(self.now));
             let after = refreshed(ReplicaState::default(), incarnation, &replica, originals);
-            let (broker, id) = (at.id, replica.id);
+            let broker = at.id;
+            let id = replica.id;
             if after.unreadable && !replica.failed {
                 let message = format!("broker {broker} {id} recovered an unreadable log");
                 found.push(Violation::new("crash-recovery", message));
@@ -64,14 +65,12 @@ impl Checker<'_> {
                 committed
             };
             if after.log_end < kept {
-                let (statement, end) = (
-                    if exact {
-                        "crash-recovery"
-                    } else {
-                        "crash-recovery"
-                    },
-                    after.log_end,
-                );
+                let statement = if exact {
+                    "crash-recovery"
+                } else {
+                    "crash-recovery"
+                };
+                let end = after.log_end;
                 let message =
                     format!("broker {broker} {id} recovered up to {end}, {kept} was on disk");
                 found.push(Violation::new(statement, message));

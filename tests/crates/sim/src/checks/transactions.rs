@@ -62,10 +62,8 @@ impl Checker<'_> {
         let Some(producer) = Producer::new(header.producer_id, header.producer_epoch) else {
             return Ok(());
         };
-        let (facts, topic) = (
-            BatchFacts::of(header),
-            self.controllers.topic_name(id).unwrap_or_default(),
-        );
+        let facts = BatchFacts::of(header);
+        let topic = self.controllers.topic_name(id).unwrap_or_default();
         let ledger = &mut self.transactions.ledger;
         let marker = end_transaction(batch).ok().flatten();
         self.trace.line(self.now, || {
@@ -128,7 +126,8 @@ impl Checker<'_> {
         replica: &ReplicaSnapshot,
         was_leader: bool,
     ) -> Option<()> {
-        let (id, at) = (replica.id, &self.nodes[node]);
+        let id = replica.id;
+        let at = &self.nodes[node];
         let seen = self
             .checks
             .seen
@@ -166,11 +165,9 @@ impl Checker<'_> {
         node: usize,
         replica: &ReplicaSnapshot,
     ) -> Option<()> {
-        let (reader, mut from, end) = (
-            replica.reader.as_ref()?,
-            replica.log_start_offset,
-            replica.last_stable_offset,
-        );
+        let reader = replica.reader.as_ref()?;
+        let mut from = replica.log_start_offset;
+        let end = replica.last_stable_offset;
         let history = self
             .transactions
             .history(replica.id, replica.high_watermark.get())?;

@@ -31,7 +31,8 @@ impl Checker<'_> {
                     .losses
                     .permits_truncation(id, node, after.leader_epoch))
         {
-            let (end, mark) = (after.log_end, before.high_watermark);
+            let end = after.log_end;
+            let mark = before.high_watermark;
             let message = format!(
                 "broker {} {id} truncates to {end}, below high watermark {mark}",
                 node + 1

@@ -65,9 +65,14 @@ impl World {
 
     fn working_links(&self) -> impl Iterator<Item = Link> {
         let nodes = 0..self.nodes.len();
-        let pairs = (nodes.clone()).flat_map(move |from| nodes.clone().map(move |to| (from, to)));
+        let pairs = nodes
+            .clone()
+            .flat_map(move |from| nodes.clone().map(move |to| (from, to)));
         pairs
-            .filter(|(from, to)| (self.net).is_connected(Place::Broker(*from), Place::Broker(*to)))
+            .filter(|(from, to)| {
+                self.net
+                    .is_connected(Place::Broker(*from), Place::Broker(*to))
+            })
             .map(|(from, to)| Link {
                 from: self.nodes[from].id,
                 to: self.nodes[to].id,

@@ -82,23 +82,29 @@ impl World {
         if self.faults.ended {
             self.accept_recovered_quorum();
         }
-        let (params, rng) = (self.params.bucket?, &mut self.objects.rng);
+        let params = self.params.bucket?;
+        let rng = &mut self.objects.rng;
         let [there, back] = [(); 2].map(|()| rng.between(100, params.delay));
         let longest = (100 * MS) << rng.below(6);
         let long = rng.below(longest);
         let is_cut = !self.net.can_send(Place::Broker(node), Place::Bucket);
         let is_faulty = !self.faults.ended && rng.chance(params.faults);
-        let (operation, name) = (request.operation, request.name);
-        let (mut effect_after, mut reply_after) = (Some(there), there + back);
-        let (mut is_replied, mut fault) = (!is_cut && !is_faulty, Fault::None);
+        let operation = request.operation;
+        let name = request.name;
+        let mut effect_after = Some(there);
+        let mut reply_after = there + back;
+        let mut is_replied = !is_cut && !is_faulty;
+        let mut fault = Fault::None;
         let point = match is_faulty.then(|| rng.below(5)) {
             _ if is_cut => {
-                (effect_after, reply_after) = (None, long.min(SECOND));
+                effect_after = None;
+                reply_after = long.min(SECOND);
                 "the store was unreachable"
             }
             None => "the store served a request",
             Some(0) => {
-                (effect_after, reply_after) = (Some(there + long / 2), there + long + back);
+                effect_after = Some(there + long / 2);
+                reply_after = there + long + back;
                 is_replied = true;
                 "the store was slow"
             }
@@ -108,7 +114,8 @@ impl World {
                 "a write took effect after its error"
             }
             Some(3) if operation == "put" => {
-                (is_replied, fault) = (true, Fault::DropsWrites);
+                is_replied = true;
+                fault = Fault::DropsWrites;
                 "the store dropped a write that it had accepted"
             }
             Some(_) => {

@@ -41,7 +41,8 @@ impl World {
         let applied = self.controllers.state.apply(index, &command, &live);
         let mut found = Vec::new();
         let controllers = &mut self.controllers;
-        let (standby, state) = (&mut controllers.standby, &controllers.state);
+        let standby = &mut controllers.standby;
+        let state = &controllers.state;
         standby.follow(index, &command, &live, &applied, state, &mut found);
         self.found(found);
         let after = self.controllers.image().clone();
@@ -54,7 +55,8 @@ impl World {
             sessions.passed_over(&live);
         }
         self.trace.mix(&[1, index, applied.records.len() as u64]);
-        let (now, outcome) = (self.now, &applied.outcome);
+        let now = self.now;
+        let outcome = &applied.outcome;
         if let Outcome::AlteredPartitions(each) = outcome
             && each.iter().any(|(_, result)| result.is_err())
         {
@@ -104,7 +106,8 @@ impl World {
         if at.broker.is_none() || std::mem::replace(&mut at.link.metadata_scheduled, true) {
             return;
         }
-        let (incarnation, kind) = (at.incarnation, NodeEvent::Metadata);
+        let incarnation = at.incarnation;
+        let kind = NodeEvent::Metadata;
         self.queue.put(
             self.now + delay,
             Event::Node {
@@ -123,7 +126,9 @@ impl World {
                 (Place::Controllers, Place::Broker(node)),
                 Defect::NoMetadata,
             )
-            && (self.net).carries_response(Place::Broker(node), Place::Controllers);
+            && self
+                .net
+                .carries_response(Place::Broker(node), Place::Controllers);
         if can_send && self.exit_if_ahead(node) {
             return;
         }
@@ -191,7 +196,10 @@ impl World {
         to: Option<usize>,
         request: Request,
     ) {
-        if !(self.net).carries_request(Place::Broker(from), Place::Controllers) {
+        if !self
+            .net
+            .carries_request(Place::Broker(from), Place::Controllers)
+        {
             return;
         }
         let active = self.controllers.active.is_some() && to == self.net.controller_node;
@@ -282,12 +290,14 @@ impl World {
             vitals,
             clock,
         } = heartbeat;
-        let (id, now) = (self.nodes[from].id, self.instant());
+        let id = self.nodes[from].id;
+        let now = self.instant();
         self.controllers.sync(now);
         let image = self.controllers.state.image();
         let wanted = image.partitions().any(|(_, record)| record.wants_leader());
         let leads = image.partitions_led_by(id).count();
-        let (term, index) = (self.controllers.term, image.index);
+        let term = self.controllers.term;
+        let index = image.index;
         let registered = image.broker(id).map(|broker| broker.epoch);
         let Some(sessions) = &mut self.controllers.sessions else {
             return;
@@ -302,7 +312,8 @@ impl World {
         sessions.report(id, epoch, vitals);
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
-        let (at, wall) = (MonotonicMs(self.now / MS), true_time(self.now));
+        let at = MonotonicMs(self.now / MS);
+        let wall = true_time(self.now);
         self.controllers.clocks.vote(at, id, clock);
         let medians = self.controllers.clocks.medians(at, wall, image);
         let state = SessionState {
@@ -319,10 +330,14 @@ impl World {
     /// Closes a broker's heartbeat stream immediately, as when its process exits but the host stays
     /// up.
     pub(crate) fn session_broke(&mut self, node: usize) {
-        if !(self.net).carries_request(Place::Broker(node), Place::Controllers) {
+        if !self
+            .net
+            .carries_request(Place::Broker(node), Place::Controllers)
+        {
             return;
         }
-        let (id, now) = (self.nodes[node].id, self.instant());
+        let id = self.nodes[node].id;
+        let now = self.instant();
         let registered = self
             .controllers
             .image()

@@ -154,7 +154,9 @@ impl Handler {
 
     /// Mirrors `TransactionsHandle::verify` over the simulated network.
     async fn verify(&self, request: AddPartitions) -> Result<AppendCondition, Failure> {
-        let (node, id, producer) = (self.node, request.partitions[0], request.producer);
+        let node = self.node;
+        let id = request.partitions[0];
+        let producer = request.producer;
         let key = request.transactional_id.clone();
         let look_up = move |world: &mut World| {
             let at = &world.nodes[node];

@@ -37,8 +37,10 @@ impl World {
         pending.retain(|call| at.deadline(0) < call.deadline);
         for call in &mut pending {
             if call.send_at <= self.now {
-                let (token, command) = (self.new_id(), Box::new(call.command.clone()));
-                (call.token, call.send_at) = (Some(token), self.now + COMMAND_TIMEOUT);
+                let token = self.new_id();
+                let command = Box::new(call.command.clone());
+                call.token = Some(token);
+                call.send_at = self.now + COMMAND_TIMEOUT;
                 if matches!(*command, Command::Barrier) {
                     self.trace
                         .reach("a leader checked its leadership with the controller");
@@ -66,7 +68,8 @@ impl World {
 
     /// Sends the broker's registration or heartbeat if one is due.
     pub(crate) fn poll_link(&mut self, node: usize) {
-        let (now, timeout) = (self.now, self.params.session_timeout);
+        let now = self.now;
+        let timeout = self.params.session_timeout;
         let is_overdue = |accepted_at: &mut Micros| now > *accepted_at + timeout;
         let has_timed_out = self.nodes[node]
             .link
@@ -91,7 +94,8 @@ impl World {
             if self.nodes[node].link.last_status.take().is_some() {
                 self.session_broke(node);
             }
-            let (token, incarnation_id) = (self.new_id(), registration.incarnation);
+            let token = self.new_id();
+            let incarnation_id = registration.incarnation;
             self.nodes[node].link.registering = Some((token, incarnation_id, now));
             let command = Box::new(Command::RegisterBroker(registration));
             self.send_to_controller(node, Request::Execute { token, command });
@@ -136,7 +140,8 @@ impl World {
         };
         for (id, command) in broker.link().poll_outbox(MonotonicMs(self.now / MS)) {
             self.checker().check_report(&command);
-            let (token, command) = (self.new_id(), Box::new(command));
+            let token = self.new_id();
+            let command = Box::new(command);
             let timed_out = self.nodes[node].link.outbox.insert(id.subject, (token, id));
             if timed_out.is_some() && id.subject == Subject::Isr {
                 self.trace.reach(PROPOSAL_LOST);
@@ -147,7 +152,10 @@ impl World {
 
     /// Handles a controller response at a broker.
     pub(crate) fn on_controller_response(&mut self, node: usize, response: Response) {
-        if !(self.net).carries_response(Place::Broker(node), Place::Controllers) {
+        if !self
+            .net
+            .carries_response(Place::Broker(node), Place::Controllers)
+        {
             return;
         }
         let Some(link) = self.nodes[node]

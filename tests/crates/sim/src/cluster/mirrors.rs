@@ -91,7 +91,8 @@ impl Sim {
     ) -> Option<T> {
         let deadline = self.now().await.saturating_add(limit);
         while self.now().await < deadline {
-            let (partition, handle) = (partition.clone(), handle.clone());
+            let partition = partition.clone();
+            let handle = handle.clone();
             let find = move |world: &mut World| {
                 let id = world.partition_id(&partition.topic, partition.partition)?;
                 Some((id, world.leader_of(id)?))

@@ -62,7 +62,10 @@ impl World {
 
     fn disk_done(&mut self, node: usize, job: u64) {
         let at = &mut self.nodes[node];
-        let until = (at.jobs.get(&job)).map_or(0, |(job, began)| began + at.delay_of(job));
+        let until = at
+            .jobs
+            .get(&job)
+            .map_or(0, |(job, began)| began + at.delay_of(job));
         if self.now < until {
             // The fault may end earlier.
             let wait = (until - self.now).min(100 * MS);
@@ -160,7 +163,8 @@ impl World {
         if self.nodes[node].broker.is_some() {
             return;
         }
-        let (id, now) = (self.nodes[node].id, self.now);
+        let id = self.nodes[node].id;
+        let now = self.now;
         if !self.nodes[node].start(now, &self.params, &self.objects.store) {
             self.trace
                 .line(now, || format!("broker {id} does not start"));

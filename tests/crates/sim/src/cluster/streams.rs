@@ -103,7 +103,8 @@ impl World {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
+        let follower = Place::Broker(stream.follower);
+        let leader = Place::Broker(stream.leader);
         let delay = delay + self.net.lag(follower, leader);
         stream.to_leader.push_back(packet);
         stream.last.0 = (self.now + delay).max(stream.last.0);
@@ -119,7 +120,8 @@ impl World {
         let Some(stream) = self.conns.get_mut(&conn) else {
             return;
         };
-        let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
+        let follower = Place::Broker(stream.follower);
+        let leader = Place::Broker(stream.leader);
         let delay = delay + self.net.lag(leader, follower);
         stream.to_follower.push_back(packet);
         stream.last.1 = (self.now + delay).max(stream.last.1);
@@ -145,7 +147,8 @@ impl World {
         let Some(stream) = self.conns.get(&conn) else {
             return;
         };
-        let (follower, leader) = (Place::Broker(stream.follower), Place::Broker(stream.leader));
+        let follower = Place::Broker(stream.follower);
+        let leader = Place::Broker(stream.leader);
         let can_send = if to_leader {
             self.net.carries_request(follower, leader)
         } else {
@@ -165,7 +168,8 @@ impl World {
             && stream.follower_gone
             && stream.leader_gone
         {
-            let (follower, leader) = (stream.follower, stream.leader);
+            let follower = stream.follower;
+            let leader = stream.leader;
             self.nodes[follower].streams.remove(&conn);
             self.nodes[leader].streams.remove(&conn);
             self.conns.remove(&conn);
@@ -341,7 +345,8 @@ impl World {
         stream.call = None;
         stream.uplink = None;
         stream.follower_gone = true;
-        let (node, key) = (stream.follower, (stream.leader, stream.lane));
+        let node = stream.follower;
+        let key = (stream.leader, stream.lane);
         if self.nodes[node].calls.get(&key) == Some(&conn) {
             self.nodes[node].calls.remove(&key);
         }
@@ -386,7 +391,8 @@ impl World {
             let Some(stream) = self.conns.get_mut(&conn) else {
                 continue;
             };
-            let (one, other) = (stream.follower, stream.leader);
+            let one = stream.follower;
+            let other = stream.leader;
             let silent = |at: usize| self.nodes[at].paused || self.nodes[at].broker.is_none();
             let unreachable = !self
                 .net
@@ -401,10 +407,8 @@ impl World {
             if self.now < since + KEEP_ALIVE {
                 continue;
             }
-            let (follower_here, leader_here) = (
-                one == node && !stream.follower_gone,
-                other == node && !stream.leader_gone,
-            );
+            let follower_here = one == node && !stream.follower_gone;
+            let leader_here = other == node && !stream.leader_gone;
             if follower_here {
                 self.follower_leaves(conn, true);
             } else if leader_here {

@@ -62,7 +62,8 @@ impl Sim {
 
     pub(crate) async fn sleep(&self, duration: Micros) {
         let slot = Rc::new(Cell::new(None));
-        let (sim, timer) = (self.clone(), Rc::clone(&slot));
+        let sim = self.clone();
+        let timer = Rc::clone(&slot);
         self.with(move |world| sim.wake(world, duration, timer, ()))
             .await;
         until(|| slot.take()).await;
@@ -77,8 +78,10 @@ impl Sim {
     ) -> Option<T> {
         let slot = Rc::new(Cell::new(None));
         let is_awaited = Rc::new(Cell::new(true));
-        let (from, to) = (self.place, Place::Broker(node));
-        let (caller, response) = (self.clone(), Rc::clone(&slot));
+        let from = self.place;
+        let to = Place::Broker(node);
+        let caller = self.clone();
+        let response = Rc::clone(&slot);
         let serve = async move |sim: Sim| {
             let result = handler(sim.clone()).await;
             let respond = move |world: &mut World| {
@@ -89,7 +92,9 @@ impl Sim {
             };
             sim.with(respond).await;
         };
-        let (caller, timer, awaited) = (self.clone(), Rc::clone(&slot), Rc::clone(&is_awaited));
+        let caller = self.clone();
+        let timer = Rc::clone(&slot);
+        let awaited = Rc::clone(&is_awaited);
         let send = move |world: &mut World| {
             let (delay, timeout) = world.request_timing(node, delivery);
             caller.wake(world, timeout, timer, None);
@@ -144,7 +149,8 @@ impl Sim {
         slot: Rc<Cell<Option<T>>>,
         value: T,
     ) {
-        let (place, task) = (self.place, self.task);
+        let place = self.place;
+        let task = self.task;
         world.after(place, delay, move |world| {
             slot.set(Some(value));
             world.wake_task(place, task);

@@ -38,7 +38,8 @@ impl World {
         self.net.controller_node = Some(winner);
         (self.controllers.heard_at, self.controllers.synced_at) = (self.now, self.now);
         let at = &self.nodes[winner];
-        let (node_id, resigned_at) = (at.id, at.resigned_at);
+        let node_id = at.id;
+        let resigned_at = at.resigned_at;
         self.trace
             .line(self.now, || format!("controller {node_id} is elected"));
         Some(ControllerNode {
@@ -58,7 +59,8 @@ impl World {
         if self.nodes[leader].sync_delays[0] < HUNG {
             self.controllers.synced_at = self.now;
         }
-        let (heard_at, synced_at) = (self.controllers.heard_at, self.controllers.synced_at);
+        let heard_at = self.controllers.heard_at;
+        let synced_at = self.controllers.synced_at;
         if self.now > (heard_at + LEASE).min(synced_at + STALL_MAX) {
             self.trace.reach("a controller lost its lease");
             let lasts = self.rng.below(ELECTION_JITTER);
@@ -129,13 +131,16 @@ impl World {
     /// Returns whether no fault holds up an entry that the active controller proposed at this time.
     pub(crate) fn is_replicated(&self, proposed_at: Micros) -> bool {
         self.net.controller_node.is_none_or(|leader| {
-            (self.commit_time(leader)).is_some_and(|time| self.now >= proposed_at + time)
+            self.commit_time(leader)
+                .is_some_and(|time| self.now >= proposed_at + time)
         })
     }
 
     /// Returns whether the node of the active controller, or of the last one, is paused or down.
     pub(crate) fn is_controller_stopped(&self) -> bool {
-        (self.net.controller_node).is_some_and(|node| !self.runs(node))
+        self.net
+            .controller_node
+            .is_some_and(|node| !self.runs(node))
     }
 
     pub(crate) fn is_voter(&self, node: usize) -> bool {
@@ -173,12 +178,15 @@ impl World {
         (0..self.voters()).filter(move |voter| {
             *voter != leader
                 && self.runs(*voter)
-                && (self.net).is_connected(Place::Broker(leader), Place::Broker(*voter))
+                && self
+                    .net
+                    .is_connected(Place::Broker(leader), Place::Broker(*voter))
         })
     }
 
     fn follower_time(&self, leader: usize, voter: usize) -> Micros {
-        let (from, to) = (Place::Broker(leader), Place::Broker(voter));
+        let from = Place::Broker(leader);
+        let to = Place::Broker(voter);
         self.net.lag(from, to) + self.nodes[voter].sync_delays[0] + self.net.lag(to, from)
     }
 }

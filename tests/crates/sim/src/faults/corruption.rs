@@ -30,7 +30,10 @@ impl World {
         };
         let at = &mut self.nodes[node];
         if corrupt.inject(&at.disks) {
-            let (broker, id, next, path) = (at.id, corrupt.id, corrupt.next, &corrupt.path);
+            let broker = at.id;
+            let id = corrupt.id;
+            let next = corrupt.next;
+            let path = &corrupt.path;
             self.trace.line(self.now, || {
                 let file = path.display();
                 format!("broker {broker} {id}: the batch before {next} is corrupted in {file}")

@@ -159,7 +159,8 @@ impl World {
             }
             return;
         }
-        let (files, paths) = (&disks[number].files, disks[number].paths());
+        let files = &disks[number].files;
+        let paths = disks[number].paths();
         // One file of each of several kinds, because most files are indexes.
         for suffix in DERIVED_FILES.iter().chain(&TEXT_CHECKPOINTS) {
             let of_kind = Vec::from_iter(

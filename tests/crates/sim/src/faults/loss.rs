@@ -24,7 +24,8 @@ impl World {
         if !self.params.page {
             return;
         }
-        let (broker, incarnation) = (self.nodes[node].id, self.nodes[node].incarnation);
+        let broker = self.nodes[node].id;
+        let incarnation = self.nodes[node].incarnation;
         for ((of, id), seen) in &self.checks.seen {
             let record = self.controllers.image().partition(*id);
             let is_member = record.is_some_and(|record| {
@@ -75,7 +76,8 @@ impl World {
     /// may lose its eligibility, because the controller has not yet noticed that the other replicas
     /// are down too.
     fn drop_fenced_replicas(&mut self, id: PartitionId, record: &PartitionRecord) {
-        let (now, nodes) = (self.now, &self.nodes);
+        let now = self.now;
+        let nodes = &self.nodes;
         let before = self.checks.losses.kept.len();
         let cuts = self
             .checks
@@ -117,7 +119,8 @@ impl World {
         if let Some(((_, node), (kept, _))) = kept.max_by_key(|(_, (kept, _))| *kept)
             && *kept > end
         {
-            let (holder, elected) = (self.nodes[*node].id, self.nodes[leader].id);
+            let holder = self.nodes[*node].id;
+            let elected = self.nodes[leader].id;
             let message = format!(
                 "broker {elected} leads {id} up to {end}, broker {holder} has up to {kept}"
             );

@@ -106,7 +106,8 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return false;
         };
-        let (own, image) = (broker.handle().image(), self.controllers.image());
+        let own = broker.handle().image();
+        let image = self.controllers.image();
         let is_ahead = own
             .history
             .position(own.index)

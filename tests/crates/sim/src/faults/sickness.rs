@@ -31,7 +31,7 @@ impl World {
                 self.nodes[node].paused = true;
             }
             Sickness::Links { ref paths, defect } => {
-                (paths.iter()).for_each(|path| self.net.impair(*path, defect));
+                paths.iter().for_each(|path| self.net.impair(*path, defect));
             }
         }
         Some(())
@@ -52,7 +52,7 @@ impl World {
             }
             Sickness::Stops { node, .. } | Sickness::Pause { node } => self.resume(node),
             Sickness::Links { ref paths, defect } => {
-                (paths.iter()).for_each(|path| self.net.repair(*path, defect));
+                paths.iter().for_each(|path| self.net.repair(*path, defect));
             }
         }
     }

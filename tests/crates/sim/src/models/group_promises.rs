@@ -301,7 +301,8 @@ mod tests {
     use super::*;
 
     fn ids(act: impl FnOnce(&mut Groups, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut groups, mut violations) = (Groups::default(), Vec::new());
+        let mut groups = Groups::default();
+        let mut violations = Vec::new();
         groups.logged("g", Some((3, set(&["a", "b"]))), &mut violations);
         act(&mut groups, &mut violations);
         violations.iter().map(|violation| violation.id).collect()

@@ -351,7 +351,8 @@ mod tests {
     }
 
     fn ids(act: impl FnOnce(&mut Promises, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut promises, mut violations) = (Promises::default(), Vec::new());
+        let mut promises = Promises::default();
+        let mut violations = Vec::new();
         promises.sent(id(), (9, 0, 0));
         promises.sent(id(), (9, 0, 1));
         act(&mut promises, &mut violations);

@@ -83,7 +83,8 @@ impl Standby {
             }
         }
         if self.state.encode() != before {
-            let (index, tail) = (self.state.image().index, self.tail.len());
+            let index = self.state.image().index;
+            let tail = self.tail.len();
             found.push(Violation::new(
                 "consistent-metadata",
                 format!("a snapshot and {tail} entries do not give the state at {index}"),
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_diverged_controller_is_detected() {
-        let (mut leader, mut standby) = (ClusterState::default(), Standby::default());
+        let mut leader = ClusterState::default();
+        let mut standby = Standby::default();
         let mut found = Vec::new();
         let live = BTreeSet::new();
         for index in 1..100 {

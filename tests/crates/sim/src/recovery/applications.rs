@@ -118,7 +118,8 @@ fn spawn(
     model: &SharedModel,
     work: impl AsyncFn(&mut Client) -> Option<()> + 'static,
 ) {
-    let (model, rng) = (Rc::clone(model), Rng::new(world.rng.draw()));
+    let model = Rc::clone(model);
+    let rng = Rng::new(world.rng.draw());
     world.spawn(Place::Clients, async move |sim| {
         let mut client = Client {
             sim,
@@ -269,8 +270,10 @@ impl Client {
         producer: Producer,
         open: Option<Open>,
     ) -> Option<()> {
-        let (now, count) = (self.sim.now().await, self.rng.pick(&[1, 1, 2])?);
-        let (timestamp, first) = (true_time(now).0, self.model.borrow().writes.len());
+        let now = self.sim.now().await;
+        let count = self.rng.pick(&[1, 1, 2])?;
+        let timestamp = true_time(now).0;
+        let first = self.model.borrow().writes.len();
         let sequence = self.sequences.entry(partition.clone()).or_default();
         let mut builder = BatchBuilder::new(timestamp).producer(
             producer.id,
@@ -282,10 +285,8 @@ impl Client {
         }
         for (serial, _) in (first..).zip(0..count) {
             let content = self.draw_content(partition, now);
-            let (key, value) = (
-                content.key().map(u64::to_be_bytes),
-                vec![b'v'; self.rng.index(800)],
-            );
+            let key = content.key().map(u64::to_be_bytes);
+            let value = vec![b'v'; self.rng.index(800)];
             let value = (!matches!(content, Content::Tombstone(_))).then_some(&value[..]);
             builder.push(
                 timestamp,

@@ -88,7 +88,8 @@ impl Clusters {
     pub(super) fn start(&self, params: Params, form: impl FnOnce(&mut World, u32)) -> Rc<Cluster> {
         let number = u32::try_from(self.all.borrow().len()).expect("a run has few clusters") + 1;
         let mut world = World::new(params, self.with_lines);
-        (world.now, world.faults.ended) = (self.now(), true);
+        world.now = self.now();
+        world.faults.ended = true;
         // The id of a process follows from its incarnation.
         world
             .nodes

@@ -36,18 +36,14 @@ pub(super) async fn read(sim: &Sim, partition: &TopicPartition) -> Log {
 
 async fn try_read(sim: &Sim, partition: &TopicPartition) -> Option<Log> {
     let list = |query| sim.list_offset(partition, query, Isolation::ReadUncommitted);
-    let (end, start) = (
-        list(OffsetQuery::Latest).await?,
-        list(OffsetQuery::Earliest).await?,
-    );
-    let (mut log, mut epochs, mut offset) = (
-        Log {
-            start,
-            ..Log::default()
-        },
-        Epochs::new(),
-        Offset::saturating(start),
-    );
+    let end = list(OffsetQuery::Latest).await?;
+    let start = list(OffsetQuery::Earliest).await?;
+    let mut log = Log {
+        start,
+        ..Log::default()
+    };
+    let mut epochs = Epochs::new();
+    let mut offset = Offset::saturating(start);
     while offset.get() < end {
         let fetch = async move |handler: Handler, id| {
             let (broker, deadline) = handler.broker().await?;

@@ -239,7 +239,8 @@ impl<'a> Judge<'a> {
     }
 
     fn check_log(&self, partition: &TopicPartition, log: &Log) -> Result<(), String> {
-        let (model, end) = (self.model, self.end(partition));
+        let model = self.model;
+        let end = self.end(partition);
         if log.start > model.deleted.get(partition).copied().unwrap_or(0) {
             return Err(format!("nobody deleted up to {}", log.start));
         }
@@ -273,7 +274,8 @@ impl<'a> Judge<'a> {
         // Whether the last record of each key is visible.
         let mut last = BTreeMap::new();
         for (&(offset, serial), write) in stored.range((log.start, 0)..).rev() {
-            let (is_visible, key) = (self.offsets.contains_key(&serial), write.content.key());
+            let is_visible = self.offsets.contains_key(&serial);
+            let key = write.content.key();
             let is_due = write.transaction.is_some()
                 || matches!(write.fate, Fate::Acknowledged { at, .. } if at < self.claim.complete_at);
             if offset >= end {
@@ -303,7 +305,9 @@ impl<'a> Judge<'a> {
     }
 
     fn check_group(&self, group: &Group, position: i64) -> Result<(), String> {
-        let (mut least, mut most, end) = (0, 0, self.end(&group.partition));
+        let mut least = 0;
+        let mut most = 0;
+        let end = self.end(&group.partition);
         for commit in &self.model.commits[group] {
             match *commit {
                 Commit::InTransaction { transaction, .. } if !self.counts(Some(transaction)) => {}

@@ -211,10 +211,8 @@ impl<'a> Operator<'a> {
                 .page
                 .then(|| ("flush.messages".to_owned(), "1000000".to_owned())),
         );
-        let (seed, is_alone) = (
-            self.rng.draw(),
-            name == FRAGILE && self.has(Recovery::OfflinePartition),
-        );
+        let seed = self.rng.draw();
+        let is_alone = name == FRAGILE && self.has(Recovery::OfflinePartition);
         let topic = CreateTopic {
             name: name.to_owned(),
             topic_id: TopicId::new(Uuid::from_u64_pair(9, seed)).expect("the id is not reserved"),

@@ -348,7 +348,8 @@ impl Operator<'_> {
     async fn wait_caught_up(&self, standby: &Cluster) -> Checked<Micros> {
         let began = self.clusters.now();
         self.wait("the mirror to catch up", async || {
-            let (waited, shown) = (self.clusters.now() - began, self.repair(standby).await);
+            let waited = self.clusters.now() - began;
+            let shown = self.repair(standby).await;
             // The clocks of the two sides drift.
             let is_done = shown.as_ref().is_some_and(|Shown { status, age }| {
                 status.problems.is_empty()
@@ -362,7 +363,8 @@ impl Operator<'_> {
 
     /// Reads the status, and follows the advice in its problems.
     async fn repair(&self, standby: &Cluster) -> Option<Shown> {
-        let (shown, before) = (shown(standby)?, standby.image(|image| image.index));
+        let shown = shown(standby)?;
+        let before = standby.image(|image| image.index);
         for problem in &shown.status.problems {
             if problem.contains("accept-gaps") {
                 self.reach("a gap was accepted");

@@ -97,15 +97,16 @@ impl Operator<'_> {
             Violation::new("consistent-restore", format!("the restore fails: {error}"))
         })?;
         // The new brokers' retention would delete everything, unless it is held.
-        let (point, is_held) = (restoration.restored.point, self.takes_hard_way(500));
+        let point = restoration.restored.point;
+        let is_held = self.takes_hard_way(500);
         let params = Params {
             brokers: original.world().nodes.len(),
             retention_bytes: is_held.then_some(1),
             ..self.draw_params()
         };
         let cluster = self.clusters.start(params, |world, number| {
-            (world.objects.store, world.objects.direct) =
-                (original.world().objects.store.clone(), bucket.clone());
+            world.objects.store = original.world().objects.store.clone();
+            world.objects.direct = bucket.clone();
             load(world, number, restoration);
         });
         let end = |partition: TopicPartition| {
@@ -144,7 +145,8 @@ impl Operator<'_> {
         let (name, point) = self
             .run_client(cluster, "the restore of a topic", request_restore)
             .await?;
-        let (mut view, mut ends) = (View::default(), Ends::new());
+        let mut view = View::default();
+        let mut ends = Ends::new();
         for original in
             applications::partitions().filter(|partition| &*partition.topic == OUTPUT_TOPIC)
         {
@@ -191,7 +193,8 @@ impl Operator<'_> {
         counts: fn(&PointId) -> bool,
     ) -> Checked<()> {
         let bucket = bucket_of(cluster);
-        let (known, mut new) = (points(&bucket).pop(), BTreeSet::new());
+        let known = points(&bucket).pop();
+        let mut new = BTreeSet::new();
         self.wait("restore points", async || {
             new.extend(
                 points(&bucket)
@@ -209,7 +212,8 @@ impl Operator<'_> {
     /// Damages a segment whose records the brokers still have, and waits until the backup is intact again.
     async fn damage_object(&mut self) -> Checked<()> {
         let is_shortened = self.rng.chance(500);
-        let (cluster, bucket) = (&self.active, bucket_of(&self.active));
+        let cluster = &self.active;
+        let bucket = bucket_of(&self.active);
         let id = cluster
             .world()
             .partition_id(FRAGILE, 0)

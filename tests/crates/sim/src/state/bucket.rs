@@ -130,7 +130,8 @@ impl Client {
         if self.is_instant.load(Relaxed) {
             return run.await;
         }
-        let ((done, result), (reply, replied)) = (oneshot::channel(), oneshot::channel());
+        let (done, result) = oneshot::channel();
+        let (reply, replied) = oneshot::channel();
         self.send(Work::Request(Request {
             operation,
             name: name.to_owned(),

@@ -20,7 +20,8 @@ impl World {
     /// Picks a replica, and an offset that is only in the bucket.
     fn pick_old_offset(&mut self) -> Option<(usize, PartitionId, i64)> {
         let rng = &mut self.objects.rng;
-        let (node, id) = (rng.index(self.nodes.len()), rng.pick(&self.partitions)?);
+        let node = rng.index(self.nodes.len());
+        let id = rng.pick(&self.partitions)?;
         let start = self.controllers.image().remote_log(id)?.start.get();
         let count = u64::try_from(self.checks.seen.get(&(node, id))?.log_start - start).ok()?;
         Some((node, id, start + rng.below(count).cast_signed()))
@@ -46,7 +47,8 @@ async fn run(sim: Sim) {
 /// Fetches and checks batches from the bucket. Returns the next offset.
 async fn fetch(sim: Sim, node: usize, id: PartitionId, offset: i64) -> Option<i64> {
     let prepare = move |world: &mut World| {
-        let (at, max_bytes) = (&world.nodes[node], 200 << world.objects.rng.below(8));
+        let at = &world.nodes[node];
+        let max_bytes = 200 << world.objects.rng.below(8);
         let partition = FetchPartition {
             id,
             offset: Offset::saturating(offset),

@@ -80,7 +80,8 @@ impl World {
         let known = self.groups.step_at.get(&key);
         if known.is_none_or(|known| when < *known || *known < self.now) {
             self.groups.step_at.insert(key, when);
-            let ((node, incarnation), kind) = (key, NodeEvent::Groups);
+            let (node, incarnation) = key;
+            let kind = NodeEvent::Groups;
             self.queue.put(
                 when,
                 Event::Node {

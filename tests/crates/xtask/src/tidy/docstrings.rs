@@ -63,7 +63,8 @@ fn attributes(mut tokens: &[TokenTree]) -> Vec<String> {
 
 /// Checks the item whose tokens after `pub` begin `tokens`.
 fn check_item(attributes: &[String], tokens: &[TokenTree]) -> Option<String> {
-    let header: Vec<String> = (tokens.iter())
+    let header: Vec<String> = tokens
+        .iter()
         .take_while(|token| match token {
             TokenTree::Group(body) => body.delimiter() != Delimiter::Brace,
             _ => !matches!(token, TokenTree::Punct(end) if end.as_char() == ';'),

@@ -13,14 +13,16 @@ use super::{files, modules};
 const GROUPS: [&str; 6] = ["broker", "common", "controller", "gateway", "node", "web"];
 
 pub(crate) fn check() -> Result<Vec<String>> {
-    let (root, mut paths) = (crate::root(), Vec::new());
+    let root = crate::root();
+    let mut paths = Vec::new();
     for package in modules::packages()? {
         let is_in = |group: &&str| package.starts_with(root.join("crates").join(group));
         if GROUPS.iter().any(is_in) {
             files::collect(&package.join("src"), &mut paths)?;
         }
     }
-    let (mut found, mut test_modules) = (Vec::new(), Vec::<PathBuf>::new());
+    let mut found = Vec::new();
+    let mut test_modules = Vec::<PathBuf>::new();
     for path in paths {
         let text = fs::read_to_string(&path)?;
         let tokens = text
@@ -78,7 +80,8 @@ fn text_errors(tokens: TokenStream) -> Vec<String> {
 fn second_argument(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
     let open = tokens.iter().position(|token| !is_punct(token, ':'))?;
     let tokens = is_punct(&tokens[open], '<').then(|| &tokens[open + 1..])?;
-    let (mut depth, mut start) = (0, None);
+    let mut depth = 0;
+    let mut start = None;
     for (at, token) in tokens.iter().enumerate() {
         let closes = is_punct(token, '>') && !(at > 0 && is_punct(&tokens[at - 1], '-'));
         if is_punct(token, '<') {

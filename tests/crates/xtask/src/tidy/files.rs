@@ -61,7 +61,8 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
 
 /// Returns whether a closure in `tokens` binds the name `it`, also within a pattern.
 fn names_a_parameter_it(tokens: TokenStream) -> bool {
-    let (mut in_parameters, mut expects_operand) = (false, true);
+    let mut in_parameters = false;
+    let mut expects_operand = true;
     for token in tokens {
         match &token {
             // After an operand, a bar is an operator. `||` has no parameters either way.

@@ -74,7 +74,8 @@ fn read_graph(package: &Path) -> Result<Graph> {
 /// Reads the source texts of a crate, keyed by their path below `src` without the extension.
 pub(super) fn read_sources(package: &Path) -> Result<BTreeMap<String, String>> {
     let root = package.join("src");
-    let (mut paths, mut files) = (Vec::new(), BTreeMap::new());
+    let mut paths = Vec::new();
+    let mut files = BTreeMap::new();
     super::files::collect(&root, &mut paths)?;
     for path in paths {
         let name = path.strip_prefix(&root)?.with_extension("");
@@ -217,7 +218,8 @@ fn uses(tokens: &TokenStream) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     let mut tokens = tokens.clone().into_iter();
     while tokens.any(|token| matches!(token, TokenTree::Ident(word) if word == "use")) {
-        let tree = (tokens.by_ref())
+        let tree = tokens
+            .by_ref()
             .take_while(|token| !matches!(token, TokenTree::Punct(end) if end.as_char() == ';'));
         for (_, mut path) in paths(tree.collect(), 0) {
             path.pop_if(|last| last == "self");
@@ -297,9 +299,11 @@ fn paths(tokens: TokenStream, depth: usize) -> Vec<(usize, Vec<String>)> {
 
 /// Describes each strongly connected component of several modules, with the edges inside it.
 fn cycles(graph: &Graph) -> Vec<String> {
-    let reachable: BTreeMap<&String, BTreeSet<&String>> = (graph.keys())
+    let reachable: BTreeMap<&String, BTreeSet<&String>> = graph
+        .keys()
         .map(|module| {
-            let (mut seen, mut next) = (BTreeSet::new(), vec![module]);
+            let mut seen = BTreeSet::new();
+            let mut next = vec![module];
             while let Some(from) = next.pop() {
                 next.extend(graph[from].keys().filter(|to| seen.insert(*to)));
             }
@@ -308,7 +312,8 @@ fn cycles(graph: &Graph) -> Vec<String> {
         .collect();
     let mut found = Vec::new();
     for (module, reached) in &reachable {
-        let component: Vec<&str> = (reached.iter())
+        let component: Vec<&str> = reached
+            .iter()
             .filter(|other| reachable[*other].contains(module))
             .map(|other| other.as_str())
             .collect();

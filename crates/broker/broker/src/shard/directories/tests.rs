@@ -179,7 +179,8 @@ fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
     let mut rig = written();
     rig.announce(&retain(1, "t"));
     rig.announce(&owned_by("t", topic(2, "other", MANY, &on(1))));
-    let (disk, files) = (Arc::clone(&rig.parts.disks[0]), rig.files.clone());
+    let disk = Arc::clone(&rig.parts.disks[0]);
+    let files = rig.files.clone();
     disk.flush_pool.run_inline();
     rig.shard.end(End::Close(tokio::sync::oneshot::channel().0));
     assert!((0..MANY).all(|at| disk.log_dir.is_retained_intact(id(1, at))));

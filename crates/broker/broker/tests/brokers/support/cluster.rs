@@ -77,7 +77,8 @@ impl Cluster {
         let controllers = vec![(Some(BrokerId(100)), self.controller.address.clone())];
         let flush = "log.flush.interval.messages=1";
         let mut config = BrokerConfig::for_tests(BrokerId(id), self.dirs[&id].clone(), &[flush]);
-        (config.controllers, config.replication_address) = (controllers, address);
+        config.controllers = controllers;
+        config.replication_address = address;
         if let Some(files) = self.memory.get(&id) {
             config.log_dirs[0].files = Arc::new(files.clone());
         }

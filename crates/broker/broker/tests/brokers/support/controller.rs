@@ -168,7 +168,8 @@ impl FakeController {
 
     /// Applies the offline directories and disk space status in a heartbeat.
     fn apply_disk_status(&self, beat: &Heartbeat, broker: &BrokerRecord) {
-        let (broker_id, broker_epoch) = (broker.broker_id, broker.epoch);
+        let broker_id = broker.broker_id;
+        let broker_epoch = broker.epoch;
         let directories: Vec<_> = beat
             .offline_directories
             .iter()
@@ -308,7 +309,8 @@ impl Controller for FakeController {
         request: Request<SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let request = request.into_inner();
-        let (from, broker) = (request.from_index, BrokerId(request.broker_id));
+        let from = request.from_index;
+        let broker = BrokerId(request.broker_id);
         let controller = self.clone();
         let indexes = self.index.subscribe();
         let updates = futures::stream::unfold(
@@ -349,7 +351,8 @@ impl Controller for FakeController {
         let Ok(balancer::Request::Sizes(broker_id)) = request else {
             return Err(Status::unimplemented("not in the fake"));
         };
-        let (image, mut status) = (self.image(), balancer::Status::default());
+        let image = self.image();
+        let mut status = balancer::Status::default();
         let bytes = self.state.lock().partition_bytes;
         for (id, record) in image.partitions_of(broker_id) {
             if record.leader().is_some() && !record.isr().contains(&broker_id) {

@@ -123,7 +123,8 @@ fn list_tasks(subtopologies: &[Tasks], members: &[(&str, &Units)]) -> Vec<Task> 
 /// members, and among equals goes to those that already have the state.
 fn active_quotas(tasks: &[Task], process_of: &[usize]) -> Vec<isize> {
     let members = process_of.len();
-    let (mut active, mut promotable) = (vec![0; members], vec![0; members]);
+    let mut active = vec![0; members];
+    let mut promotable = vec![0; members];
     let mut last_task = vec![0; members];
     for (position, task) in tasks.iter().enumerate() {
         match task.former_active {

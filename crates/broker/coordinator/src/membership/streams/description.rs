@@ -52,7 +52,11 @@ impl Description {
     fn bytes(&self) -> usize {
         let names = self.nodes().flat_map(|node| {
             let lists = [&node.source_topics, &node.stores, &node.successors];
-            (lists.into_iter().flatten().chain(&node.sink_topic)).chain([&node.name])
+            lists
+                .into_iter()
+                .flatten()
+                .chain(&node.sink_topic)
+                .chain([&node.name])
         });
         let names = names.chain(self.subtopologies.iter().map(|(id, _)| id));
         let names = names.map(|name| 2 * size_of::<String>() + heap(name.len()));

@@ -167,7 +167,8 @@ impl Topology {
     /// # Errors
     /// The first rule that the topology violates.
     pub fn validate(&self) -> Result<(), TopologyError> {
-        let (subs, counts) = (&self.subtopologies, self.propagate(&|_| 1));
+        let subs = &self.subtopologies;
+        let counts = self.propagate(&|_| 1);
         let mut changelogs = subs.iter().flat_map(|sub| sub.changelogs.values());
         if !subs.is_sorted_by(|first, second| first.id < second.id) {
             Err(TopologyError::DuplicateId)
@@ -225,7 +226,8 @@ impl Topology {
             return Err(Status::IncorrectlyPartitioned(message));
         }
         for name in self.internal_topics().into_keys() {
-            let (found, needed) = (existing(name), counts.get(name).copied().unwrap_or(0));
+            let found = existing(name);
+            let needed = counts.get(name).copied().unwrap_or(0);
             if found != 0 && found != needed {
                 let message = format!("topic {name} has {found} partitions, but needs {needed}");
                 return Err(Status::IncorrectlyPartitioned(message));

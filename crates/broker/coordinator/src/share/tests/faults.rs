@@ -136,11 +136,9 @@ impl World {
     }
 
     fn fetch(&mut self, at: usize, choice: u8) {
-        let (broker, now, session) = (
-            &mut self.brokers[at],
-            self.now,
-            SessionId(u64::from(choice % 3)),
-        );
+        let broker = &mut self.brokers[at];
+        let now = self.now;
+        let session = SessionId(u64::from(choice % 3));
         if !broker.leader.touch(now, id(0), broker.epoch) {
             broker
                 .leader
@@ -282,7 +280,8 @@ proptest! {
 
 #[test]
 fn a_load_completes_a_deletion_that_has_failed() {
-    let (mut coordinator, topics) = (Coordinator::default(), TestTopics::default());
+    let mut coordinator = Coordinator::default();
+    let topics = TestTopics::default();
     coordinator.write(2, |write| {
         write.reset(id(0), Offset::ZERO, Default::default(), &topics)
     });

@@ -9,7 +9,8 @@ fn a_leader_needs_ticks_only_while_an_isr_member_can_time_out() {
     assert_eq!(f.tick(5_000), []);
 
     // Everything is committed, but one member never reports to the new leader.
-    let (now, all) = (MonotonicMs(f.now), assignment(1, &[ME, B2, B3]));
+    let now = MonotonicMs(f.now);
+    let all = assignment(1, &[ME, B2, B3]);
     f.leader = Leader::new(now, ME, &all, settings(FlushMode::Ack), marks(9, 9), o(9));
     f.report(report(B2, 9, 9));
     assert!(!f.leader.is_isr_caught_up());

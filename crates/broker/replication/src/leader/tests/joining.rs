@@ -68,7 +68,8 @@ fn a_replica_that_was_just_added_does_not_delay_the_high_watermark() {
 #[test]
 fn a_follower_behind_an_earlier_epoch_does_not_delay_the_high_watermark() {
     let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
-    let (now, settings) = (MonotonicMs(f.now), settings(FlushMode::Ack));
+    let now = MonotonicMs(f.now);
+    let settings = settings(FlushMode::Ack);
     let assignment = assignment(1, &[ME, B2]);
     f.leader = Leader::new(now, ME, &assignment, settings, marks(30, 30), o(30));
     f.report(report(B3, 5, 5));

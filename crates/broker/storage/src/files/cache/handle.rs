@@ -222,7 +222,9 @@ impl Handle {
         while position + WRITE_BACK_STEP_BYTES < end {
             file.write_back(position..position + WRITE_BACK_STEP_BYTES)?;
             position += WRITE_BACK_STEP_BYTES;
-            (self.cache.written_back_bytes).fetch_add(WRITE_BACK_STEP_BYTES, Ordering::Relaxed);
+            self.cache
+                .written_back_bytes
+                .fetch_add(WRITE_BACK_STEP_BYTES, Ordering::Relaxed);
         }
         Ok(())
     }

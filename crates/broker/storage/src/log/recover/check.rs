@@ -26,7 +26,8 @@ impl Checked {
     pub(super) fn exclude_unverified_batch(mut self) -> Checked {
         if let Some((good_bytes, next_offset)) = self.before_gap.take() {
             self.bad = true;
-            (self.good_bytes, self.next_offset) = (good_bytes, next_offset);
+            self.good_bytes = good_bytes;
+            self.next_offset = next_offset;
         }
         self
     }
@@ -38,7 +39,8 @@ impl SegmentRecovery<'_> {
         candidate: &Candidate,
         from: u64,
     ) -> Result<Checked, LogError> {
-        let (file, size) = (&*candidate.file, candidate.size);
+        let file = &*candidate.file;
+        let size = candidate.size;
         let mut scan = HeaderScan::new(file, from, size, SCAN_CHUNK);
         let mut buffer = Vec::new();
         let mut checked = Checked {

@@ -41,7 +41,8 @@ impl SegmentRecovery<'_> {
         let path = quarantine_path(&open.state, &open.dir, candidate.base_offset, suffix)?;
         let copy = open.state.files.open(&path, Access::Replace);
         let copy = open.state.check_read("create", &path, copy)?;
-        let (mut buffer, mut position) = (vec![0; SCAN_CHUNK], good_bytes);
+        let mut buffer = vec![0; SCAN_CHUNK];
+        let mut position = good_bytes;
         while position < candidate.size {
             let left = usize::try_from(candidate.size - position).unwrap_or(SCAN_CHUNK);
             let chunk = &mut buffer[..left.min(SCAN_CHUNK)];

@@ -30,11 +30,9 @@ impl Marks {
                 state.high_watermark, state.keep_ms_max
             )
         });
-        let (topic, start, rest) = (
-            &self.topic,
-            self.log_start_offset,
-            retained.unwrap_or_default(),
-        );
+        let topic = &self.topic;
+        let start = self.log_start_offset;
+        let rest = retained.unwrap_or_default();
         STRAY.seal(format!("{topic} {start} {point}{rest}").as_bytes())
     }
 

@@ -123,7 +123,8 @@ impl LogDir {
         id: PartitionId,
         final_state: Option<FinalState>,
     ) -> Result<(), DiskError> {
-        let (state, from) = (&self.state, self.partition_path(topic, id.partition));
+        let state = &self.state;
+        let from = self.partition_path(topic, id.partition);
         // Only a directory that was copied by hand can have left an earlier one.
         self.keep_retained_as_stray(id)?;
         self.detach_from_journal(&from)?;
@@ -168,7 +169,8 @@ impl LogDir {
     /// Returns the total size of a directory's segments, or `None` if it has none or is marked as
     /// damaged.
     fn segment_bytes(&self, dir: &Path) -> Result<Option<u64>, DiskError> {
-        let (files, mut total) = (&self.state.files, None);
+        let files = &self.state.files;
+        let mut total = None;
         for entry in check_partition_read("list", dir, files.list(dir))? {
             if entry.name.ends_with(names::DAMAGED) {
                 return Ok(None);

@@ -179,10 +179,12 @@ impl LogDir {
     }
 
     fn describe(&self, stray: &mut Stray) -> Result<(), DiskError> {
-        let (files, dir) = (&*self.state.files, self.path().join(&stray.directory));
+        let files = &*self.state.files;
+        let dir = self.path().join(&stray.directory);
         stray.topic_id = self.topic_id_in(&dir)?.or(stray.topic_id);
         if let Some(marks) = self.read_marks(&dir)? {
-            (stray.topic, stray.log_start_offset) = (marks.topic, marks.log_start_offset);
+            stray.topic = marks.topic;
+            stray.log_start_offset = marks.log_start_offset;
         }
         let entries = check_partition_read("list", &dir, files.list(&dir))?;
         for entry in entries

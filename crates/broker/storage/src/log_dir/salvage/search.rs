@@ -57,11 +57,14 @@ pub(super) fn find_runs(
         if !check.accepts(&batch, next.as_ref()) {
             continue;
         }
-        let (first, end) = (batch.header.first_offset(), batch.header.next_offset());
+        let first = batch.header.first_offset();
+        let end = batch.header.next_offset();
         match runs.last_mut() {
             Some(run) if run.bytes.end == batch.position && run.offsets.end <= first => {
                 run.has_gaps |= run.offsets.end < first;
-                (run.bytes.end, run.offsets.end, run.last) = (batch.end(), end, batch.header);
+                run.bytes.end = batch.end();
+                run.offsets.end = end;
+                run.last = batch.header;
             }
             _ => {
                 search.corruptions += usize::from(!runs.is_empty());
@@ -91,7 +94,8 @@ struct OffsetCheck {
 impl OffsetCheck {
     /// Returns whether the offsets of `batch` can be trusted. `next` is the intact batch after it.
     fn accepts(&mut self, batch: &LocatedBatch, next: Option<&LocatedBatch>) -> bool {
-        let (first, end) = (batch.header.first_offset(), batch.header.next_offset());
+        let first = batch.header.first_offset();
+        let end = batch.header.next_offset();
         let expected = self.expected.filter(|_| batch.position == self.position);
         let adjacent = next.filter(|next| next.position == batch.end());
         let is_continued = adjacent.is_some_and(|next| next.header.first_offset() == end);
@@ -107,7 +111,8 @@ impl OffsetCheck {
         } else {
             self.expected = expected.map(|expected| expected.plus(end.since(first)));
         }
-        (self.position, self.stated) = (batch.end(), end);
+        self.position = batch.end();
+        self.stated = end;
         is_accepted
     }
 }
@@ -144,7 +149,9 @@ impl Search<'_> {
         let mut fields = &self.header_bytes(position)?[..];
         let _base_offset = fields.get_i64();
         let end = position + LENGTH_PREFIX + u64::from(fields.get_u32());
-        let (_leader_epoch, _magic, crc) = (fields.get_i32(), fields.get_i8(), fields.get_u32());
+        let _leader_epoch = fields.get_i32();
+        let _magic = fields.get_i8();
+        let crc = fields.get_u32();
         let is_boundary = end == self.size
             || (end < self.size && BatchHeader::parse(&self.header_bytes(end)?).is_ok());
         if end < position + BATCH_OVERHEAD as u64 || !is_boundary {
@@ -157,10 +164,12 @@ impl Search<'_> {
 
     /// Returns the position of the first header in `range` up to which the bytes have the CRC `wanted`.
     fn end_by_crc(&self, range: Range<u64>, wanted: u32) -> io::Result<Option<u64>> {
-        let (mut buffer, mut crc) = (Vec::new(), 0);
+        let mut buffer = Vec::new();
+        let mut crc = 0;
         for start in range.clone().step_by(SCAN_CHUNK) {
             let left = usize::try_from(range.end - start).unwrap_or(SCAN_CHUNK);
-            let (len, mut summed) = (left.min(SCAN_CHUNK), 0);
+            let len = left.min(SCAN_CHUNK);
+            let mut summed = 0;
             buffer.clear();
             buffer.resize(len + BATCH_OVERHEAD - 1, 0);
             read_zeroing_bad_pages(self.file, &mut buffer, start)?;

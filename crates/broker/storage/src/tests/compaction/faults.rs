@@ -34,7 +34,8 @@ fn assert_no_leftovers(rig: &TestLog) {
 fn a_crash_or_power_loss_at_any_call_loses_nothing() {
     for calls in 0.. {
         let (mut rig, pass) = second_pass();
-        let (table, epochs) = (rig.table(), rig.log.epochs().clone());
+        let table = rig.table();
+        let epochs = rig.log.epochs().clone();
         rig.files.set_faults(Faults {
             calls_left: Some(calls),
             ..Faults::default()
@@ -178,9 +179,11 @@ fn a_pass_over_a_deleted_log_leaves_its_successor_alone() {
 #[test]
 fn a_fetch_and_a_scrub_that_began_before_a_swap_complete() {
     let (mut rig, pass) = second_pass();
-    let (reader, end) = (rig.log.reader(), rig.log.log_end_offset());
+    let reader = rig.log.reader();
+    let end = rig.log.log_end_offset();
     let slice = reader.locate(offset(0), end, 1 << 20, true).unwrap();
-    let (bytes, mut scrub) = (slice.read().unwrap(), reader.scrub(end));
+    let bytes = slice.read().unwrap();
+    let mut scrub = reader.scrub(end);
     scrub.step(&mut [0; 100]).unwrap();
     rig.run_pass(pass).unwrap();
     assert_eq!(reader.checked(&slice).unwrap().read().unwrap(), bytes);
@@ -220,7 +223,8 @@ fn a_missing_segment_is_told_from_the_gaps_of_compaction() {
         rig.put("again=overwritten");
     }
     rig.clean(10).unwrap();
-    let (config, dir) = (rig.log.config().clone(), rig.partition_dir());
+    let config = rig.log.config().clone();
+    let dir = rig.partition_dir();
     let rig = rig.restart();
     assert_eq!(rig.log.damage(), None);
     rig.checkpoint();
@@ -241,11 +245,10 @@ fn a_tombstone_is_kept_from_the_latest_time_until_the_earliest() {
         (500, 9_000, true),
         (2_000, 9_000, false),
     ] {
-        let (earliest, latest) = (after(earliest), after(latest));
-        let (time, end) = (
-            ottla_types::TimeBounds { earliest, latest },
-            rig.log.log_end_offset(),
-        );
+        let earliest = after(earliest);
+        let latest = after(latest);
+        let time = ottla_types::TimeBounds { earliest, latest };
+        let end = rig.log.log_end_offset();
         rig.log.plan_cleaning(time, end, false).unwrap();
         rig.flush();
         let plan = rig.log.plan_cleaning(time, end, false).unwrap().unwrap();

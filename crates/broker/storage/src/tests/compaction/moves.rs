@@ -28,7 +28,8 @@ fn switch(
 
 /// Describes all that a move must keep.
 fn state(log: &Log) -> impl PartialEq + std::fmt::Debug + use<> {
-    let (reader, offsets) = (log.reader(), log.log_start_offset()..log.log_end_offset());
+    let reader = log.reader();
+    let offsets = log.log_start_offset()..log.log_end_offset();
     let aborted = reader.aborted_transactions(reader.aborted_version(), offsets.clone());
     let mut epochs = log.epochs().entries().to_vec();
     epochs.retain(|entry| entry.start_offset < offsets.end);
@@ -45,7 +46,8 @@ fn state(log: &Log) -> impl PartialEq + std::fmt::Debug + use<> {
 #[test]
 fn a_copy_follows_appends_truncation_retention_and_compaction() {
     for seed in 0..30 {
-        let (mut random, mut rig) = (Seeded(seed), compacted(EAGER));
+        let mut random = Seeded(seed);
+        let mut rig = compacted(EAGER);
         let files = MemFiles::new();
         let target = open("/other", &files);
         let mut copy = target.begin_copy(TOPIC, id());
@@ -54,7 +56,8 @@ fn a_copy_follows_appends_truncation_retention_and_compaction() {
             .append_as_leader(idempotent(9, 0, 0, 2), rig.log.latest_epoch().unwrap(), NOW)
             .unwrap();
         for round in 0..25 {
-            let (start, end) = (rig.log.log_start_offset(), rig.log.log_end_offset());
+            let start = rig.log.log_start_offset();
+            let end = rig.log.log_end_offset();
             let few = i64::try_from(random.below(12)).unwrap();
             match random.below(6) {
                 0 => rig
@@ -88,7 +91,8 @@ fn a_copy_follows_appends_truncation_retention_and_compaction() {
             .truncate_to(rig.log.log_end_offset().plus(-1))
             .unwrap();
         rig.put("last=b");
-        let (before, generation) = (state(&rig.log), rig.log.generation());
+        let before = state(&rig.log);
+        let generation = rig.log.generation();
         let moved = switch(&mut rig, &target, &mut copy).unwrap().unwrap();
         assert_eq!(state(&moved), before, "seed {seed}");
         assert!(
@@ -115,7 +119,8 @@ fn a_crash_at_any_step_leaves_one_complete_log() {
         for seed in 0..3 {
             // Both directories are on one simulated disk, so that they lose power together.
             let mut rig = TestLog::new(config());
-            let (files, target) = (rig.files.clone(), open("/other", &rig.files));
+            let files = rig.files.clone();
+            let target = open("/other", &rig.files);
             fill(&mut rig, 24);
             rig.flush();
             rig.maintain_journal(0);
@@ -181,7 +186,8 @@ fn a_failed_switch_leaves_the_source_in_use_and_can_be_repeated() {
         (full(), false),
         (no_renames(), false),
     ] {
-        let (mut rig, files) = (TestLog::new(config()), MemFiles::new());
+        let mut rig = TestLog::new(config());
+        let files = MemFiles::new();
         let target = open("/other", &files);
         let mut copy = target.begin_copy(TOPIC, id());
         fill(&mut rig, 24);
@@ -203,7 +209,8 @@ fn a_failed_switch_leaves_the_source_in_use_and_can_be_repeated() {
 
 #[test]
 fn a_marked_source_with_other_records_than_its_twin_is_kept() {
-    let (mut rig, files) = (TestLog::new(config()), MemFiles::new());
+    let mut rig = TestLog::new(config());
+    let files = MemFiles::new();
     let target = open("/other", &files);
     fill(&mut rig, 3);
     let marker = rig.log.path().join("moving.tmp");

@@ -6,7 +6,8 @@ use crate::tests::support::offset;
 
 /// Replicates one batch. Returns `false` if the follower must discard its log and start over.
 fn copy_batch(leader: &TestLog, follower: &mut TestLog) -> bool {
-    let (from, to) = (follower.log.log_end_offset(), leader.log.log_end_offset());
+    let from = follower.log.log_end_offset();
+    let to = leader.log.log_end_offset();
     let (batch, _) = leader.log.reader().read(from, to, 0, true).unwrap();
     let accepted = follower
         .log
@@ -42,7 +43,8 @@ fn purged() -> TestLog {
 
 #[test]
 fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
-    let (leader, mut follower) = (purged(), compacted(EAGER));
+    let leader = purged();
+    let mut follower = compacted(EAGER);
     while follower.log.log_end_offset() < leader.log.log_end_offset() {
         assert!(copy_batch(&leader, &mut follower));
         follower.flush();
@@ -57,7 +59,8 @@ fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
 
 #[test]
 fn a_follower_that_missed_a_removed_tombstone_must_refill() {
-    let (purged, uncompacted) = (purged(), uncompacted());
+    let purged = purged();
+    let uncompacted = uncompacted();
     // With either first leader, the follower receives the value whose tombstone was purged.
     for first_leader in [&uncompacted, &purged] {
         let mut follower = compacted(EAGER);
@@ -73,14 +76,12 @@ fn a_follower_that_missed_a_removed_tombstone_must_refill() {
 #[test]
 fn a_follower_expires_the_tombstones_that_it_copied() {
     for prefix in [0, 2] {
-        let (mut leader, mut follower) = (
-            uncompacted(),
-            compacted(CompactionConfig {
-                min_dirty_ratio: 1.0,
-                max_lag_ms: None,
-                ..EAGER
-            }),
-        );
+        let mut leader = uncompacted();
+        let mut follower = compacted(CompactionConfig {
+            min_dirty_ratio: 1.0,
+            max_lag_ms: None,
+            ..EAGER
+        });
         (0..prefix).for_each(|_| assert!(copy_batch(&leader, &mut follower)));
         leader.clean(10).unwrap();
         copy_all(&leader, &mut follower);
@@ -113,7 +114,9 @@ fn records_of_a_new_history_below_the_old_marks_are_compacted() {
 
 #[test]
 fn a_leader_with_damaged_marks_assumes_that_it_removed_tombstones() {
-    let (leader, uncompacted, mut follower) = (purged(), uncompacted(), compacted(EAGER));
+    let leader = purged();
+    let uncompacted = uncompacted();
+    let mut follower = compacted(EAGER);
     (0..2).for_each(|_| assert!(copy_batch(&uncompacted, &mut follower)));
     let path = leader.partition_dir().join(crate::names::CLEANER_MARKS);
     leader.files.corrupt(&path, |bytes| bytes[10] ^= 1);

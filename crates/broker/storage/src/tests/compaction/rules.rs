@@ -54,7 +54,8 @@ fn keys_beyond_the_memory_limit_take_several_passes_even_within_one_batch() {
             .collect::<Vec<_>>()
             .join(" "),
     );
-    let (table, mut passes) = (rig.table(), 0);
+    let table = rig.table();
+    let mut passes = 0;
     let limits = CleanLimits {
         key_map_bytes: 0,
         ..LIMITS

@@ -48,7 +48,8 @@ impl World {
         match self.random.below(40) {
             0..12 => return self.append_records(),
             12..18 => {
-                let (producer, commit) = (self.below(3), self.below(2) == 0);
+                let producer = self.below(3);
+                let commit = self.below(2) == 0;
                 self.replicas[0].end_transaction(producer, commit);
                 self.model.push(Entry::Marker { producer, commit });
             }
@@ -82,10 +83,8 @@ impl World {
         let producer = Some(self.below(4)).filter(|id| *id < 3);
         let mut records = Vec::new();
         for _ in 0..=self.below(3) {
-            let (key, is_tombstone) = (
-                self.random.below(12),
-                self.has_tombstones && self.below(5) == 0,
-            );
+            let key = self.random.below(12);
+            let is_tombstone = self.has_tombstones && self.below(5) == 0;
             records.push(format!("{key}{}", if is_tombstone { "" } else { "=v" }));
             self.model.push(Entry::Record {
                 producer,
@@ -100,8 +99,10 @@ impl World {
     }
 
     fn copy(&mut self, at: usize) {
-        let (leader, count) = (self.replicas[0].log.reader(), self.below(25));
-        let (follower, start) = (&mut self.replicas[at], leader.log_start_offset());
+        let leader = self.replicas[0].log.reader();
+        let count = self.below(25);
+        let follower = &mut self.replicas[at];
+        let start = leader.log_start_offset();
         if follower.log.log_end_offset() < start {
             follower.log.truncate_fully_and_start_at(start).unwrap();
         }
@@ -147,10 +148,8 @@ impl World {
 
     fn clean(&mut self, at: usize) {
         self.time_ms += 10 + self.below(RETENTION_MS);
-        let (now, committed) = (
-            after(self.time_ms),
-            offset(self.high_watermark.min(self.end(at))),
-        );
+        let now = after(self.time_ms);
+        let committed = offset(self.high_watermark.min(self.end(at)));
         let calls_left = (self.below(4) == 0).then(|| self.random.draw() % 60);
         let key_map_bytes = [200, 1 << 12, 1 << 12][self.random.below(3)];
         let rig = &mut self.replicas[at];
@@ -215,7 +214,8 @@ impl World {
         let from = start + self.below(2) * self.below(stable - start + 1);
         let mut seen = self.replicas[at].read_committed(from, stable);
 
-        let (mut markers, mut keys) = (BTreeMap::new(), std::collections::BTreeSet::new());
+        let mut markers = BTreeMap::new();
+        let mut keys = std::collections::BTreeSet::new();
         let mut first_unstable = high_watermark;
         for position in (0..self.high_watermark).rev() {
             let (producer, key, is_tombstone) = match self.model[usize::try_from(position).unwrap()]

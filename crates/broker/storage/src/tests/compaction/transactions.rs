@@ -32,7 +32,9 @@ impl TestLog {
 
     /// Returns the record offsets that Kafka's Java consumer would deliver from `from..stable`.
     pub(super) fn read_committed(&self, from: i64, stable: i64) -> Vec<i64> {
-        let (reader, mut position, mut seen) = (self.log.reader(), offset(from), Vec::new());
+        let reader = self.log.reader();
+        let mut position = offset(from);
+        let mut seen = Vec::new();
         loop {
             let (bytes, next) = reader.read(position, offset(stable), 500, true).unwrap();
             if bytes.is_empty() {

@@ -16,7 +16,9 @@ pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealt
                 kind,
                 evidence,
             }),
-            Err(error) => (health.unchecked).push(format!("broker {broker}: {error}: {evidence}")),
+            Err(error) => health
+                .unchecked
+                .push(format!("broker {broker}: {error}: {evidence}")),
         }
     }
     for evidence in &own.saturations {

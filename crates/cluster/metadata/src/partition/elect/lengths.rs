@@ -52,7 +52,10 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
 /// A leader commits the records of earlier epochs without writing one of its own. They can so
 /// replace the tail of an epoch in between, as in figure 8 of the Raft paper.
 fn counted_end(record: &PartitionRecord, log: &ReportedLog) -> LogEnd {
-    let known = (record.reported_logs().iter()).filter_map(|log| log.commits.as_ref());
+    let known = record
+        .reported_logs()
+        .iter()
+        .filter_map(|log| log.commits.as_ref());
     let Some((Some(committed_in), committed_end)) = known.map(|known| known.protected).max() else {
         return log.end();
     };

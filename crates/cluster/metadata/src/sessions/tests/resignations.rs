@@ -19,7 +19,8 @@ fn on_node_1(brokers: i32, resigned_at: Option<Instant>, now: Instant) -> Sessio
 
 /// Delivers a heartbeat of a broker that has waited long for the `unanswering` ones.
 fn hear(sessions: &mut Sessions, id: i32, unanswering: &[i32], now: Instant) {
-    let (recent, waiting_ms) = (None, 1_300);
+    let recent = None;
+    let waiting_ms = 1_300;
     let link = |peer: &i32| (BrokerId(*peer), Reading { recent, waiting_ms });
     let vitals = Vitals {
         links: unanswering.iter().map(link).collect(),
@@ -132,7 +133,8 @@ fn a_controller_keeps_its_role_if_nobody_reaches_the_brokers_that_it_has_lost() 
     hear(&mut sessions, 1, &[2], later);
     assert_eq!(sessions.resignation(later), None, "one against one");
 
-    let (mut sessions, expired) = (on_node_1(4, None, now), now + LIMITS.session);
+    let mut sessions = on_node_1(4, None, now);
+    let expired = now + LIMITS.session;
     hear(&mut sessions, 1, &[3, 4], expired);
     hear(&mut sessions, 2, &[3, 4], expired);
     assert_eq!(fences(&sessions.due(expired)).len(), 2);

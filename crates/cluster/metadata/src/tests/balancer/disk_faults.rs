@@ -26,7 +26,9 @@ fn a_replica_on_a_full_or_failed_disk_is_rebuilt_elsewhere_after_the_repair_dela
         }
         site.settle(14 * MINUTE);
         let image = site.world.state.image();
-        let round = (site.balancer).round(image, &site.world.live, site.now, false);
+        let round = site
+            .balancer
+            .round(image, &site.world.live, site.now, false);
         assert_eq!(round.recheck_at, Some(15 * MINUTE));
         site.configure("enable", "false");
         let planned = site.settle(MINUTE).partitions;
@@ -67,7 +69,8 @@ fn the_repair_delay_restarts_after_maintenance_but_not_between_two_faults() {
 
 #[test]
 fn a_broker_whose_disk_filled_during_a_move_is_tried_ever_less_often() {
-    let (mut site, id) = (Site::new(3, 1), part(1, 0));
+    let mut site = Site::new(3, 1);
+    let id = part(1, 0);
     site.world.start(4);
     site.flag(3, Decommissioning, true);
     let mut attempts = Vec::new();

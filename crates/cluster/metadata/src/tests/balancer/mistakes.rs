@@ -5,7 +5,8 @@ use super::*;
 /// Returns a partition that grows from one replica to three, with the added replica that has caught
 /// up and the one that has not.
 fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
-    let (mut site, id) = (Site::new(brokers, 1), part(1, 0));
+    let mut site = Site::new(brokers, 1);
+    let id = part(1, 0);
     site.set_factor(1);
     site.settle(MINUTE);
     site.set_factor(3);
@@ -209,7 +210,8 @@ fn a_move_of_two_replicas_waits_if_the_third_has_failed_meanwhile() {
 /// Returns a partition on brokers 1 to 3 that moves from the `leaving` ones to brokers 4 and up,
 /// with the added replicas, of which the first has caught up.
 fn half_drained(leaving: &[i32], brokers: i32) -> (Site, PartitionId, Vec<i32>) {
-    let (mut site, id) = (Site::new(3, 1), part(1, 0));
+    let mut site = Site::new(3, 1);
+    let id = part(1, 0);
     (4..=brokers).for_each(|id| site.world.start(id));
     for id in leaving {
         site.flag(*id, Decommissioning, true);
@@ -255,7 +257,8 @@ fn a_move_that_finds_too_few_brokers_does_not_lower_the_factor() {
 
 #[test]
 fn a_lower_factor_that_an_operator_cancels_is_not_applied_after_a_new_target() {
-    let (mut site, id) = (Site::new(3, 1), part(1, 0));
+    let mut site = Site::new(3, 1);
+    let id = part(1, 0);
     (4..=6).for_each(|id| site.world.start(id));
     site.world.reassign(id, Some(&[4, 5])).unwrap();
     site.world.set_isr(id, &[1, 2, 3, 4]).unwrap();

@@ -81,7 +81,8 @@ fn an_obstructed_move_is_blocked_and_then_gets_another_target() {
 
 #[test]
 fn a_copy_that_does_not_grow_is_blocked_until_it_does() {
-    let (mut site, id) = (Site::new(4, 1), part(1, 0));
+    let mut site = Site::new(4, 1);
+    let id = part(1, 0);
     site.world.reassign(id, Some(&[1, 2, 4])).unwrap();
     site.settle(MINUTE);
     site.world.reassign(id, Some(&[1, 2, 3])).unwrap();
@@ -123,13 +124,13 @@ fn a_demoted_broker_keeps_its_replicas_and_leveling_waits() {
 fn a_reassignment_needs_a_demoted_replica_only_to_complete() {
     let needs = |site: &Site, id, demoted| {
         let demoted = BrokerId(demoted);
-        (site.world.record(id)).reassignment_needs(demoted, |other| other == demoted)
+        site.world
+            .record(id)
+            .reassignment_needs(demoted, |other| other == demoted)
     };
     let mut site = Site::new(4, 1);
-    let (three, two) = (
-        site.world.create_on(2, &[1, 2, 3]),
-        site.world.create_on(3, &[1, 2]),
-    );
+    let three = site.world.create_on(2, &[1, 2, 3]);
+    let two = site.world.create_on(3, &[1, 2]);
     assert!(!needs(&site, two, 2));
     site.world.reassign(two, Some(&[3, 2])).unwrap();
     assert!(needs(&site, two, 2) && !needs(&site, two, 1));

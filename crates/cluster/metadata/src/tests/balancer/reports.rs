@@ -36,7 +36,8 @@ fn the_delay_of_leveling_shows_its_end_and_only_for_the_cluster() {
             .unwrap()
             .contains("within 4 min")
     );
-    let (image, live) = (site.world.state.image(), &site.world.live);
+    let image = site.world.state.image();
+    let live = &site.world.live;
     let survey = site.balancer.round(image, live, site.now, true).survey;
     for scope in [Scope::Topic(topic_id(1)), Scope::Broker(BrokerId(1))] {
         assert_eq!(survey.status(scope).waiting, None);

@@ -144,7 +144,8 @@ fn a_lost_broker_gets_new_replicas_only_if_the_others_are_too_few() {
 #[test]
 fn a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
     let mut site = Site::new(4, 4);
-    let (wide, lagging) = (part(2, 0), part(2, 1));
+    let wide = part(2, 0);
+    let lagging = part(2, 1);
     create_owned(&mut site, 2, 2, &[4, 1, 2, 3]);
     site.world.set_isr(lagging, &[4]).unwrap();
     assert!(refusal(site.flag(4, Decommissioning, true)).contains("--force"));

@@ -29,7 +29,8 @@ struct Party {
 impl Party {
     /// Issues a version 3 certificate, which is self-signed without `issuer`.
     fn new(name: &str, issuer: Option<&Party>, edit: impl Fn(&mut CertificateParams)) -> Party {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         edit(&mut params);
         let (by, by_key) = issuer.map_or((&params, &key), |by| (&by.params, &by.key));
@@ -79,7 +80,8 @@ fn elements(sequence: &[u8]) -> Vec<&[u8]> {
 /// Returns whether `holder` is accepted with `chain`: as a client and as a server, in each version
 /// of TLS. Its peer is a pinned version 3 certificate.
 async fn accepted(holder: &Party, chain: &[&Party], trusted: &Party) -> Vec<bool> {
-    let (peer, mut results) = (Party::new(HOST, None, |_| {}), Vec::new());
+    let peer = Party::new(HOST, None, |_| {});
+    let mut results = Vec::new();
     let provider = || Arc::new(aws_lc_rs::default_provider());
     let trusted = || vec![trusted.der.clone(), peer.der.clone()];
     for (is_client, version) in [
@@ -116,10 +118,8 @@ async fn accepted(holder: &Party, chain: &[&Party], trusted: &Party) -> Vec<bool
 
 #[tokio::test]
 async fn a_valid_version_1_certificate_is_accepted() {
-    let (root, old_root) = (
-        Party::authority("root", None),
-        Party::version_1("old", None),
-    );
+    let root = Party::authority("root", None);
+    let old_root = Party::version_1("old", None);
     let intermediate = Party::authority("intermediate", Some(&root));
     for (issuer, trusted) in [
         (&root, &root),
@@ -135,10 +135,8 @@ async fn a_valid_version_1_certificate_is_accepted() {
 
 #[tokio::test]
 async fn forged_expired_and_foreign_version_1_certificates_are_refused() {
-    let (root, other) = (
-        Party::authority("root", None),
-        Party::authority("other", None),
-    );
+    let root = Party::authority("root", None);
+    let other = Party::authority("other", None);
     let valid_in = |year| {
         let party = Party::new(HOST, Some(&root), |params| {
             params.not_before = date_time_ymd(year, 1, 1);

@@ -53,7 +53,8 @@ impl Store {
         snapshot: &[u8],
     ) -> Result<(), StoreError> {
         // Chunks without a header are dropped when the store is opened.
-        let (number, mut chunks) = (self.next_snapshot_number(), 0);
+        let number = self.next_snapshot_number();
+        let mut chunks = 0;
         for chunk in snapshot.chunks(SNAPSHOT_CHUNK_BYTES) {
             self.put_snapshot_chunk(number, chunks, chunk)?;
             chunks += 1;
@@ -74,7 +75,8 @@ impl Store {
             directory_id: me.directory_id,
         };
         let vote = Vote::new(last.leader_id.term, me);
-        let (mut batch, meta) = (WriteBatch::default(), self.family(META)?);
+        let mut batch = WriteBatch::default();
+        let meta = self.family(META)?;
         batch.put_cf(meta, KEY_IDENTITY, layout::encode(&identity));
         batch.put_cf(meta, KEY_VOTE, layout::encode(&vote));
         batch.put_cf(meta, KEY_COMMITTED, layout::encode(&Some(last)));

@@ -267,7 +267,11 @@ async fn memory_that_another_tenant_needs_is_taken_back() {
             .write_u32(BYTES.try_into().unwrap())
             .await
             .unwrap();
-        (holder.client.write_all(&vec![first; BYTES - missing]).await).unwrap();
+        holder
+            .client
+            .write_all(&vec![first; BYTES - missing])
+            .await
+            .unwrap();
         if expands {
             holder.calls_reach(3).await;
             holder.gate.notify_one();
@@ -307,14 +311,19 @@ async fn nothing_is_charged_before_the_login() {
 
 #[tokio::test]
 async fn busy_connections_leave_the_thread_to_another_tenant() {
-    let (budget, settings) = (MemoryBudget::new(None), settings());
+    let budget = MemoryBudget::new(None);
+    let settings = settings();
     let mut modest = fixture_of(Some("b"), settings.clone(), Arc::clone(&budget)).await;
     let mut busy = Vec::new();
     for _ in 0..20 {
         busy.push(fixture(settings.clone(), Some(Arc::clone(&budget))).await);
     }
     for fixture in &mut busy {
-        (fixture.client.write_all(&b"\0\0\0\x01s".repeat(500)).await).unwrap();
+        fixture
+            .client
+            .write_all(&b"\0\0\0\x01s".repeat(500))
+            .await
+            .unwrap();
     }
     for fixture in &busy {
         fixture.calls_reach(1).await;

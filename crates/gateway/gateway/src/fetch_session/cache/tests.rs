@@ -72,7 +72,8 @@ fn open_as(tenant: &str, sessions: &FetchSessions, partitions: i32, now: Instant
 
 #[tokio::test]
 async fn an_incremental_response_lists_only_changed_partitions() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
     let id = open(&sessions, 3, now);
     assert_ne!(id, 0);
 
@@ -104,7 +105,8 @@ async fn an_incremental_response_lists_only_changed_partitions() {
 
 #[tokio::test]
 async fn the_first_success_after_an_error_is_included() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
     let id = open(&sessions, 1, now);
     let error = PartitionStatus {
         must_include: true,
@@ -130,7 +132,8 @@ async fn the_first_success_after_an_error_is_included() {
 
 #[tokio::test]
 async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
     let id = open(&sessions, 1, now);
     let begin = |request| {
         sessions
@@ -156,7 +159,8 @@ async fn wrong_session_id_epoch_or_topic_key_is_rejected() {
 
 #[tokio::test]
 async fn a_concurrent_request_invalidates_the_earlier_one() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
     let id = open(&sessions, 1, now);
     let first = sessions
         .begin(request(id, 1), Vec::new(), &[], now)
@@ -173,12 +177,11 @@ async fn a_concurrent_request_invalidates_the_earlier_one() {
 
 #[tokio::test]
 async fn a_session_ends_when_it_is_closed_or_empty() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
-    let (a, b, c) = (
-        open(&sessions, 1, now),
-        open(&sessions, 1, now),
-        open(&sessions, 1, now),
-    );
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
+    let a = open(&sessions, 1, now);
+    let b = open(&sessions, 1, now);
+    let c = open(&sessions, 1, now);
     sessions
         .begin(request(a, -1), Vec::new(), &[], now)
         .unwrap();
@@ -195,8 +198,10 @@ async fn a_session_ends_when_it_is_closed_or_empty() {
 
 #[tokio::test]
 async fn a_full_cache_evicts_the_idle_and_the_smaller() {
-    let (sessions, now) = (FetchSessions::new(2), Instant::now());
-    let (small, large) = (open(&sessions, 1, now), open(&sessions, 5, now));
+    let sessions = FetchSessions::new(2);
+    let now = Instant::now();
+    let small = open(&sessions, 1, now);
+    let large = open(&sessions, 5, now);
     assert_eq!(open(&sessions, 1, now), 0, "no smaller session to evict");
     let medium = open(&sessions, 3, now);
     assert_ne!(medium, 0);
@@ -255,7 +260,8 @@ fn session_size_is_bounded() {
 /// a large session.
 #[tokio::test]
 async fn all_sessions_together_are_bounded() {
-    let (sessions, now) = (FetchSessions::new(1_000), Instant::now());
+    let sessions = FetchSessions::new(1_000);
+    let now = Instant::now();
     let opened = (0..7).map(|_| open(&sessions, 100_000, now));
     let opened: Vec<i32> = opened.filter(|id| *id != 0).collect();
     assert_eq!(opened.len(), 5);
@@ -273,7 +279,8 @@ async fn all_sessions_together_are_bounded() {
 fn a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
     // First the slots run out, then the bytes.
     for (slots, bytes) in [(4, BYTES_MAX), (1_000, 4 * 54_000)] {
-        let (sessions, now) = (FetchSessions::new(0), Instant::now());
+        let sessions = FetchSessions::new(0);
+        let now = Instant::now();
         *sessions.table.lock() = Table::new(slots, bytes);
         let opened = (0..6).filter(|_| open_as("greedy", &sessions, 100, now) != 0);
         assert_eq!(opened.count(), 4);
@@ -287,7 +294,8 @@ fn a_fetch_session_evicts_only_from_a_tenant_that_holds_more() {
 
 #[test]
 fn a_session_of_invalid_names_or_many_errors_is_not_kept() {
-    let (sessions, now) = (FetchSessions::new(10), Instant::now());
+    let sessions = FetchSessions::new(10);
+    let now = Instant::now();
     let long = PartitionKey {
         topic: TopicKey::Name("t".repeat(NAME_BYTES_MAX + 1).into()),
         partition: 0,

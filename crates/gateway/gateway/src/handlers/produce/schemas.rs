@@ -67,7 +67,8 @@ impl Produce {
         cx: &RequestContext,
         mut permit: MemoryPermit,
     ) -> Result<(Produce, MemoryPermit), JoinError> {
-        let (deadline, slots) = (cx.default_deadline(), &cx.shared.budgets.schema_checks);
+        let deadline = cx.default_deadline();
+        let slots = &cx.shared.budgets.schema_checks;
         for current in [false, true] {
             let unpassed = self.schema_checks().count();
             if unpassed == 0 {
@@ -81,7 +82,8 @@ impl Produce {
                 let unavailable =
                     |error| Rejection::new(error_code::registry(error), error.to_string());
                 pending.rejection = source.as_ref().err().map(unavailable);
-                (pending.checked, pending.errors) = (0, Vec::new());
+                pending.checked = 0;
+                pending.errors = Vec::new();
             }
             let Ok(source) = source else { break };
             let errors_max = RECORD_ERRORS_MAX.div_ceil(unpassed);
@@ -90,7 +92,8 @@ impl Produce {
                 && Instant::now() < deadline
             {
                 let slot = slots.acquire(&cx.peer.tenant, 1).await;
-                let (own, source) = (cx.clone(), Arc::clone(source));
+                let own = cx.clone();
+                let source = Arc::clone(source);
                 let job = move |abandoned: &CancellationToken| {
                     let turn = Turn {
                         source: &*source,
@@ -118,10 +121,12 @@ impl Produce {
     }
 
     pub(super) fn schema_checks(&mut self) -> impl Iterator<Item = &mut SchemaCheck> {
-        (self.entries.iter_mut()).filter_map(|entry| match &mut entry.state {
-            State::Valid(_, check) => check.as_deref_mut(),
-            _ => None,
-        })
+        self.entries
+            .iter_mut()
+            .filter_map(|entry| match &mut entry.state {
+                State::Valid(_, check) => check.as_deref_mut(),
+                _ => None,
+            })
     }
 
     /// Drops the checks that pass, and records the errors of the others.
@@ -160,8 +165,11 @@ impl Produce {
 impl SchemaCheck {
     /// Checks records until the batch or the turn ends. Returns whether the batch has passed.
     fn check(&mut self, topic: &str, entry: &ProduceEntry, turn: &Turn<'_>) -> bool {
-        let (started, is_stopped) = (Instant::now(), Cell::new(false));
-        let deadline = (turn.deadline).min(started + BATCH_TIME_MAX.saturating_sub(self.spent));
+        let started = Instant::now();
+        let is_stopped = Cell::new(false);
+        let deadline = turn
+            .deadline
+            .min(started + BATCH_TIME_MAX.saturating_sub(self.spent));
         let proceed = || {
             let now = Instant::now();
             let must_yield = now >= turn.slice_end && turn.slots.is_starving();

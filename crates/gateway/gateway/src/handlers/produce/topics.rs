@@ -185,7 +185,12 @@ fn is_denial(code: ErrorCode) -> bool {
 /// Waits briefly for this broker to learn about the request's new topics or leaderships.
 async fn wait_for_metadata(cx: &RequestContext, request: &ProduceRequest) -> Topics {
     let topics = Topics::resolve(cx, request);
-    let Ok(_permit) = (cx.shared.budgets.metadata_waits).try_acquire(&cx.peer.tenant, 1) else {
+    let Ok(_permit) = cx
+        .shared
+        .budgets
+        .metadata_waits
+        .try_acquire(&cx.peer.tenant, 1)
+    else {
         return topics;
     };
     let local = Some(cx.broker().broker_id());

@@ -59,11 +59,9 @@ impl Produce {
         cx: &RequestContext,
         permit: MemoryPermit,
     ) -> Result<(Produce, MemoryPermit), JoinError> {
-        let (now, version, throttle) = (
-            cx.broker().time().timestamp,
-            cx.version(),
-            cx.throttle.clone(),
-        );
+        let now = cx.broker().time().timestamp;
+        let version = cx.version();
+        let throttle = cx.throttle.clone();
         let slot = cx
             .shared
             .budgets
@@ -90,7 +88,10 @@ impl Produce {
         mut budget: DecompressionBudget,
         is_abandoned: impl Fn() -> bool,
     ) -> bool {
-        let condition = (self.request.expected_offset.map(Offset::saturating))
+        let condition = self
+            .request
+            .expected_offset
+            .map(Offset::saturating)
             .map_or(AppendCondition::None, AppendCondition::AtOffset);
         for entry in &mut self.entries {
             let State::Resolved(id, settings, batch) = &mut entry.state else {
@@ -100,10 +101,8 @@ impl Produce {
                 entry.reject(ErrorCode::RequestTimedOut.into(), false);
                 continue;
             }
-            let (id, limits) = (
-                *id,
-                settings.produce_rules(now, version >= ZSTD_VERSION_MIN),
-            );
+            let id = *id;
+            let limits = settings.produce_rules(now, version >= ZSTD_VERSION_MIN);
             let admitted =
                 admit_client_batch_in_place(batch, &limits, settings.compression(), &mut budget);
             entry.state = match admitted {
@@ -167,7 +166,8 @@ mod tests {
 
     /// Builds an idempotent batch with the given number of keyless records.
     fn batch(base_sequence: i32, records: usize) -> BytesMut {
-        let (id, epoch) = (ProducerId(7), ProducerEpoch::saturating(0));
+        let id = ProducerId(7);
+        let epoch = ProducerEpoch::saturating(0);
         let mut builder = BatchBuilder::new(1).producer(id, epoch, base_sequence);
         for _ in 0..records {
             builder.push(1, None, Some(b"value"), &[]);
@@ -282,7 +282,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_abandoned_job_keeps_its_permit() {
-        let (semaphore, tasks) = (Arc::new(tokio::sync::Semaphore::new(2)), TaskTracker::new());
+        let semaphore = Arc::new(tokio::sync::Semaphore::new(2));
+        let tasks = TaskTracker::new();
         let (started, start_signal) = tokio::sync::oneshot::channel();
         let (end, ended) = mpsc::channel();
         let (reported, reports) = mpsc::channel();

@@ -20,7 +20,8 @@ type Parsed = Result<Vec<AckBatch>, Rejection>;
 
 /// Returns the acknowledgements of each topic id and partition that has any.
 pub(super) fn parse(request: &ShareFetchRequest) -> BTreeMap<(Uuid, i32), Parsed> {
-    let (mut all, mut budget) = (BTreeMap::new(), RANGES_MAX);
+    let mut all = BTreeMap::new();
+    let mut budget = RANGES_MAX;
     for topic in &request.topics {
         for partition in &topic.partitions {
             for batch in &partition.acknowledgement_batches {

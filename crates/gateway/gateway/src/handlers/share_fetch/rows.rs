@@ -38,7 +38,8 @@ impl Rows {
         lock_ms: u64,
         outcomes: BTreeMap<PartitionId, PartitionOutcome>,
     ) -> ShareFetchResponse<File> {
-        let (image, mut leaders) = (cx.image(), Vec::new());
+        let image = cx.image();
+        let mut leaders = Vec::new();
         for (id, outcome) in outcomes {
             let row = self.row(id.topic_id.uuid(), id.partition.get());
             if let Some(Err(error)) = outcome.acknowledged {

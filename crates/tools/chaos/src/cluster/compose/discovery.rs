@@ -34,10 +34,13 @@ pub(super) fn project_of(all: &[Container], file: &Path, wanted: Option<&str>) -
             _ => vec![listed.to_owned()],
         };
         let listed = container.label("project.config_files").split(',');
-        (listed.flat_map(|listed| resolve(Path::new(listed))))
+        listed
+            .flat_map(|listed| resolve(Path::new(listed)))
             .any(|listed| listed.canonicalize().is_ok_and(|listed| listed == path))
     };
-    let mut projects: BTreeSet<&str> = (all.iter().filter(is_from_file))
+    let mut projects: BTreeSet<&str> = all
+        .iter()
+        .filter(is_from_file)
         .map(|container| container.label("project"))
         .collect();
     let names = Vec::from_iter(projects.iter().copied()).join(", ");
@@ -95,7 +98,7 @@ pub(super) async fn configuration(docker: &Docker, container: &Container) -> Res
     let directory = Path::new("/").join(text(&container.0["Config"]["WorkingDir"]));
     let path = named.last().map(|path| directory.join(path));
     let mut sources = Sources {
-        environment: (items(&container.0["Config"]["Env"]))
+        environment: items(&container.0["Config"]["Env"])
             .filter_map(|variable| text(variable).split_once('='))
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
@@ -108,7 +111,9 @@ pub(super) async fn configuration(docker: &Docker, container: &Container) -> Res
         let private = tempfile::tempdir().context("create a temporary directory")?;
         let copy = private.path().join("server.properties");
         let from = format!("{}:{name}", container.id());
-        (docker.run(&["cp", "--follow-link", &from, &copy.to_string_lossy()])).await?;
+        docker
+            .run(&["cp", "--follow-link", &from, &copy.to_string_lossy()])
+            .await?;
         let text = std::fs::read_to_string(copy).context(format_args!("read {from}"))?;
         sources.file = Some(ConfigFile { name, text });
     }
@@ -124,11 +129,14 @@ pub(super) async fn client_address(
 ) -> Result<String> {
     let mut reasons = Vec::new();
     for listener in listeners {
-        let (name, port, protocol) = (&listener.name, listener.port, listener.protocol);
+        let name = &listener.name;
+        let port = listener.port;
+        let protocol = listener.protocol;
         let Some((host, advertised_port)) = &listener.advertised else {
             continue;
         };
-        let (advertised, published) = (address(host, *advertised_port), container.published(port));
+        let advertised = address(host, *advertised_port);
+        let published = container.published(port);
         reasons.push(if protocol.uses_tls() || protocol.uses_sasl() {
             let protocol = protocol.name();
             format!("{name} uses {protocol}, and requests can be checked only on PLAINTEXT")
@@ -152,15 +160,22 @@ pub(super) async fn client_address(
 
 /// Says why leaving its networks would not separate a node from the others.
 pub(super) fn cut_obstacle(container: &Container, server: &ServerConfig) -> Option<String> {
-    let (name, listeners) = (container.name(), &server.listeners);
+    let name = container.name();
+    let listeners = &server.listeners;
     let mode = text(&container.0["HostConfig"]["NetworkMode"]);
     if mode == "host" || mode.starts_with("container:") {
         return Some(format!("{name} has no network of its own"));
     }
-    let inter_broker = (listeners.clients.iter())
+    let inter_broker = listeners
+        .clients
+        .iter()
         .filter(|listener| Some(&listener.name) == listeners.inter_broker.as_ref())
         .filter_map(|listener| Some(&listener.advertised.as_ref()?.0));
-    let voter = (server.quorum.voters().iter()).filter(|voter| voter.id == server.node_id);
+    let voter = server
+        .quorum
+        .voters()
+        .iter()
+        .filter(|voter| voter.id == server.node_id);
     let names = container.network_names();
     let is_own = |host: &str| {
         let short = host.split('.').next().unwrap_or_default();

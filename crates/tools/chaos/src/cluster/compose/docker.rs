@@ -56,7 +56,8 @@ impl Docker {
     ) -> Result<String> {
         let output = self.output_with(arguments, variables).await?;
         if !output.status.success() {
-            let (step, error) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+            let step = arguments.join(" ");
+            let error = String::from_utf8_lossy(&output.stderr);
             return Err(ChaosError(format!("docker {step}: {}", error.trim())));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -150,7 +151,9 @@ impl Container {
             return vec![port];
         }
         let bindings = items(&self.0["NetworkSettings"]["Ports"][format!("{port}/tcp")]);
-        (bindings.filter_map(|binding| text(&binding["HostPort"]).parse().ok())).collect()
+        bindings
+            .filter_map(|binding| text(&binding["HostPort"]).parse().ok())
+            .collect()
     }
 
     pub(super) fn mounts(&self) -> impl Iterator<Item = Mount> {
@@ -163,10 +166,10 @@ impl Container {
     }
 
     fn endpoints(&self) -> impl Iterator<Item = (&String, &Value)> {
-        (self.0["NetworkSettings"]["Networks"]
+        self.0["NetworkSettings"]["Networks"]
             .as_object()
-            .into_iter())
-        .flatten()
+            .into_iter()
+            .flatten()
     }
 
     /// Returns the names and addresses by which the containers of its networks reach it.
@@ -183,14 +186,17 @@ impl Container {
     pub(super) fn networks(&self) -> Networks {
         let options = |endpoint: &Value| {
             let fixed = &endpoint["IPAMConfig"];
-            let options = (items(&endpoint["Aliases"]).map(|alias| ("alias", alias)))
+            let options = items(&endpoint["Aliases"])
+                .map(|alias| ("alias", alias))
                 .chain(items(&endpoint["Links"]).map(|link| ("link", link)))
                 .chain([
                     ("ip", &fixed["IPv4Address"]),
                     ("ip6", &fixed["IPv6Address"]),
                 ])
                 .filter(|(_, value)| !text(value).is_empty());
-            (options.map(|(option, value)| format!("--{option}={}", text(value)))).collect()
+            options
+                .map(|(option, value)| format!("--{option}={}", text(value)))
+                .collect()
         };
         let entry = |(name, endpoint): (&String, &Value)| (name.clone(), options(endpoint));
         Networks(self.endpoints().map(entry).collect())

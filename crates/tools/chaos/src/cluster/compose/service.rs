@@ -139,7 +139,8 @@ impl ComposeService {
         state: &Path,
         is_first: bool,
     ) -> Result<String> {
-        let (config, host_config) = (&self.template.0["Config"], &self.template.0["HostConfig"]);
+        let config = &self.template.0["Config"];
+        let host_config = &self.template.0["HostConfig"];
         let redirect = |value| {
             redirect(
                 text(value),

@@ -38,8 +38,9 @@ fn check(node: &Container, directory: &Path, file: Option<&Path>, all: &[Contain
     let is_plain = !directory
         .components()
         .any(|component| component == Component::ParentDir);
-    let holders =
-        (node.mounts()).filter(|mount| is_plain && directory.starts_with(&mount.destination));
+    let holders = node
+        .mounts()
+        .filter(|mount| is_plain && directory.starts_with(&mount.destination));
     let Some(holder) = holders.max_by_key(|mount| mount.destination.components().count()) else {
         return reject("is not on a volume");
     };
@@ -82,7 +83,8 @@ pub(super) async fn check_survives_restart(
             paths.push(text(&mount["Destination"]));
         }
     }
-    let (mut paths, data) = (paths.into_iter(), directories(configured));
+    let mut paths = paths.into_iter();
+    let data = directories(configured);
     match paths.find(|path| data.iter().any(|directory| directory.starts_with(path))) {
         Some(path) => Err(ChaosError(format!(
             "{} keeps its data on the tmpfs {path}, which every restart erases: use a volume on a disk",
@@ -113,7 +115,8 @@ pub(super) async fn wipe(docker: &Docker, node: &Container, configured: &Configu
     for directory in directories.into_iter().rev() {
         let directory = directory.to_string_lossy();
         let entries = "-mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -rf {} +".split(' ');
-        let command = (options.into_iter())
+        let command = options
+            .into_iter()
             .chain([&*user, &*volumes, image, "-H", &*directory])
             .chain(entries);
         docker.run(&command.collect::<Vec<_>>()).await?;

@@ -70,7 +70,8 @@ impl PartitionCheck<'_> {
         let replicas = [leader]
             .into_iter()
             .chain(others.filter(|id| *id != leader));
-        let (mut read, mut from) = (Vec::new(), 0);
+        let mut read = Vec::new();
+        let mut from = 0;
         for broker in replicas {
             let found = async {
                 let mut found = read_offsets(admin, self.partition, broker).await?;
@@ -104,7 +105,8 @@ impl PartitionCheck<'_> {
     fn check_placement(&self, checked: &mut CheckResult) {
         let known = self.description;
         let set = |ids: &[BrokerId]| ids.iter().copied().collect::<BTreeSet<_>>();
-        let (replicas, isr) = (set(&known.replicas), set(&known.isr));
+        let replicas = set(&known.replicas);
+        let isr = set(&known.isr);
         let elr = set(&known.eligible_leader_replicas);
         let fits = replicas.len() == known.replicas.len()
             && isr.is_subset(&replicas)

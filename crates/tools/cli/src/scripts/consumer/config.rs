@@ -64,7 +64,8 @@ pub(super) fn read(options: &Options) -> Result<Setup> {
         // Long enough that two consumers never share a group by chance.
         (None, false) => Some(format!("console-consumer-{}", Uuid::new_v4().as_fields().0)),
     };
-    let (mut commits, mut excludes_internal) = (group.is_some(), true);
+    let mut commits = group.is_some();
+    let mut excludes_internal = true;
     settings.set("enable.auto.commit", &mut commits)?;
     settings.set("exclude.internal.topics", &mut excludes_internal)?;
     Ok(Setup {

@@ -24,7 +24,8 @@ fn outcome<'a>(mut errors: impl Iterator<Item = &'a AdminError>) -> Result {
 }
 
 pub(super) async fn groups(session: &Session, groups: &[String]) -> Result {
-    let (mut deleted, mut failed) = (Vec::new(), BTreeMap::new());
+    let mut deleted = Vec::new();
+    let mut failed = BTreeMap::new();
     for group in groups {
         match session.admin.delete_group(group).await {
             Ok(()) => deleted.push(format!("'{group}'")),

@@ -38,10 +38,8 @@ pub(super) async fn run(options: &Options, session: &Session, names: &[String]) 
     for name in names {
         let Some(group) = consumer_group(session, name).await? else {
             // Scripts that wait for a group rely on the exit code 0.
-            let (code, message) = (
-                ErrorCode::GroupIdNotFound,
-                Some(format!("Group {name} not found.")),
-            );
+            let code = ErrorCode::GroupIdNotFound;
+            let message = Some(format!("Group {name} not found."));
             let error = Exception::from(AdminError::Rejected(BrokerError { code, message }));
             return say(&failure_text(&error.to_string()));
         };
@@ -121,7 +119,8 @@ async fn lag(session: &Session, name: &str, group: &GroupDescription, is_verbose
     let led = resolve(session, &mut partitions, false).await?;
     let ends = offsets(session, led, OffsetSpec::Latest).await;
     let rows = owned.into_iter().map(|(key, member)| {
-        let (committed, end) = (committed.get(key), ends.get(key));
+        let committed = committed.get(key);
+        let end = ends.get(key);
         let offset = committed.map(|committed| committed.offset);
         vec![
             name.to_owned(),

@@ -46,7 +46,8 @@ pub(super) async fn run(options: &Options, session: &Session, groups: &[String])
         eprintln!("WARN: No action will be performed as the --execute option is missing.");
     }
     // Plan every group first, so that a mistake in the command changes none.
-    let (mut planned, mut result) = (Vec::new(), Ok(()));
+    let mut planned = Vec::new();
+    let mut result = Ok(());
     for group in groups {
         let state = consumer_group(session, group)
             .await?

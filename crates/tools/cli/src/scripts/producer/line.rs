@@ -41,19 +41,15 @@ impl LineFormat {
         let topic = options.required("topic")?.into();
         let mut properties = properties(options, "reader-config", "reader-property")?;
         let mut flag = |key| properties.remove(key).is_some_and(|value| is_true(&value));
-        let (has_key, has_headers, ignores_errors) = (
-            flag("parse.key"),
-            flag("parse.headers"),
-            flag("ignore.error"),
-        );
+        let has_key = flag("parse.key");
+        let has_headers = flag("parse.headers");
+        let ignores_errors = flag("ignore.error");
         let null_marker = properties.remove("null.marker");
         let mut text = |key, default: &str| properties.remove(key).unwrap_or(default.to_owned());
-        let (key_separator, delimiter) =
-            (text("key.separator", "\t"), text("headers.delimiter", "\t"));
-        let (separator, pair_separator) = (
-            text("headers.separator", ","),
-            text("headers.key.separator", ":"),
-        );
+        let key_separator = text("key.separator", "\t");
+        let delimiter = text("headers.delimiter", "\t");
+        let separator = text("headers.separator", ",");
+        let pair_separator = text("headers.key.separator", ":");
         for key in properties.keys() {
             eprintln!("Warning: the reader property {key} has no effect.");
         }

@@ -116,7 +116,8 @@ impl Partition<'_> {
     }
 
     fn is_reported(&self, options: &Options, min_isr: usize) -> bool {
-        let (in_sync, is_offline) = (self.state.isr.len(), self.state.leader.is_none());
+        let in_sync = self.state.isr.len();
+        let is_offline = self.state.leader.is_none();
         let applies = [
             in_sync < self.replication_factor(),
             is_offline,

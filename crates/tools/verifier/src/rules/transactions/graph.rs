@@ -31,7 +31,8 @@ pub(super) fn cycles<T>(edges: &BTreeMap<Edge, T>) -> Vec<Vec<Edge>> {
 
 /// Visits the unvisited nodes reachable from `root`, and returns them in depth-first postorder.
 fn postorder(edges: &BTreeSet<Edge>, root: u32, visited: &mut HashSet<u32>) -> Vec<u32> {
-    let (mut stack, mut order) = (vec![(root, false)], Vec::new());
+    let mut stack = vec![(root, false)];
+    let mut order = Vec::new();
     while let Some((node, is_expanded)) = stack.pop() {
         if is_expanded {
             order.push(node);
@@ -50,7 +51,8 @@ mod tests {
 
     #[test]
     fn edges_between_and_outside_cycles_are_left_out() {
-        let (first, second) = (vec![(1, 2), (2, 3), (3, 1)], vec![(4, 5), (5, 4)]);
+        let first = vec![(1, 2), (2, 3), (3, 1)];
+        let second = vec![(4, 5), (5, 4)];
         let others = vec![(0, 1), (3, 4), (5, 6), (0, 6)];
         let all = [first.clone(), second.clone(), others].concat();
         let edges = all.into_iter().map(|edge| (edge, ())).collect();

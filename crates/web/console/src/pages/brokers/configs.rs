@@ -50,11 +50,13 @@ pub(in crate::pages) async fn show(
     let image = cx.image();
     let id = find(&image, &id)?;
     cx.require(Operation::DescribeConfigs, Resource::CLUSTER)?;
-    let (mut rows, mut problem) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut problem = None;
     if image.brokers[&id].fenced {
         problem = Some(format!("Broker {id} is down."));
     } else {
-        let (admin, resources) = (sources::reader(&cx), [ConfigResource::Broker(id)]);
+        let admin = sources::reader(&cx);
+        let resources = [ConfigResource::Broker(id)];
         match admin.describe_configs_of(&resources, None, true).await {
             Ok(described) => {
                 for configs in described.into_values() {

@@ -87,7 +87,8 @@ pub(in crate::pages) async fn show(
     let (reports, dirs) = tokio::join!(Reports::gather(&cx), dirs);
     let reports = reports?;
     let has_failed_disk = dirs.iter().any(|dir| dir.error.is_some());
-    (cx.failed_disks).get_or_init(|| Vec::from_iter(has_failed_disk.then_some(id)));
+    cx.failed_disks
+        .get_or_init(|| Vec::from_iter(has_failed_disk.then_some(id)));
     for row in &mut rows {
         let current = dirs
             .iter()
@@ -147,7 +148,8 @@ fn replicas_of<'a>(
         "out-of-sync" => cx.doubts(id) || is_out_of_sync(image, state, id),
         _ => true,
     };
-    let (matches, mut rows) = (params.matcher(), Vec::new());
+    let matches = params.matcher();
+    let mut rows = Vec::new();
     let names = image.topic_ids.keys();
     let visible = names.filter(|name| matches(name) && sources::sees_topic(cx, name));
     for topic in visible.filter_map(|name| image.topic(name)) {

@@ -82,10 +82,14 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
         node_box(node, (*count - 1) * CELL.0, row * CELL.1)
     }));
     let edges = successors.iter().enumerate().flat_map(|(from, targets)| {
-        let ((x, y), boxes) = (boxes[from].at, &boxes);
+        let (x, y) = boxes[from].at;
+        let boxes = &boxes;
         targets.iter().map(move |to| {
-            let (x, y, (to_x, to_y)) = (x + BOX.0 / 2, y + BOX.1, boxes[*to].at);
-            let (to_x, middle) = (to_x + BOX.0 / 2, y.midpoint(to_y));
+            let x = x + BOX.0 / 2;
+            let y = y + BOX.1;
+            let (to_x, to_y) = boxes[*to].at;
+            let to_x = to_x + BOX.0 / 2;
+            let middle = y.midpoint(to_y);
             format!("M{x} {y}C{x} {middle} {to_x} {middle} {to_x} {to_y}m-4 -6l4 6l4 -6")
         })
     });
@@ -104,7 +108,8 @@ fn draw(title: String, nodes: &[TopologyNode]) -> Drawing {
 
 /// Returns for each node the length of the longest path to it. A cycle's edges are ignored.
 fn rows(successors: &[Vec<usize>]) -> Vec<usize> {
-    let (mut rows, mut inputs) = (vec![0; successors.len()], vec![0_usize; successors.len()]);
+    let mut rows = vec![0; successors.len()];
+    let mut inputs = vec![0_usize; successors.len()];
     successors.iter().flatten().for_each(|to| inputs[*to] += 1);
     let mut ready = Vec::from_iter((0..successors.len()).filter(|at| inputs[*at] == 0));
     while let Some(from) = ready.pop() {

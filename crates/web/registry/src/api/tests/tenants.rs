@@ -66,7 +66,8 @@ fn stored_state_leaves_room_for_others_and_always_loads() {
         model
             .call_as("modest", &request.replace('#', "x"), &body)
             .unwrap();
-        let (mut loaded, greedy) = (Model::default(), Tenant::named("greedy"));
+        let mut loaded = Model::default();
+        let greedy = Tenant::named("greedy");
         loaded.set_capacity(1);
         for (key, value, owner) in model.log {
             loaded.append(key, value, &owner).unwrap();
@@ -84,7 +85,8 @@ fn stored_state_leaves_room_for_others_and_always_loads() {
 #[test]
 fn stored_state_is_charged_what_it_and_a_copy_allocate() {
     for (request, body) in stores() {
-        let (log, mut states) = (fill(request, &body).log, None);
+        let log = fill(request, &body).log;
+        let mut states = None;
         let held = allocation_counter::measure(|| {
             let mut state = State::default();
             for (key, value, owner) in &log {
@@ -123,7 +125,8 @@ fn a_deletion_moves_no_charge_to_the_deleter() {
 
 #[test]
 fn inherited_metadata_has_the_same_limit() {
-    let (mut model, half) = (Model::default(), "x".repeat(40 << 10));
+    let mut model = Model::default();
+    let half = "x".repeat(40 << 10);
     model
         .call("PUT", "/config/a", &json!({"defaultMetadata": {"x": half}}))
         .unwrap();
@@ -146,7 +149,8 @@ fn the_cache_evicts_from_the_largest_holder() {
         let version = model.snapshot.versions(&format!("s{n}")).next().unwrap();
         Arc::downgrade(&model.snapshot.parse(version).unwrap())
     };
-    let (modest, greedy) = (parse("modest", 0), parse("greedy", 1));
+    let modest = parse("modest", 0);
+    let greedy = parse("greedy", 1);
     (2..50).for_each(|n| drop(parse("greedy", n)));
     assert_eq!((modest.strong_count(), greedy.strong_count()), (1, 0));
     assert!(model.snapshot.cache.lock().usage().used <= 100 << 10);
@@ -163,7 +167,8 @@ async fn unfinished_bodies_delay_no_other_tenant_and_time_out() {
     let unfinished = (0..16).map(|_| limits.read_body(&greedy, endless()));
     let mut unfinished = pin!(futures::future::join_all(unfinished));
     assert!((&mut unfinished).now_or_never().is_none());
-    let (modest, body) = (Tenant::named("modest"), Body::from(vec![0; 3 << 20]));
+    let modest = Tenant::named("modest");
+    let body = Body::from(vec![0; 3 << 20]);
     assert!(
         limits
             .read_body(&modest, body)
@@ -198,7 +203,8 @@ fn unsent_responses_block_only_large_ones_of_their_tenant() {
 
 #[test]
 fn a_long_handler_gives_its_thread_to_a_tenant_without_one() {
-    let (limits, seconds) = (Limits::default(), Duration::from_secs);
+    let limits = Limits::default();
+    let seconds = Duration::from_secs;
     for threads in [limits.parsers, limits.readers, limits.writers] {
         let take = |user| threads.try_acquire(&Tenant::named(user), 1).ok();
         let held = ["a", "a", "b"].map(take);

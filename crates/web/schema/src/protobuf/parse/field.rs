@@ -153,7 +153,8 @@ fn map_entry(field: &mut Field, mut types: [Field; 2]) -> Message {
         })
     };
     for (part, (name, number)) in types.iter_mut().zip([("key", 1), ("value", 2)]) {
-        (part.name, part.number) = (name.to_owned(), number);
+        part.name = name.to_owned();
+        part.number = number;
         part.options = with(features.clone());
         part.set_label(Label::Optional);
     }

@@ -75,7 +75,8 @@ impl Groups {
         };
         match known.offsets.remove(&partition) {
             Some(before) if before.topic == topic => {
-                (stored.first, stored.promised) = (before.first, before.promised);
+                stored.first = before.first;
+                stored.promised = before.promised;
             }
             Some(before) => known.removed.push((partition, before)),
             None => {}
@@ -182,7 +183,8 @@ mod tests {
     use super::*;
 
     fn ids(act: impl FnOnce(&mut Groups, &mut Vec<Violation>)) -> Vec<&'static str> {
-        let (mut groups, mut violations) = (Groups::default(), Vec::new());
+        let mut groups = Groups::default();
+        let mut violations = Vec::new();
         act(&mut groups, &mut violations);
         violations.iter().map(|violation| violation.id).collect()
     }

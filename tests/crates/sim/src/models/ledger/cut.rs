@@ -17,7 +17,9 @@ impl Ledger {
             for (marker, span) in history.spans() {
                 let transaction = &self.transactions[span.transaction];
                 // The job's state records in the cut, from this transaction's decision on.
-                let states = (self.decided_at.get(&span.transaction))
+                let states = self
+                    .decided_at
+                    .get(&span.transaction)
                     .map_or(&[][..], |at| &self.state_log[&transaction.job][*at..]);
                 let mut states = states
                     .iter()

@@ -16,10 +16,8 @@ impl World {
         if !self.accepts_clients(node) || self.nodes[node].paused {
             return;
         }
-        let (start, end) = (
-            self.clients.promises.deleted(id),
-            self.checks.committed.end(id),
-        );
+        let start = self.clients.promises.deleted(id);
+        let end = self.checks.committed.end(id);
         let Ok(available) = u64::try_from(end - start) else {
             return;
         };
@@ -27,7 +25,8 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let (broker, deadline) = (broker.handle(), self.nodes[node].deadline(BROKER_TIMEOUT));
+        let broker = broker.handle();
+        let deadline = self.nodes[node].deadline(BROKER_TIMEOUT);
         let offset = Some(Offset::saturating(before));
         let pending = Box::pin(async move { broker.delete_records(id, offset, deadline).await });
         self.clients.promises.deleting(id, before);

@@ -23,7 +23,8 @@ impl World {
             return;
         };
         let timestamp = 1_700_000_000_000 + i64::try_from(self.now / 1_000).unwrap_or(0);
-        let (mut builder, value) = (BatchBuilder::new(timestamp), self.new_id().to_be_bytes());
+        let mut builder = BatchBuilder::new(timestamp);
+        let value = self.new_id().to_be_bytes();
         if let Some(keys) = &mut self.clients.keys {
             keys.push(&mut builder, self.now, timestamp, &value);
         } else {
@@ -72,7 +73,8 @@ impl World {
         {
             self.trace.reach("a deposed leader acknowledged a batch");
         }
-        let (mut found, offset) = (Vec::new(), produced.base_offset.get());
+        let mut found = Vec::new();
+        let offset = produced.base_offset.get();
         self.clients
             .promises
             .acked(batch.id, plain_value(batch.crc, offset), offset, &mut found);

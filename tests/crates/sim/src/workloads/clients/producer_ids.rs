@@ -28,7 +28,8 @@ impl World {
         let Some(broker) = self.rng.pick(&brokers) else {
             return 0..0;
         };
-        let (broker_id, broker_epoch) = (broker.broker_id, broker.epoch);
+        let broker_id = broker.broker_id;
+        let broker_epoch = broker.epoch;
         let (_, outcome) = self.commit(Command::AllocateProducerIds {
             broker_id,
             broker_epoch,

@@ -48,10 +48,12 @@ impl World {
     }
 
     fn create_batch(&mut self, client: usize) {
-        let (count, size) = (self.rng.between(1, 4), self.rng.between(5, 400));
+        let count = self.rng.between(1, 4);
+        let size = self.rng.between(5, 400);
         let now = self.now;
         let producer = &mut self.clients.producers[client];
-        let (id, sequence) = (producer.id, producer.next_sequence);
+        let id = producer.id;
+        let sequence = producer.next_sequence;
         let timestamp = 1_700_000_000_000 + i64::try_from(now / 1_000).unwrap_or(0);
         let mut builder = BatchBuilder::new(timestamp).producer(
             ProducerId(producer.producer_id),
@@ -123,7 +125,8 @@ impl World {
         for batch in producer.in_flight.iter_mut().filter(|batch| !batch.acked) {
             let value = (producer.producer_id, 0, batch.sequence);
             let definitely_failed = self.clients.promises.is_rejected(producer.id, value);
-            let (operation, journal) = (batch.operation.take(), &mut self.clients.journal);
+            let operation = batch.operation.take();
+            let journal = &mut self.clients.journal;
             if definitely_failed {
                 journal.rejected(self.now, operation);
             } else {
@@ -240,7 +243,8 @@ impl World {
         let Some(at) = producer.in_flight.iter().position(has_token) else {
             return;
         };
-        let (id, all) = (producer.id, producer.all);
+        let id = producer.id;
+        let all = producer.all;
         let sequence = producer.in_flight[at].sequence;
         let value = (producer.producer_id, 0, sequence);
         self.trace.mix(&[
@@ -255,7 +259,8 @@ impl World {
                 batch.acked = true;
                 let bytes = std::mem::take(&mut batch.bytes);
                 batch.sent = None;
-                let (operation, count) = (batch.operation.take(), batch.count);
+                let operation = batch.operation.take();
+                let count = batch.count;
                 let created_at = batch.created_at;
                 while producer.in_flight.front().is_some_and(|batch| batch.acked) {
                     producer.in_flight.pop_front();

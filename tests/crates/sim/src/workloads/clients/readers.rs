@@ -47,7 +47,8 @@ impl World {
             journal.unknown(self.now, operation);
             journal.reads_from(self.now, &name(client), &[(newer, 0)]);
         }
-        let (now, id) = (self.now, self.clients.readers[client].id);
+        let now = self.now;
+        let id = self.clients.readers[client].id;
         if self.clients.readers[client]
             .in_flight
             .is_some_and(|(_, in_flight)| now < in_flight + FETCH_TIMEOUT)
@@ -103,7 +104,8 @@ impl World {
             let mut batches = Vec::new();
             let mut is_valid = true;
             if let FetchedRecords::Memory(bytes) = &found.records {
-                let (id, from) = (partition.id, partition.offset.get());
+                let id = partition.id;
+                let from = partition.offset.get();
                 is_valid = self
                     .checker()
                     .fetched_facts(node, id, from, bytes, &mut batches)
@@ -142,8 +144,10 @@ impl World {
             return;
         }
         reader.in_flight = None;
-        let (now, operation) = (self.now, reader.operation.take());
-        let (id, position) = (reader.id, reader.position);
+        let now = self.now;
+        let operation = reader.operation.take();
+        let id = reader.id;
+        let position = reader.position;
         let journal = &mut self.clients.journal;
         match &result {
             Ok(fetched) => journal.polled(now, operation, id, position, &fetched.batches),
@@ -183,7 +187,8 @@ impl World {
             found.push(Violation::new("corruption-detected", message));
         }
         if fetched.diverging {
-            let (position, epoch) = (reader.position, reader.last_epoch);
+            let position = reader.position;
+            let epoch = reader.last_epoch;
             found.push(Violation::new(
                 "ordered-reads",
                 format!("{id}: records consumed up to {position} in epoch {epoch:?} were lost"),
@@ -235,7 +240,8 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        let (broker, deadline) = (broker.handle(), self.nodes[node].deadline(5_000 * MS));
+        let broker = broker.handle();
+        let deadline = self.nodes[node].deadline(5_000 * MS);
         if !broker.leads(id) {
             return;
         }

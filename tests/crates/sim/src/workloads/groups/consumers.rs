@@ -24,7 +24,8 @@ async fn run(sim: Sim, slot: usize, params: GroupParams, mut rng: Rng) {
     let mut process = 0;
     loop {
         sim.sleep(rng.between(10, params.session_ms / 3) * MS).await;
-        let (fails, revokes) = (rng.chance(8 * params.fault_chance), rng.chance(600));
+        let fails = rng.chance(8 * params.fault_chance);
+        let revokes = rng.chance(600);
         let prepare = move |world: &mut World| {
             let consumer = &mut world.groups.consumers[slot];
             if revokes || world.faults.ended {
@@ -113,7 +114,8 @@ impl World {
     pub(super) fn start_consumers(&mut self, params: &GroupParams) {
         self.groups.consumers = vec![Consumer::default(); params.consumers];
         for slot in 0..params.consumers {
-            let (params, rng) = (params.clone(), Rng::new(self.rng.draw()));
+            let params = params.clone();
+            let rng = Rng::new(self.rng.draw());
             self.spawn(Place::Clients, move |sim| run(sim, slot, params, rng));
         }
     }
@@ -126,7 +128,8 @@ impl World {
         match response {
             Ok(Assigned { epoch, units }) => {
                 let is_join = consumer.epoch == JOIN_EPOCH;
-                (consumer.epoch, consumer.assigned) = (epoch, units.unwrap_or_default());
+                consumer.epoch = epoch;
+                consumer.assigned = units.unwrap_or_default();
                 // The rebalance timeout may be running while a report or a revocation is due.
                 if is_join || consumer.owned == consumer.assigned {
                     consumer.lease = lease;

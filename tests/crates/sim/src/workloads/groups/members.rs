@@ -33,7 +33,8 @@ impl World {
         let wake = self.now + self.rng.between(3, 40) * MS;
         self.queue
             .put(wake, Event::Group(GroupMessage::Wake { member }));
-        let (now, faults_ended) = (self.now, self.faults.ended);
+        let now = self.now;
+        let faults_ended = self.faults.ended;
         let at = &mut self.groups.members[member];
         if now < at.paused_until && !faults_ended {
             return;
@@ -62,7 +63,8 @@ impl World {
 
     /// Makes a member crash, pause or leave its group.
     fn inject_member_fault(&mut self, member: usize, params: &GroupParams) {
-        let (kind, now) = (self.rng.below(3), self.now);
+        let kind = self.rng.below(3);
+        let now = self.now;
         let long = self.rng.between(50, 3 * params.session_ms) * MS;
         let name = self.groups.members[member].name.clone();
         match kind {
@@ -118,10 +120,13 @@ impl World {
     pub(super) fn restart_member(&mut self, member: usize, at: Micros) {
         self.revoke_partitions(member);
         let old = &mut self.groups.members[member];
-        let (group, name, is_static) = (old.group.clone(), old.name.clone(), old.is_static);
+        let group = old.group.clone();
+        let name = old.name.clone();
+        let is_static = old.is_static;
         let zombie = old.zombie.take();
         *old = Member::new(group, name, is_static);
-        (old.stage, old.zombie) = (Stage::Down(at), zombie);
+        old.stage = Stage::Down(at);
+        old.zombie = zombie;
     }
 
     pub(super) fn revoke_partitions(&mut self, member: usize) {
@@ -133,7 +138,8 @@ impl World {
     /// Abandons requests that timed out or lost their connection, and makes the member rediscover
     /// its coordinator.
     fn expire_group_requests(&mut self, member: usize) {
-        let (now, nodes) = (self.now, &self.nodes);
+        let now = self.now;
+        let nodes = &self.nodes;
         let at = &mut self.groups.members[member];
         let is_lost = |sent: &mut InFlight| {
             let node = &nodes[sent.node];
@@ -172,7 +178,8 @@ impl World {
         let Some(node) = self.groups.members[member].coordinator else {
             return;
         };
-        let (token, incarnation) = (self.new_id(), self.nodes[node].incarnation);
+        let token = self.new_id();
+        let incarnation = self.nodes[node].incarnation;
         let at = &mut self.groups.members[member];
         let sent = InFlight {
             token,
@@ -300,7 +307,8 @@ impl World {
         for member in members {
             let same = |other: &&Member| other.group == member.group;
             let of_group = members.iter().filter(same);
-            let (name, group) = (&member.name, &member.group);
+            let name = &member.name;
+            let group = &member.group;
             if !member.is_settled() {
                 return Some(format!(
                     "{name} of {group} is not settled: {:?}",

@@ -133,7 +133,8 @@ impl World {
             sent_request.waited += (self.now - sent_request.polled_at).min(POLL_GAP_MAX);
             sent_request.polled_at = self.now;
             if sent_request.waited > limit {
-                let (member, ms) = (&self.groups.members[sent_request.member].name, limit / MS);
+                let member = &self.groups.members[sent_request.member].name;
+                let ms = limit / MS;
                 let message = format!("{member} has waited for a response for more than {ms} ms");
                 self.violated("groups-stabilize", message);
                 return;
@@ -153,7 +154,8 @@ impl World {
             .partition(id)
             .map(|record| record.leader_epoch().get());
         if epoch.is_some_and(|epoch| epoch < served) {
-            let (broker, group) = (self.nodes[node].id, &context.group);
+            let broker = self.nodes[node].id;
+            let group = &context.group;
             let message = format!(
                 "broker {broker} accepts a heartbeat of {group} in epoch {epoch:?} of {id}, {served} \
                  was served before"

@@ -31,7 +31,8 @@ impl World {
             Reply::Heartbeat(Ok(()), known) => {
                 if known {
                     self.granted(member, &sent_request);
-                    let (at, promises) = (&self.groups.members[member], &mut self.groups.promises);
+                    let at = &self.groups.members[member];
+                    let promises = &mut self.groups.promises;
                     promises.settled(&at.group, &at.name, sent_request.sent / MS);
                 } else {
                     self.trace
@@ -57,7 +58,9 @@ impl World {
         let leads = joined.leader == joined.member_id && !joined.members.is_empty();
         let names = joined.members.iter();
         let names = names.map(|member| name_of(&member.member_id).to_owned());
-        let (now, name, group) = (self.now, &at.name, &at.group);
+        let now = self.now;
+        let name = &at.name;
+        let group = &at.group;
         self.trace.line(now, || {
             let leader = &joined.leader;
             format!("member {name} is in generation {generation} of {group}, {leader} leads")
@@ -83,7 +86,9 @@ impl World {
         };
         let at = &mut self.groups.members[member];
         let partitions: Vec<i32> = synced.assignment.iter().copied().map(i32::from).collect();
-        let (now, name, generation) = (self.now, &at.name, at.generation);
+        let now = self.now;
+        let name = &at.name;
+        let generation = at.generation;
         self.trace.line(now, || {
             format!("member {name} has {partitions:?} in generation {generation}")
         });
@@ -190,7 +195,8 @@ impl World {
             // Abandon the in-flight request, which belongs to the member's previous state.
             at.request = None;
         }
-        let (now, name) = (self.now, &at.name);
+        let now = self.now;
+        let name = &at.name;
         self.trace
             .line(now, || format!("member {name} gets an error: {error}"));
         match error {
@@ -213,7 +219,8 @@ impl World {
                 self.trace.reach("an old generation was rejected");
             }
             GroupError::UnknownMemberId | GroupError::GroupIdNotFound => {
-                (at.stage, at.member_id) = (Stage::Unjoined, None);
+                at.stage = Stage::Unjoined;
+                at.member_id = None;
                 self.revoke_partitions(member);
                 self.trace.reach("a member had expired");
             }

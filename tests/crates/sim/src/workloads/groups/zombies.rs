@@ -18,7 +18,8 @@ const HEARTBEAT_INTERVAL: Micros = SECOND;
 impl World {
     /// Sends a zombie member's heartbeat, once its replacement has joined the group.
     pub(super) fn zombie_tick(&mut self, member: usize) {
-        let (now, token) = (self.now, self.new_id());
+        let now = self.now;
+        let token = self.new_id();
         let at = &mut self.groups.members[member];
         let joined = matches!(at.stage, Stage::Joined(_) | Stage::Stable);
         let (Some(node), Some(zombie)) = (at.coordinator, at.zombie.as_mut()) else {
@@ -27,7 +28,8 @@ impl World {
         if !joined || now < zombie.at {
             return;
         }
-        (zombie.at, zombie.token) = (now + HEARTBEAT_INTERVAL, Some(token));
+        zombie.at = now + HEARTBEAT_INTERVAL;
+        zombie.token = Some(token);
         let request = HeartbeatRequest {
             group_id: at.group.clone(),
             generation: GenerationId::new(zombie.generation),
@@ -54,7 +56,9 @@ impl World {
                 self.trace.reach("a static member was fenced");
             }
             Reply::Heartbeat(Ok(()), true) => {
-                let (name, group, old) = (&at.name, &at.group, &zombie.member_id);
+                let name = &at.name;
+                let group = &at.group;
+                let old = &zombie.member_id;
                 let message =
                     format!("{group}: replaced member {old} of instance {name} was not fenced");
                 self.found(vec![Violation::new("one-owner-per-partition", message)]);

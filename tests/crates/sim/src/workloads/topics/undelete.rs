@@ -80,10 +80,8 @@ impl World {
     /// Returns whether a partition was deleted before any electable replica had created its log. An undelete
     /// cannot tell that from a loss.
     fn never_had_log(&self, deletion: Deletion, logs: &[IntactLogs]) -> bool {
-        let (topic, topic_id) = (
-            self.controllers.image().retained(deletion),
-            deletion.topic_id,
-        );
+        let topic = self.controllers.image().retained(deletion);
+        let topic_id = deletion.topic_id;
         let mut partitions = topic.iter().flat_map(|topic| topic.partitions.iter());
         partitions.any(|(&partition, record)| {
             let was_offline = record.isr().is_empty() && record.elr().is_empty();

@@ -37,7 +37,8 @@ impl World {
                 .map(|broker| broker.replicas());
             for replica in replicas.unwrap_or_default() {
                 self.checker().check_aborted_index(node, &replica);
-                let (id, mut position) = (replica.id, replica.log_start_offset.get());
+                let id = replica.id;
+                let mut position = replica.log_start_offset.get();
                 position = self.checker().first_offset(id, position);
                 if !replica.leads || !self.transactions.output.contains(&id) {
                     continue;

@@ -246,8 +246,10 @@ impl Client {
 
     /// Builds a batch for a random output partition.
     async fn next_batch(&mut self, number: usize) -> Option<(AddPartitions, Vec<u8>)> {
-        let (id, producer) = (self.rng.pick(&self.job.output)?, self.producer?);
-        let (count, value) = (self.rng.pick(&[1, 2, 3])?, vec![b'v'; self.rng.index(300)]);
+        let id = self.rng.pick(&self.job.output)?;
+        let producer = self.producer?;
+        let count = self.rng.pick(&[1, 2, 3])?;
+        let value = vec![b'v'; self.rng.index(300)];
         let next = self.sequences.entry(id).or_default();
         let sequence = std::mem::replace(next, *next + count);
         let build = move |world: &mut World| {
@@ -400,7 +402,8 @@ impl Client {
         let (key, value) = record.encode().ok()?;
         let mut builder = BatchBuilder::new(now.0);
         builder.push(now.0, Some(&key), value.as_deref(), &[]);
-        let (id, batch) = (self.job.state_partition, builder.build());
+        let id = self.job.state_partition;
+        let batch = builder.build();
         let entry = ProduceEntry {
             id,
             header: BatchHeader::parse(&batch).ok()?,

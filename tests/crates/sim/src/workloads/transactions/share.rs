@@ -60,7 +60,8 @@ impl World {
     }
 
     fn first_unfinished(&self, id: PartitionId) -> Option<RecordId> {
-        let (queue, history) = (&self.transactions.queue, self.transactions.history(id, 0)?);
+        let queue = &self.transactions.queue;
+        let history = self.transactions.history(id, 0)?;
         let broker = self.nodes[self.leader_of(id)?].broker.as_ref()?.handle();
         let log = broker.leader_log(id, Isolation::ReadCommitted).ok()?;
         let reader = broker.led_log(id)?.reader;
@@ -69,7 +70,8 @@ impl World {
             .start
             .max(Offset::saturating(*queue.log_starts.get(&id)?));
         // An earlier leader may have compacted a record away, unless it is the last of its key.
-        let (mut from, mut retained) = (start, BTreeMap::new());
+        let mut from = start;
+        let mut retained = BTreeMap::new();
         while let Ok((bytes, next)) = reader.read(from, log.readable.end, 1 << 20, true)
             && !bytes.is_empty()
         {

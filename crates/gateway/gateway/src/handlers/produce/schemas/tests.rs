@@ -91,9 +91,11 @@ fn take_turn(
 #[test]
 fn validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
     for (waiter, yields) in [("modest", true), ("greedy", false)] {
-        let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
+        let slots = Budget::new("slots", 1);
+        let abandoned = CancellationToken::new();
         let _slot = slots.try_acquire(&Tenant::named("greedy"), 1).unwrap();
-        let (tenant, budget) = (Tenant::named(waiter), slots.clone());
+        let tenant = Tenant::named(waiter);
+        let budget = slots.clone();
         let waiting = async move { drop(budget.acquire(&tenant, 1).await) }.shared();
         let mut batch = batch(&["bad", "good", "long", "bad"]);
         let arrive = move || assert!(waiting.clone().now_or_never().is_none());
@@ -110,18 +112,22 @@ fn validation_yields_to_another_tenant_and_resumes_with_the_same_record() {
 
 #[test]
 fn validation_stops_when_its_client_leaves() {
-    let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
-    let (mut batch, token) = (batch(&["good", "long", "good"]), abandoned.clone());
+    let slots = Budget::new("slots", 1);
+    let abandoned = CancellationToken::new();
+    let mut batch = batch(&["good", "long", "good"]);
+    let token = abandoned.clone();
     assert!(!take_turn(&mut batch, (&slots, &abandoned), move || token.cancel()));
     assert_eq!(batch.0.checked, 1);
 }
 
 #[test]
 fn a_batch_that_takes_too_long_is_rejected_for_good() {
-    let (slots, abandoned) = (Budget::new("slots", 1), CancellationToken::new());
+    let slots = Budget::new("slots", 1);
+    let abandoned = CancellationToken::new();
     let mut batch = batch(&["long"]);
     assert!(take_turn(&mut batch, (&slots, &abandoned), || {}));
-    (batch.0.checked, batch.0.spent) = (0, BATCH_TIME_MAX);
+    batch.0.checked = 0;
+    batch.0.spent = BATCH_TIME_MAX;
     assert!(!take_turn(&mut batch, (&slots, &abandoned), || {}));
     let Rejection { code, message, .. } = batch.0.rejection.unwrap();
     assert_eq!(code, ErrorCode::InvalidRecord);

@@ -119,11 +119,14 @@ async fn join(sim: &Sim, member: u64) -> bool {
 
 /// Serves a fetch on the broker, and returns the delivered offsets.
 async fn serve(sim: Sim, fetch: Fetch) -> Option<Vec<i64>> {
-    let (id, node, acks) = (fetch.id, fetch.node, fetch.acks.clone());
+    let id = fetch.id;
+    let node = fetch.node;
+    let acks = fetch.acks.clone();
     let arrive = move |world: &mut World| {
         let epoch = world.replica_epoch(node, id)?;
         for (offsets, ack) in acks {
-            let (queue, record) = (&mut world.transactions.queue, (id, offsets.start.get()));
+            let queue = &mut world.transactions.queue;
+            let record = (id, offsets.start.get());
             queue.locks.remove(&(record, epoch));
             queue.acknowledged.insert(record, world.now);
             queue
@@ -225,7 +228,8 @@ impl World {
                             history.is_committed.get(&batch.base_offset) == Some(&true)
                         })
                 });
-                let (queue, record) = (&mut self.transactions.queue, (id, offset));
+                let queue = &mut self.transactions.queue;
+                let record = (id, offset);
                 // A late acknowledgement can end a lock before its delivery is confirmed.
                 let is_held = is_same_epoch && queue.acknowledged.get(&record) <= Some(&arrived);
                 let expiry = arrived + LOCK_MS * MS * 9 / 10; // Allow for clock drift.
