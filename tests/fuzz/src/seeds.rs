@@ -295,7 +295,7 @@ fn metadata() -> Vec<Seed> {
             missing: [id].into(),
             unwritten: Default::default(),
             power_cut: None,
-            default_flush_mode: FlushMode::Ack,
+            default_flush_mode: FlushMode::Fsync,
             directory_epoch: Default::default(),
             directory_epochs: Vec::new(),
             offline_directories: Vec::new(),

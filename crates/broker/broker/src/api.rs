@@ -538,7 +538,7 @@ pub struct LogDirInfo {
 
 impl LogDirInfo {
     /// Returns whether it is full, stalled or demoted.
-    pub fn is_impaired(&self) -> bool {
+    pub fn is_degraded(&self) -> bool {
         self.full || self.stalled || self.demoted
     }
 }

@@ -26,24 +26,23 @@ use crate::{
     cleaner::Cleaner,
     clock::Clock,
     config::BrokerConfig,
+    controller_host::new_controller_client,
     disk::{Disk, DiskPools, Disks},
     disk_faults,
     env::{Env, Peers},
     gauges::Gauges,
     handle::{BrokerHandle, Shared},
     journal,
-    link_host::new_link,
     mailbox::{Mailbox, Router},
-    maintenance, moves,
+    maintenance, moves, probes,
     recovery::Recovered,
     replica_fetcher::Fetchers,
     replica_stream::FollowerStreams,
-    retained,
     scrub_status::Scrubbing,
     scrubber,
     settings::Settings,
     shard::{Shard, Siblings},
-    vitals,
+    soft_deleted,
     worker_pool::WorkerPool,
 };
 
@@ -116,7 +115,7 @@ impl Parts {
         let disks: Arc<Disks> = Arc::new(disks.collect());
         let unfinished_moves = log_dirs::prepare(&disks);
         let gauges = Arc::new(Gauges::new(config.shard_count()));
-        let link = new_link(
+        let controller_client = new_controller_client(
             &config,
             &settings,
             &platform.clock,
@@ -126,7 +125,7 @@ impl Parts {
         );
         let fetchers = Fetchers::new(
             config.broker_id,
-            link.clone(),
+            controller_client.clone(),
             Arc::clone(&router),
             platform.runtime,
             tasks.clone(),
@@ -134,7 +133,7 @@ impl Parts {
         let streams = Arc::new(FollowerStreams::new(
             Arc::clone(&config),
             Arc::clone(&router),
-            link.metadata().clone(),
+            controller_client.metadata().clone(),
             tasks.tracker().clone(),
             tasks.token().clone(),
         ));
@@ -146,7 +145,7 @@ impl Parts {
         let bypass = Arc::new(Bypass {
             broker_id: config.broker_id,
             clock: platform.clock.clone(),
-            image: link.metadata().clone(),
+            image: controller_client.metadata().clone(),
             disks: Arc::downgrade(&disks),
             router: Arc::clone(&router),
         });
@@ -154,7 +153,7 @@ impl Parts {
             bypass,
             clock: platform.clock,
             metrics: Arc::default(),
-            image: link.metadata().clone(),
+            image: controller_client.metadata().clone(),
             state: AtomicU8::new(BrokerState::Starting as u8),
             registry: Arc::default(),
             replica_errors: Arc::default(),
@@ -177,7 +176,7 @@ impl Parts {
             config,
             settings,
             router,
-            link,
+            controller_client,
         });
         let peers = Peers {
             fetchers,
@@ -215,7 +214,7 @@ impl Parts {
                 held_batches: shared.held_batches.clone(),
                 disk_choice: Arc::clone(&shared.disk_choice),
                 peers: self.peers.clone(),
-                link: shared.link.clone(),
+                controller_client: shared.controller_client.clone(),
                 role_log: Default::default(),
                 replica_errors: Arc::clone(&shared.replica_errors),
             };
@@ -268,23 +267,23 @@ impl Parts {
                 ),
                 Task::vital("purge", maintenance::purge(disk())),
                 Task::vital_until_done("disk_failure_watch", failure_watch),
-                Task::vital_until_done("disk_probe", vitals::watch_disk(shared(), disk())),
+                Task::vital_until_done("disk_probe", probes::watch_disk(shared(), disk())),
                 Task::vital_until_done("journal_maintenance", journal),
             ]);
         }
         let disks = || Arc::clone(&self.disks);
         for (number, group) in self.shared.router.groups().iter().enumerate() {
             for member in group.members() {
-                let probe = vitals::watch_shard(shared(), number, member);
+                let probe = probes::watch_shard(shared(), number, member);
                 tasks.push(Task::vital("shard_probe", probe));
             }
         }
-        tasks.push(Task::vital("load_meter", vitals::watch_load(shared())));
-        let pings = vitals::watch_links(shared(), Arc::clone(&self.peers.fetchers));
+        tasks.push(Task::vital("load_meter", probes::watch_load(shared())));
+        let pings = probes::watch_links(shared(), Arc::clone(&self.peers.fetchers));
         tasks.push(Task::vital("peer_pings", pings));
         for disk in self.disks.iter() {
-            let retained = retained::run(shared(), Arc::clone(disk));
-            tasks.push(Task::vital_until_done("deleted_topics", retained));
+            let soft_deleted = soft_deleted::run(shared(), Arc::clone(disk));
+            tasks.push(Task::vital_until_done("deleted_topics", soft_deleted));
         }
         let broker = crate::handle::BrokerHandle { shared: shared() };
         tasks.push(Task::vital("stray_expiry", crate::strays::expire(broker)));

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_link::MetadataCache;
+use ottla_controller_client::MetadataCache;
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{

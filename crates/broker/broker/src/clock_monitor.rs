@@ -14,7 +14,7 @@ const REPORT_AFTER_MS: u64 = 5_000;
 impl BrokerHandle {
     /// Returns the time for timestamps and for deleting data (guarantee `no-early-expiry`).
     pub fn time(&self) -> ClusterTime {
-        self.shared.link.time()
+        self.shared.controller_client.time()
     }
 }
 
@@ -38,7 +38,7 @@ impl ClockMonitor {
             let by_ms = offset_ms.saturating_sub(before);
             warn!(by_ms, "the wall clock jumped");
         }
-        let time = shared.link.time();
+        let time = shared.controller_client.time();
         let skew_ms = time.skew_ms;
         let lag_ms = time.expiry_lag_ms();
         if skew_ms.unsigned_abs().max(lag_ms) <= CLOCK_TOLERANCE_MS {
@@ -49,7 +49,7 @@ impl ClockMonitor {
             return;
         }
         let since = *self.disagrees_since.get_or_insert(now);
-        let is_due = now.ms_since(since) >= REPORT_AFTER_MS && shared.link.is_fed();
+        let is_due = now.ms_since(since) >= REPORT_AFTER_MS && shared.controller_client.is_fed();
         if !is_due || std::mem::replace(&mut self.is_reported, true) {
             return;
         }

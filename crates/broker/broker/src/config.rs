@@ -41,7 +41,7 @@ pub struct BrokerConfig {
     /// Node id and `host:port` of every configured controller; bootstrap servers have no id.
     pub controllers: Vec<(Option<BrokerId>, String)>,
     /// The security protocols and credentials for connections to other nodes.
-    pub connectors: ottla_link::Connectors,
+    pub connectors: ottla_controller_client::Connectors,
     pub events: ottla_events::Events,
     pub supervisor: ottla_tasks::Supervisor,
     /// The bucket of `server.remote`.
@@ -90,7 +90,7 @@ impl BrokerConfig {
             unusable_dirs: Vec::new(),
             moved_segments_max: 4_000,
             controllers: Vec::new(),
-            connectors: ottla_link::Connectors::default(),
+            connectors: ottla_controller_client::Connectors::default(),
             events: ottla_events::Events::default(),
             supervisor: ottla_tasks::Supervisor::default(),
             bucket: None,

@@ -184,7 +184,7 @@ impl Disk {
 
     /// Returns whether the disk is too full or too slow for leaders (guarantees
     /// `full-disk-tolerance`, `slow-nodes-demoted`).
-    pub(crate) fn is_impaired(&self) -> bool {
+    pub(crate) fn is_degraded(&self) -> bool {
         self.space.is_low.load(Ordering::Relaxed) || self.space.is_demoted()
     }
 
@@ -214,8 +214,8 @@ impl Disk {
         sum.offline_log_directories += usize::from(log_dir.failed());
         sum.stray_partitions += log_dir.stray_count();
         sum.possible_losses += log_dir.stray_count_of(StrayKind::PossibleLoss);
-        sum.retained_bytes +=
-            log_dir.with_retained(|logs| logs.values().map(|log| log.size_bytes).sum::<u64>());
+        sum.soft_deleted_bytes +=
+            log_dir.with_soft_deleted(|logs| logs.values().map(|log| log.size_bytes).sum::<u64>());
         sum.journal.size_bytes += journal.size_bytes;
         sum.journal.writes += journal.writes;
         sum.journal.written_bytes += journal.written_bytes;

@@ -40,7 +40,9 @@ pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
     if shared.any_disk(|disk| !disk.log_dir.failed()) {
         drop_disk(&shared, &disk, false);
     } else {
-        shared.link.report_offline_directory(directory_id);
+        shared
+            .controller_client
+            .report_offline_directory(directory_id);
     }
     shared
         .router
@@ -49,7 +51,9 @@ pub(crate) async fn watch_failure(shared: Arc<Shared>, disk: Arc<Disk>) {
 
 /// Goes on without a failed disk. With `now`, registers again for that.
 pub(crate) fn drop_disk(shared: &Shared, disk: &Disk, now: bool) {
-    shared.link.drop_directory(disk.opened.directory_id, now);
+    shared
+        .controller_client
+        .drop_directory(disk.opened.directory_id, now);
     disk.is_dropped.store(true, SeqCst);
     on_disk_changed(shared);
 }
@@ -58,28 +62,28 @@ pub(crate) fn drop_disk(shared: &Shared, disk: &Disk, now: bool) {
 pub(crate) fn on_disk_changed(shared: &Shared) {
     let _in_order = shared.disk_reports.lock();
     let has_good_disk =
-        shared.any_disk(|disk| !disk.is_dropped.load(SeqCst) && !disk.is_impaired());
-    shared.link.set_no_space(!has_good_disk);
+        shared.any_disk(|disk| !disk.is_dropped.load(SeqCst) && !disk.is_degraded());
+    shared.controller_client.set_no_space(!has_good_disk);
     shared.disk_changed.notify_one();
 }
 
 /// Keeps the metadata's marks of this broker's replicas true.
 pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
     let clock = &shared.clock;
-    let link = &shared.link;
+    let controller_client = &shared.controller_client;
     let has_several = disks.len() > 1;
     let mut left_out = 0;
     loop {
-        link.fed().await;
+        controller_client.fed().await;
         let has_marks = |image: &Image| {
             let mut own = image.partitions_of(shared.config.broker_id);
             own.any(|(_, record)| record.disk_fault(shared.config.broker_id).is_some())
         };
-        let is_marked = has_marks(&link.metadata().load());
+        let is_marked = has_marks(&controller_client.metadata().load());
         if !has_several && !is_marked {
             return; // Only a start with fewer directories marks the replicas of a single disk.
         }
-        let index = link.metadata().load().index;
+        let index = controller_client.metadata().load().index;
         if !report(&shared, &disks, &mut left_out).await {
             clock.sleep(RETRY_DELAY).await;
             if shared.router.has_blocked_shard() {
@@ -93,12 +97,13 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
         let is_troubled = is_marked
             || disks
                 .iter()
-                .any(|disk| disk.is_impaired() || disk.is_dropped.load(SeqCst));
-        let epoch = link.broker_epoch();
-        let has_news =
-            |image: &Image| image.index > index && (is_troubled || link.broker_epoch() != epoch);
+                .any(|disk| disk.is_degraded() || disk.is_dropped.load(SeqCst));
+        let epoch = controller_client.broker_epoch();
+        let has_news = |image: &Image| {
+            image.index > index && (is_troubled || controller_client.broker_epoch() != epoch)
+        };
         let news = async {
-            link.metadata().until(has_news).await;
+            controller_client.metadata().until(has_news).await;
             // Each round visits every partition.
             clock.sleep(RETRY_DELAY).await;
         };
@@ -114,13 +119,13 @@ pub(crate) async fn run(shared: Arc<Shared>, disks: Arc<Disks>) {
 /// Sends what the metadata does not show yet. Returns whether there was nothing. `left_out` is the
 /// number of replicas that there is no space to rebuild.
 async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
-    let link = &shared.link;
+    let controller_client = &shared.controller_client;
     let broker_id = shared.config.broker_id;
     // In this order, the image has every replica that was placed on a disk before it failed.
     let dropped = Vec::from_iter(disks.iter().map(|disk| disk.is_dropped.load(SeqCst)));
-    let image = link.metadata().load_full();
+    let image = controller_client.metadata().load_full();
     let own = image.broker(broker_id);
-    let Some(own) = own.filter(|own| Some(own.epoch) == link.broker_epoch()) else {
+    let Some(own) = own.filter(|own| Some(own.epoch) == controller_client.broker_epoch()) else {
         return false;
     };
     if disks.iter().all(|disk| disk.log_dir.failed()) {
@@ -189,14 +194,16 @@ async fn report(shared: &Shared, disks: &Disks, left_out: &mut usize) -> bool {
             replicas,
         };
         let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
-        match link.execute(command, deadline).await {
+        match controller_client.execute(command, deadline).await {
             Ok((index, _)) => {
                 info!(
                     ?condition,
                     replicas = count,
                     "reported replicas to the controller"
                 );
-                let applied = link.metadata().until(|image| image.index >= index);
+                let applied = controller_client
+                    .metadata()
+                    .until(|image| image.index >= index);
                 let _ = shared.clock.timeout_at(deadline, applied).await;
             }
             Err(error) => warn!(%error, ?condition, "report replicas to the controller"),
@@ -222,8 +229,8 @@ fn unopened_condition(
     let disk = Some(&disks[disk]).filter(|disk| !disk.log_dir.failed())?;
     match record.disk_fault(broker_id) {
         Some(DiskFault::Offline { .. }) => None,
-        Some(DiskFault::Full) => (!disk.is_impaired()).then_some(ReplicaCondition::Writable),
-        None => disk.is_impaired().then_some(ReplicaCondition::Full),
+        Some(DiskFault::Full) => (!disk.is_degraded()).then_some(ReplicaCondition::Writable),
+        None => disk.is_degraded().then_some(ReplicaCondition::Full),
     }
 }
 
@@ -247,7 +254,7 @@ fn condition(
         }
         // An outdated log is of use only to a follower.
         Some(DiskFault::Offline { .. }) => record.leader().map(|_| ReplicaCondition::Lost),
-        Some(DiskFault::Full) => (!disk.is_impaired()).then_some(ReplicaCondition::Writable),
-        None => (disk.is_impaired() && dropped.len() > 1).then_some(ReplicaCondition::Full),
+        Some(DiskFault::Full) => (!disk.is_degraded()).then_some(ReplicaCondition::Writable),
+        None => (disk.is_degraded() && dropped.len() > 1).then_some(ReplicaCondition::Full),
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use ottla_link::Link;
+use ottla_controller_client::ControllerClient;
 use ottla_storage::LogDirError;
 use ottla_tasks::Task;
 use ottla_types::{BrokerEpoch, MonotonicMs};
@@ -27,10 +27,10 @@ use crate::{
     assembly::{Parts, Platform, StartError},
     clock::Clock,
     config::BrokerConfig,
+    controller_host::record_registration,
     disk::{Disk, DiskPools},
     handle::BrokerHandle,
     journal::JournalSync,
-    link_host::record_registration,
     recovery::Recovered,
     shard::Shard,
     worker_pool::WorkerPool,
@@ -108,8 +108,8 @@ impl DrivenBroker {
     }
 
     /// Returns the controller link, whose messages the caller must deliver.
-    pub fn link(&self) -> &Link {
-        &self.parts.shared.link
+    pub fn controller_client(&self) -> &ControllerClient {
+        &self.parts.shared.controller_client
     }
 
     /// Recovers the logs without retries, which lets startup continue. Call it once. Returns the
@@ -133,7 +133,8 @@ impl DrivenBroker {
     /// Persists the broker epoch of an accepted registration and passes it to the controller link.
     pub fn on_registered(&self, incarnation: Uuid, epoch: BrokerEpoch) {
         let persisted = record_registration(&self.parts.disks, epoch);
-        self.link().on_registered(incarnation, epoch, persisted);
+        self.controller_client()
+            .on_registered(incarnation, epoch, persisted);
     }
 
     /// Polls each background task once. Call it after every event and as time passes.
@@ -229,11 +230,11 @@ impl DrivenBroker {
 
 #[cfg(test)]
 mod tests {
-    use ottla_link::ControllerError;
+    use ottla_controller_client::ControllerError;
     use ottla_storage::testing::MemFiles;
     use ottla_types::{BrokerId, WallClockMs};
 
-    use ottla_link::{PendingCall, Transport};
+    use ottla_controller_client::{PendingCall, Transport};
     use ottla_metadata::{Command, Outcome, balancer};
 
     use super::*;
@@ -256,7 +257,7 @@ mod tests {
         config.log_dirs[0].files = Arc::new(MemFiles::new());
         let clock = Arc::new(DrivenClock::default());
         let broker = DrivenBroker::open(config, Arc::clone(&clock), 1).unwrap();
-        broker.link().set_transport(Unreachable);
+        broker.controller_client().set_transport(Unreachable);
         let handle = broker.handle();
         let barrier = |deadline| {
             handle

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_budget::Budget;
-use ottla_link::Link;
+use ottla_controller_client::ControllerClient;
 
 use crate::{
     cleaner::Cleaner, clock::Clock, config::BrokerConfig, disk_choice::DiskChoice,
@@ -26,7 +26,7 @@ pub(crate) struct Env {
     pub(crate) disk_choice: Arc<DiskChoice>,
     pub(crate) peers: Peers,
     pub(crate) outgoing: Outgoing,
-    pub(crate) link: Link,
+    pub(crate) controller_client: ControllerClient,
     pub(crate) role_log: RoleLog,
     pub(crate) replica_errors: Arc<crate::replica_errors::ReplicaErrors>,
 }

@@ -1,4 +1,4 @@
-//! The gauges of a broker's shards and links, which the tasks of `vitals.rs` feed (ADR 58).
+//! The gauges of a broker's shards and links, which the tasks of `probes.rs` feed (ADR 58).
 //!
 //! # Invariant
 //! Reading them waits for no disk, shard or runtime, so a heartbeat can report that those hang.
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 use parking_lot::Mutex;
 
-use ottla_metadata::detector::{DiskReading, Gauge, NodeLoad, Vitals};
+use ottla_metadata::detector::{DiskReading, Gauge, NodeLoad, Probes};
 use ottla_types::{BrokerId, MonotonicMs};
 
 use crate::disk::{Disks, PROBE_INTERVAL_MS};
@@ -32,7 +32,7 @@ impl Gauges {
         }
     }
 
-    pub(crate) fn read(&self, disks: &Disks, now: MonotonicMs) -> Vitals {
+    pub(crate) fn read(&self, disks: &Disks, now: MonotonicMs) -> Probes {
         let working = disks.iter().filter(|disk| !disk.log_dir.failed());
         let disks = working.map(|disk| DiskReading {
             directory_id: disk.opened.directory_id,
@@ -42,15 +42,15 @@ impl Gauges {
         });
         let shards = self.shards.iter().map(|gauge| gauge.lock().read(now));
         let slowest = shards.max_by_key(|reading| (reading.waiting_ms, reading.typical_ms()));
-        let mut vitals = Vitals {
+        let mut probes = Probes {
             disks: disks.collect(),
             shards: slowest.unwrap_or_default(),
             links: BTreeMap::new(),
             load: *self.load.lock(),
         };
         for (peer, gauge) in self.links.lock().iter() {
-            vitals.links.insert(*peer, gauge.read(now));
+            probes.links.insert(*peer, gauge.read(now));
         }
-        vitals
+        probes
     }
 }

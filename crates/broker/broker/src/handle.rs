@@ -14,7 +14,9 @@ use tokio::{
     time::Instant,
 };
 
-use ottla_link::{ControllerError, Link, MetadataCache, QuorumDescription};
+use ottla_controller_client::{
+    ControllerClient, ControllerError, MetadataCache, QuorumDescription,
+};
 use ottla_metadata::{Command, CommandError, Image, Outcome, balancer};
 use ottla_records::BatchHeader;
 use ottla_storage::LogReader;
@@ -63,7 +65,7 @@ pub(crate) struct Shared {
     /// Limits concurrent timestamp lookups, so that they cannot occupy all I/O threads and starve
     /// fetches.
     pub(crate) lookup_permits: Arc<Semaphore>,
-    pub(crate) link: Link,
+    pub(crate) controller_client: ControllerClient,
     pub(crate) fetchers: Weak<Fetchers>,
     /// Weak, so that a handle that outlives the broker does not keep the log directories locked.
     pub(crate) disks: Weak<Disks>,
@@ -127,7 +129,7 @@ impl BrokerHandle {
 
     /// Returns the broker epoch, or `None` while the broker is not registered.
     pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
-        self.shared.link.broker_epoch()
+        self.shared.controller_client.broker_epoch()
     }
 
     pub fn image(&self) -> Arc<Image> {
@@ -145,7 +147,10 @@ impl BrokerHandle {
 
     /// Returns the connector for gRPC calls to `broker.replication_address`.
     pub fn connector(&self, broker: &ottla_metadata::BrokerRecord) -> &ottla_rpc::Connector {
-        self.shared.link.connectors().for_broker(broker)
+        self.shared
+            .controller_client
+            .connectors()
+            .for_broker(broker)
     }
 
     /// Subscribes to the metadata image's index, which changes with every update.
@@ -180,16 +185,16 @@ impl BrokerHandle {
     /// has a healthy log directory.
     pub fn is_ready(&self) -> bool {
         self.state() == BrokerState::Running
-            && self.shared.link.session().borrow().unfenced
-            && self.shared.link.has_live_session()
+            && self.shared.controller_client.session().borrow().unfenced
+            && self.shared.controller_client.has_live_session()
             && self
                 .shared
                 .any_disk(|disk| !disk.log_dir.failed() && !disk.space.stalled())
     }
 
     /// Returns what this broker measures of its disks, its shards and its links to the other brokers.
-    pub fn vitals(&self) -> ottla_metadata::detector::Vitals {
-        self.shared.link.vitals()
+    pub fn probes(&self) -> ottla_metadata::detector::Probes {
+        self.shared.controller_client.probes()
     }
 
     /// Returns the supervisor of this node's background tasks.
@@ -199,17 +204,17 @@ impl BrokerHandle {
 
     /// Returns why [`BrokerHandle::image`] may be out of date, if it may be.
     pub fn staleness(&self) -> Option<crate::Staleness> {
-        self.shared.link.staleness()
+        self.shared.controller_client.staleness()
     }
 
     /// Changes whenever a partition leader is fenced without having closed its connections.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<crate::SilentLeader>>> {
-        self.shared.link.silent_leaders()
+        self.shared.controller_client.silent_leaders()
     }
 
     /// Returns the reason if the controllers have permanently rejected this broker.
     pub fn refused(&self) -> Option<String> {
-        self.shared.link.rejection().borrow().clone()
+        self.shared.controller_client.rejection().borrow().clone()
     }
 
     /// Returns whether the replica stream from `broker` broke recently. That broker may be dead
@@ -334,13 +339,17 @@ impl BrokerHandle {
     /// Sends a command to the active controller, retrying until the deadline.
     ///
     /// # Errors
-    /// See [`Link::execute`]. After [`ControllerError::TimedOut`], the command may have been applied.
+    /// See [`ControllerClient::execute`]. After [`ControllerError::TimedOut`], the command may have
+    /// been applied.
     pub async fn execute(
         &self,
         command: Command,
         deadline: Instant,
     ) -> Result<(u64, Outcome), ControllerError> {
-        self.shared.link.execute(command, deadline).await
+        self.shared
+            .controller_client
+            .execute(command, deadline)
+            .await
     }
 
     /// Waits until the metadata image includes `index`. Returns false on timeout.
@@ -368,7 +377,7 @@ impl BrokerHandle {
     /// # Errors
     /// The controller could not confirm that before the deadline.
     pub async fn barrier(&self, deadline: Instant) -> Result<(), ControllerError> {
-        let barrier = self.shared.link.barrier(deadline);
+        let barrier = self.shared.controller_client.barrier(deadline);
         let result = self.shared.clock.timeout_at(deadline, barrier).await;
         result.unwrap_or(Err(ControllerError::TimedOut))
     }
@@ -429,10 +438,13 @@ impl BrokerHandle {
         &self,
         deadline: Instant,
     ) -> Result<QuorumDescription, ControllerError> {
-        self.shared.link.describe_quorum(deadline).await
+        self.shared
+            .controller_client
+            .describe_quorum(deadline)
+            .await
     }
 
-    /// See [`Link::call_balancer`].
+    /// See [`ControllerClient::call_balancer`].
     ///
     /// # Errors
     /// No active controller responded before the deadline.
@@ -441,11 +453,14 @@ impl BrokerHandle {
         request: &balancer::Request,
         deadline: Instant,
     ) -> Result<balancer::Status, ControllerError> {
-        self.shared.link.call_balancer(request, deadline).await
+        self.shared
+            .controller_client
+            .call_balancer(request, deadline)
+            .await
     }
 
     pub fn active_controller(&self) -> Option<BrokerId> {
-        self.shared.link.active_controller()
+        self.shared.controller_client.active_controller()
     }
 
     /// Returns the role and offsets of the local replica, if there is one.
@@ -487,15 +502,15 @@ impl BrokerHandle {
         let mut snapshot = MetricsSnapshot {
             time: self.time(),
             counters: shared.metrics.values(),
-            link: shared.link.stats(),
+            controller_client: shared.controller_client.stats(),
             offline_partitions: image.offline_partitions(),
             fetch_purgatory_size: shared.registry.purgatory_size.load(Ordering::Relaxed),
             admission_bytes: shared.router.all().iter().map(|m| m.produce_bytes()).sum(),
             offline_log_directories: shared.config.unusable_dirs.len(),
             metadata_index: image.index,
             cleaner: shared.cleaner.gauges(),
-            metadata_lag: shared.link.metadata_lag(),
-            fenced: !shared.link.session().borrow().unfenced,
+            metadata_lag: shared.controller_client.metadata_lag(),
+            fenced: !shared.controller_client.session().borrow().unfenced,
             ..MetricsSnapshot::default()
         };
         shared

@@ -24,6 +24,8 @@ mod cluster_jobs;
 mod completion;
 mod config;
 mod confirm;
+mod controller_host;
+mod degradations;
 mod deletions;
 mod disk;
 mod disk_balance;
@@ -36,11 +38,9 @@ mod fetch;
 mod flush_task;
 mod gauges;
 mod handle;
-mod impairments;
 mod journal;
 mod lane;
 mod lifecycle;
-mod link_host;
 mod log_dirs;
 mod log_limits;
 mod mailbox;
@@ -50,6 +50,7 @@ mod moves;
 mod offsets;
 mod outgoing;
 mod partition;
+mod probes;
 mod produce_future;
 mod recovery;
 mod rejected;
@@ -57,12 +58,12 @@ mod remote;
 mod replica_errors;
 mod replica_fetcher;
 mod replica_stream;
-mod retained;
 mod role_log;
 mod scrub_status;
 mod scrubber;
 mod settings;
 mod shard;
+mod soft_deleted;
 mod statistics;
 mod strays;
 #[cfg(test)]
@@ -70,7 +71,6 @@ mod testing;
 mod throttle;
 mod used_counters;
 mod view;
-mod vitals;
 mod whole_log;
 mod window;
 mod worker_pool;
@@ -96,9 +96,9 @@ pub use metrics::{
     BrokerMetrics, CleanerGauges, Counter, CounterValues, MetricsSnapshot, TopicCounters,
     TopicMetrics,
 };
-pub use ottla_link::{
-    Connectors, ControllerError, ControllerLink, MetadataCache, QuorumDescription, QuorumReplica,
-    SilentLeader, Staleness, check_cluster,
+pub use ottla_controller_client::{
+    Connectors, ControllerError, MetadataCache, QuorumDescription, QuorumReplica, SilentLeader,
+    Staleness, UnregisteredClient, check_cluster,
 };
 pub use ottla_storage::{
     AbortedTransaction, ActiveProducer, LogConfig, LogSlice, Stray, without_waiting,

@@ -37,7 +37,7 @@ pub struct Broker {
     parts: Arc<Parts>,
     shards: Vec<JoinHandle<()>>,
     /// Stops the controller link, which is the last step of a graceful shutdown.
-    stop_link: CancellationToken,
+    stop_controller_client: CancellationToken,
 }
 
 impl Broker {
@@ -91,9 +91,12 @@ impl Broker {
         for shard in parts.shards(first_subscription) {
             shards.extend(shard.spawn(&parts.tasks)?);
         }
-        let stop_link = CancellationToken::new();
+        let stop_controller_client = CancellationToken::new();
         parts.register(Uuid::new_v4());
-        parts.shared.link.start(stop_link.clone())?;
+        parts
+            .shared
+            .controller_client
+            .start(stop_controller_client.clone())?;
 
         let tasks = parts.background_tasks(recover_with_retries(Arc::clone(&parts)).boxed());
         for task in tasks {
@@ -102,7 +105,7 @@ impl Broker {
         Ok(Broker {
             parts,
             shards,
-            stop_link,
+            stop_controller_client,
         })
     }
 
@@ -137,13 +140,13 @@ impl Broker {
             Ok(Err(error)) => error!(%error, "write clean shutdown marker"),
             Err(error) => error!(%error, "close log directory"),
         }
-        self.stop_link.cancel();
+        self.stop_controller_client.cancel();
     }
 
     /// Stops like a killed process, without flushing or handing over anything. For tests.
     pub async fn kill(mut self) {
         self.parts.advance_state(BrokerState::ShuttingDown);
-        self.stop_link.cancel();
+        self.stop_controller_client.cancel();
         self.parts.shared.router.post_all(|| Input::Kill);
         self.join().await;
     }

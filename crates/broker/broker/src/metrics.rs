@@ -143,7 +143,7 @@ counters! {
     /// Records removed by completed compaction passes.
     cleaner_removed_records,
     /// Compacted replicas that were discarded and copied again from their leader.
-    cleaner_refills,
+    cleaner_rereplications,
     /// Log bytes read by the scrubber's CRC checks.
     scrubbed_bytes,
     scrubs,
@@ -157,7 +157,7 @@ pub struct MetricsSnapshot {
     /// The state of the wall clock relative to the cluster's (guarantee `no-early-expiry`).
     pub time: ottla_types::ClusterTime,
     pub counters: CounterValues,
-    pub link: ottla_link::LinkStats,
+    pub controller_client: ottla_controller_client::ControllerClientStats,
     /// Partitions led by this broker whose ISR is smaller than the replica set.
     pub under_replicated_partitions: usize,
     /// Partitions led by this broker that are being reassigned.
@@ -194,7 +194,7 @@ pub struct MetricsSnapshot {
     pub possible_losses: usize,
     /// Size of the local logs of deleted topics that can be undeleted (guarantee
     /// `complete-undelete`).
-    pub retained_bytes: u64,
+    pub soft_deleted_bytes: u64,
     pub journal: ottla_storage::JournalStats,
     pub log_bytes: u64,
     pub cleaner: CleanerGauges,

@@ -71,7 +71,7 @@ pub(crate) async fn run(
     disks: Arc<Disks>,
     unfinished: Vec<(usize, String, PartitionId)>,
 ) {
-    shared.link.fed().await;
+    shared.controller_client.fed().await;
     shared.wait_for_shards().await;
     let mut mover = Mover {
         balance_at: shared.clock.now().plus_ms(BALANCE_DELAY_MS),

@@ -80,7 +80,8 @@ use transactions::Transactions;
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) at: MonotonicMs,
-    /// The time for timestamps. Nothing may be deleted by it: see [`ottla_link::Link::time`].
+    /// The time for timestamps. Nothing may be deleted by it: see
+    /// [`ottla_controller_client::Link::time`].
     pub(crate) wall: WallClockMs,
 }
 

@@ -135,7 +135,7 @@ pub(crate) fn hand_to_shards(
     recovered: &mut Recovered,
 ) {
     let mut ahead = Vec::new();
-    log_dir.with_retained(|logs| recovered.found.extend(logs.keys()));
+    log_dir.with_soft_deleted(|logs| recovered.found.extend(logs.keys()));
     let mut by_group: Vec<Vec<RecoveredLog>> = router.groups().iter().map(|_| Vec::new()).collect();
     for (topic, id, result) in opened {
         recovered.found.insert(id);
@@ -198,7 +198,7 @@ fn list_with_retries(
 ) -> Result<Vec<(String, PartitionId)>, LogDirError> {
     loop {
         let found = log_dir
-            .load_retained()
+            .load_soft_deleted()
             .map_err(LogDirError::from)
             .and_then(|()| log_dir.list_partitions())
             .and_then(|found| log_dir.delete_half_created(&found).map(|_| found));
@@ -247,8 +247,8 @@ mod tests {
 
     fn config(files: &MemFiles, flush_mode: FlushMode) -> BrokerConfig {
         let flush = match flush_mode {
-            FlushMode::Ack => "log.flush.interval.messages=1",
-            FlushMode::Page => "log.flush.interval.messages=1000",
+            FlushMode::Fsync => "log.flush.interval.messages=1",
+            FlushMode::PageCache => "log.flush.interval.messages=1000",
         };
         let mut config = BrokerConfig::for_tests(BrokerId(1), "/data".into(), &[flush]);
         config.log_dirs[0].files = Arc::new(files.clone());
@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn recovery_lowers_a_checkpoint_beyond_the_log_end() {
         let files = MemFiles::new();
-        let config = config(&files, FlushMode::Page);
+        let config = config(&files, FlushMode::PageCache);
         write_log(&config, Offset::saturating(100));
         assert_eq!(start(&config), 0);
         let marks = files.content(Path::new("/data/replication-offset-checkpoint"));
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn a_log_that_lost_its_end_is_damaged_at_the_next_start_too() {
         let files = MemFiles::new();
-        let config = config(&files, FlushMode::Ack);
+        let config = config(&files, FlushMode::Fsync);
         write_log(&config, Offset::saturating(3));
         let segment = Path::new("/data/t-0/00000000000000000000.log");
         files.corrupt(segment, |bytes| bytes.truncate(2 * bytes.len() / 3));
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn recovery_retries_a_log_after_running_out_of_descriptors() {
-        let config = config(&MemFiles::new(), FlushMode::Ack);
+        let config = config(&MemFiles::new(), FlushMode::Fsync);
         write_log(&config, Offset::saturating(3));
         let log_dir = open(&config);
         let is_first = std::cell::Cell::new(true);

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{sync::oneshot, time::Instant};
 
-use ottla_link::ControllerError;
+use ottla_controller_client::ControllerError;
 use ottla_metadata::{Command, CommandError, Image, Outcome, RemoteCommand};
 use ottla_replication::lineage::{self, EpochStart};
 use ottla_storage::{AbortedTransaction, LogReader, ReadError};

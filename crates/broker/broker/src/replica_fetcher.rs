@@ -117,7 +117,7 @@ impl StreamErrors {
 /// The replica streams from this broker to all leaders that it follows.
 pub(crate) struct Fetchers {
     broker_id: BrokerId,
-    controller_link: ottla_link::Link,
+    controller_client: ottla_controller_client::ControllerClient,
     router: Arc<Router>,
     /// The runtime for the stream tasks, or `None` if the simulator drives the streams.
     runtime: Option<tokio::runtime::Handle>,
@@ -133,14 +133,14 @@ pub(crate) struct Fetchers {
 impl Fetchers {
     pub(crate) fn new(
         broker_id: BrokerId,
-        controller_link: ottla_link::Link,
+        controller_client: ottla_controller_client::ControllerClient,
         router: Arc<Router>,
         runtime: Option<tokio::runtime::Handle>,
         tasks: TaskGroup,
     ) -> Arc<Fetchers> {
         Arc::new_cyclic(|this| Fetchers {
             broker_id,
-            controller_link,
+            controller_client,
             router,
             runtime,
             shutdown: tasks.token().clone(),
@@ -275,9 +275,9 @@ impl Fetchers {
     /// Returns the leader's address and both brokers' identities, or `None` while either is
     /// unregistered.
     fn target(&self, leader: BrokerId) -> Option<Target> {
-        let image = self.controller_link.metadata().load();
+        let image = self.controller_client.metadata().load();
         let broker = image.brokers.get(&leader)?;
-        let epoch = self.controller_link.broker_epoch()?.get();
+        let epoch = self.controller_client.broker_epoch()?.get();
         Some(Target {
             address: broker.replication_address.clone(),
             leader_incarnation: broker.incarnation,
@@ -314,12 +314,12 @@ impl Fetchers {
         outbound: BoxStream<'static, FollowerMessage>,
     ) -> Result<Messages<LeaderMessage>, StreamError> {
         let connector = {
-            let image = self.controller_link.metadata().load();
+            let image = self.controller_client.metadata().load();
             let leader = image
                 .brokers
                 .get(&leader)
                 .ok_or("the leader is not registered")?;
-            self.controller_link.connectors().for_broker(leader)
+            self.controller_client.connectors().for_broker(leader)
         };
         let channel = connector
             .connect(&target.address, |endpoint| {
@@ -369,7 +369,7 @@ impl Fetchers {
 
     /// Waits until no replica needs the stream to `target`, or either broker has registered again.
     async fn until_outdated(&self, link: &Link, out: &SendQueue, target: &Target) {
-        let mut changes = self.controller_link.metadata().changes();
+        let mut changes = self.controller_client.metadata().changes();
         while link.wanted.load(Ordering::SeqCst) > 0
             && self.target(link.leader).as_ref() == Some(target)
         {
@@ -395,7 +395,7 @@ impl Fetchers {
             *link.broke.lock() = None;
             link.up.store(true, Ordering::SeqCst);
             let leader = link.leader;
-            self.router.post_all(|| Input::LinkUp { leader });
+            self.router.post_all(|| Input::StreamUp { leader });
         }
         LinkSession {
             router: Arc::clone(&self.router),
@@ -470,7 +470,7 @@ impl Drop for LinkSession {
             self.link.up.store(false, Ordering::SeqCst);
             *self.link.live.lock() = None;
             let leader = self.link.leader;
-            self.router.post_all(|| Input::LinkDown { leader });
+            self.router.post_all(|| Input::StreamDown { leader });
         }
     }
 }

@@ -23,7 +23,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::Status;
 use tracing::{debug, info};
 
-use ottla_link::MetadataCache;
+use ottla_controller_client::MetadataCache;
 use ottla_replication::FollowerReport;
 use ottla_rpc::{
     block::{Encoding, Progress},

@@ -51,13 +51,13 @@ impl TopicSettings {
         }
         let is_retention_held = image.restored.is_some() && server.holds_retention(own, cluster);
         log.cleanup_delete &= !is_retention_held || active(Mutant::RetentionNotHeld);
-        let is_drill = image
+        let is_read_only_restore = image
             .restored
-            .is_some_and(|restored| restored.era.is_none());
+            .is_some_and(|restored| restored.owner_epoch.is_none());
         let remote = server
             .remote
             .as_ref()
-            .filter(|remote| remote.is_writable && !is_drill);
+            .filter(|remote| remote.is_writable && !is_read_only_restore);
         // Coordinators read their topics from the local log.
         let is_tiered = remote.is_some()
             && config.remote_storage_enable
@@ -376,7 +376,7 @@ mod tests {
                 demotions: Vec::new(),
                 flags: Default::default(),
                 former_directory_ids: Vec::new(),
-                default_flush_mode: FlushMode::Ack,
+                default_flush_mode: FlushMode::Fsync,
                 directory_epoch: Default::default(),
             }),
             Record::RemoveBroker { broker_id },
@@ -441,7 +441,7 @@ mod tests {
         assert!(second.configured.values().all(|cell| cell.get().is_none()));
         assert!(Arc::ptr_eq(first.of("a"), second.of("a")));
         assert!(Arc::ptr_eq(first.of("c"), second.of("d")));
-        assert_eq!(second.of("b").flush_mode, FlushMode::Page);
+        assert_eq!(second.of("b").flush_mode, FlushMode::PageCache);
         assert_eq!(second.changed_topics(&first), Some(vec!["b"]));
 
         let default = set(ConfigResource::ClusterDefault, "log.retention.ms", "7");

@@ -188,7 +188,7 @@ impl Shard {
     fn now(&self) -> Now {
         Now {
             at: self.env.clock.now(),
-            wall: self.env.link.time().timestamp,
+            wall: self.env.controller_client.time().timestamp,
         }
     }
 
@@ -319,12 +319,12 @@ impl Shard {
             }
             Input::Credit { id, follower } => self.with(id, |p, env| p.on_credit(env, follower)),
             Input::ChunkRead(read) => self.with(read.id, |p, env| p.on_chunk_read(env, read)),
-            Input::LinkUp { leader } => self.offer_to_all(|p, env| {
-                p.on_link_up(env, now, leader);
+            Input::StreamUp { leader } => self.offer_to_all(|p, env| {
+                p.on_stream_up(env, now, leader);
                 p.follows(leader)
             }),
-            Input::LinkDown { leader } => self.offer_to_all(|p, _| {
-                p.on_link_down(leader);
+            Input::StreamDown { leader } => self.offer_to_all(|p, _| {
+                p.on_stream_down(leader);
                 p.follows(leader)
             }),
             Input::FramesLost => self.with_all(|p, env| p.on_frames_lost(env, now)),
@@ -446,7 +446,7 @@ impl Shard {
                     .log_retention_check_interval_ms
                     .max(1_000),
             );
-            let time = self.env.link.time();
+            let time = self.env.controller_client.time();
             self.with_all(|partition, env| partition.maintain(env, now, time));
         }
         self.tick_cleaner(now);

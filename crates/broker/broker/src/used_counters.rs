@@ -61,7 +61,7 @@ impl UsedCounters {
         };
         let attempt = || {
             shared
-                .link
+                .controller_client
                 .execute(command.clone(), shared.clock.instant() + ATTEMPT_TIMEOUT)
         };
         while let Err(error) = attempt().await {

@@ -10,23 +10,23 @@ pub const POINTS: &str = "points";
 pub const TAILS: &str = "tails";
 const TIME_BITS: u32 = 44;
 
-/// Returns the number below all versions and points of `era`.
-pub fn era_start(era: u64) -> u64 {
-    era.saturating_mul(1 << TIME_BITS)
+/// Returns the number below all versions and points of `owner_epoch`.
+pub fn owner_epoch_start(owner_epoch: u64) -> u64 {
+    owner_epoch.saturating_mul(1 << TIME_BITS)
 }
 
 /// Returns a version or point number above `last`. The time also keeps it above those that restored
 /// controllers have forgotten.
-pub fn next_number(last: u64, era: u64, now: WallClockMs) -> u64 {
+pub fn next_number(last: u64, owner_epoch: u64, now: WallClockMs) -> u64 {
     // Leave room to count on, whatever the clock says.
     let time = now.0.clamp(1, 1 << (TIME_BITS - 1)).unsigned_abs();
-    era_start(era)
+    owner_epoch_start(owner_epoch)
         .saturating_add(time)
         .max(last.saturating_add(1))
 }
 
-pub fn owner(era: u64) -> String {
-    format!("{OWNERS}/{era:020}")
+pub fn owner(owner_epoch: u64) -> String {
+    format!("{OWNERS}/{owner_epoch:020}")
 }
 
 pub fn point(id: PointId) -> String {

@@ -18,7 +18,8 @@ use crate::{
 #[serde(deny_unknown_fields)]
 pub struct Owner {
     /// Zero for the first owner, and one more with each takeover.
-    pub era: u64,
+    #[serde(rename = "era")]
+    pub owner_epoch: u64,
     pub cluster_id: String,
     /// Tells a restored cluster from its original, which has the same cluster id.
     pub formation_id: Uuid,
@@ -33,10 +34,16 @@ impl Bucket {
     /// `Corrupt` if the latest claim is damaged, `Missing` if it is listed but absent, and `Unavailable` if
     /// the store fails.
     pub async fn owner(&self) -> Result<Option<Owner>, BucketError> {
-        let era = |name: &String| name.rsplit('/').next()?.parse().ok();
-        match self.list(names::OWNERS).await?.iter().filter_map(era).max() {
-            Some(era) => self
-                .get_value(BUCKET_OWNER, &names::owner(era), None)
+        let owner_epoch = |name: &String| name.rsplit('/').next()?.parse().ok();
+        match self
+            .list(names::OWNERS)
+            .await?
+            .iter()
+            .filter_map(owner_epoch)
+            .max()
+        {
+            Some(owner_epoch) => self
+                .get_value(BUCKET_OWNER, &names::owner(owner_epoch), None)
                 .await
                 .map(Some),
             None => Ok(None),
@@ -51,7 +58,7 @@ impl Bucket {
     pub async fn claim(&self, owner: &Owner) -> Result<Option<Owner>, BucketError> {
         let body = vec![encode(BUCKET_OWNER, owner)];
         match self
-            .put_unconfirmed(&names::owner(owner.era), body, true)
+            .put_unconfirmed(&names::owner(owner.owner_epoch), body, true)
             .await
         {
             // object_store 0.14 reports this also if it has repeated our own successful put.

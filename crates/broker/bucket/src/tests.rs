@@ -185,8 +185,8 @@ async fn every_damaged_byte_and_every_gap_is_an_error_that_names_its_place() {
 #[tokio::test]
 async fn of_two_claims_the_first_wins() {
     let (_, bucket, _) = rig(1 << 20);
-    let owner = |era, id| Owner {
-        era,
+    let owner = |owner_epoch, id| Owner {
+        owner_epoch,
         cluster_id: "c".to_owned(),
         formation_id: Uuid::from_u128(id),
         claim_id: Uuid::from_u128(id),

@@ -18,7 +18,7 @@ pub trait Topics {
         self.topic_id(name) != Some(topic_id)
     }
     /// Returns whether the topic is deleted but may be undeleted. Its offsets are kept, but hidden.
-    fn is_retained(&self, _topic_id: TopicId) -> bool {
+    fn is_soft_deleted(&self, _topic_id: TopicId) -> bool {
         false
     }
     /// Returns whether the promotion of a mirror has cut a log between two of its leader epochs.

@@ -60,12 +60,12 @@ pub(crate) async fn run(cx: &Context, member: &Member) {
             continue;
         }
         let round = async {
-            let era = ownership::check(cx).await?;
+            let owner_epoch = ownership::check(cx).await?;
             let rounds = match &mut rounds {
                 Some(rounds) => rounds,
                 None => rounds.insert(Rounds::resume(cx, member).await?),
             };
-            rounds.publish(era).await
+            rounds.publish(owner_epoch).await
         };
         cx.conclude("backup", round.await);
         cx.sleep_ms(interval_ms.saturating_sub(cx.broker.clock().now().ms_since(began)))
@@ -121,7 +121,7 @@ impl<'a> Rounds<'a> {
     async fn resume(cx: &'a Context, member: &'a Member) -> Result<Rounds<'a>, RemoteError> {
         let points = cx.bucket.points().await?;
         // The points of earlier eras may be from a future that this cluster has not had.
-        let floor = names::era_start(cx.era().unwrap_or(0));
+        let floor = names::owner_epoch_start(cx.owner_epoch().unwrap_or(0));
         let own = Vec::from_iter(points.iter().copied().filter(|point| point.number > floor));
         let last =
             own.last()
@@ -153,15 +153,15 @@ impl<'a> Rounds<'a> {
         })
     }
 
-    async fn publish(&mut self, era: u64) -> Result<(), RemoteError> {
-        let mut attempt = self.take_point(era).await;
+    async fn publish(&mut self, owner_epoch: u64) -> Result<(), RemoteError> {
+        let mut attempt = self.take_point(owner_epoch).await;
         for _ in 1..ATTEMPTS {
             let was_missing = self.previous.as_ref().map(|point| &point.missing);
             match &attempt {
                 Ok(point) if point.missing.is_empty() || Some(&point.missing) == was_missing => {
                     break;
                 }
-                _ => attempt = self.take_point(era).await,
+                _ => attempt = self.take_point(owner_epoch).await,
             }
         }
         let point = attempt?;
@@ -210,10 +210,10 @@ impl<'a> Rounds<'a> {
     }
 
     /// Takes a cut, and has the brokers upload it.
-    async fn take_point(&mut self, era: u64) -> Result<Point, RemoteError> {
+    async fn take_point(&mut self, owner_epoch: u64) -> Result<Point, RemoteError> {
         let cx = self.cx;
         let time = self.cx.broker.time().timestamp;
-        let number = names::next_number(self.last_number, era, time);
+        let number = names::next_number(self.last_number, owner_epoch, time);
         self.last_number = number;
         let brokers = participants(&cx.broker.image());
         for step in Step::ALL {
@@ -276,7 +276,7 @@ impl<'a> Rounds<'a> {
     /// ones may be gone.
     async fn catch_up(&mut self) -> Result<(), RemoteError> {
         let bucket = &self.cx.bucket;
-        let floor = names::era_start(self.cx.era().unwrap_or(0));
+        let floor = names::owner_epoch_start(self.cx.owner_epoch().unwrap_or(0));
         let known = self
             .previous
             .as_ref()

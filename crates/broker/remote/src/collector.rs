@@ -29,7 +29,7 @@ struct Collector {
     /// The version and start of each remote log as of which its objects were last deleted.
     swept: BTreeMap<PartitionId, (u64, Offset)>,
     /// The era before which no abandoned log is left.
-    swept_era: u64,
+    swept_owner_epoch: u64,
 }
 
 pub(crate) async fn run(cx: &Context) {
@@ -58,14 +58,14 @@ impl Collector {
     async fn collect(&mut self, cx: &Context, image: Arc<Image>) -> Result<(), RemoteError> {
         let previous = self.previous_image.replace(image);
         let points = cx.bucket.points().await?;
-        let era = ownership::check(cx).await?;
-        ownership::check_history(cx, era, &cx.bucket.heartbeats().await?).await?;
+        let owner_epoch = ownership::check(cx).await?;
+        ownership::check_history(cx, owner_epoch, &cx.bucket.heartbeats().await?).await?;
         if cx.config.backup_interval_ms.is_none() {
             let Some(basis) = previous else { return Ok(()) };
             if points.is_empty() {
                 sweep(cx, names::TAILS, u64::MAX, &BTreeSet::new()).await?;
                 let logs = basis.all_remote_logs().collect();
-                return self.sweep_logs(cx, era, &basis, logs).await;
+                return self.sweep_logs(cx, owner_epoch, &basis, logs).await;
             }
             return if basis.has_uploads() {
                 Err(RemoteError::Refused(POINTS_ARE_LEFT.to_owned()))
@@ -74,7 +74,8 @@ impl Collector {
             };
         }
         let now = cx.broker.time().bounds;
-        let Some(oldest) = oldest_to_keep(&points, era, now, cx.backup_retention_ms()) else {
+        let Some(oldest) = oldest_to_keep(&points, owner_epoch, now, cx.backup_retention_ms())
+        else {
             return Ok(());
         };
         let basis = cx.bucket.get_point(oldest).await?;
@@ -93,14 +94,14 @@ impl Collector {
                 .partitions()
                 .map(|(_, partition)| (partition.id, partition.remote)),
         );
-        self.sweep_logs(cx, era, &basis.image, logs).await
+        self.sweep_logs(cx, owner_epoch, &basis.image, logs).await
     }
 
     /// Goes on after an error in one partition, and returns the last.
     async fn sweep_logs(
         &mut self,
         cx: &Context,
-        era: u64,
+        owner_epoch: u64,
         basis: &Image,
         logs: Vec<(PartitionId, RemoteLog)>,
     ) -> Result<(), RemoteError> {
@@ -111,11 +112,11 @@ impl Collector {
                 && current.deleted_topics.contains(&topic_id)
             {
                 sweep(cx, &names::topic(topic_id), u64::MAX, &BTreeSet::new()).await?;
-            } else if self.swept_era < era {
-                sweep_abandoned(cx, era, topic_id, &logs).await?;
+            } else if self.swept_owner_epoch < owner_epoch {
+                sweep_abandoned(cx, owner_epoch, topic_id, &logs).await?;
             }
         }
-        self.swept_era = era;
+        self.swept_owner_epoch = owner_epoch;
         let mut result = Ok(());
         for (id, log) in logs {
             let state = (log.version, log.start);
@@ -134,7 +135,7 @@ impl Collector {
                 sweep(
                     cx,
                     &names::log(id),
-                    log.version.max(names::era_start(era)),
+                    log.version.max(names::owner_epoch_start(owner_epoch)),
                     &needed,
                 )
                 .await
@@ -151,7 +152,7 @@ impl Collector {
 /// Deletes what earlier eras uploaded of the partitions that had no remote log at the restored point.
 async fn sweep_abandoned(
     cx: &Context,
-    era: u64,
+    owner_epoch: u64,
     topic_id: TopicId,
     logs: &[(PartitionId, RemoteLog)],
 ) -> Result<(), RemoteError> {
@@ -164,7 +165,7 @@ async fn sweep_abandoned(
         name.rsplit_once('/')
             .is_some_and(|(directory, _)| !known.contains(directory))
             && names::parse_object(name)
-                .is_some_and(|object| object.version <= names::era_start(era))
+                .is_some_and(|object| object.version <= names::owner_epoch_start(owner_epoch))
     });
     Ok(cx.bucket.delete(&listed).await?)
 }
@@ -173,7 +174,7 @@ async fn sweep_abandoned(
 /// qualify, because the cluster may descend from an older one.
 fn oldest_to_keep(
     points: &[PointId],
-    era: u64,
+    owner_epoch: u64,
     time: TimeBounds,
     retention_ms: u64,
 ) -> Option<PointId> {
@@ -181,7 +182,7 @@ fn oldest_to_keep(
     let cutoff = time.earliest.0.saturating_sub_unsigned(retention_ms);
     let own = points
         .iter()
-        .filter(|point| point.number > names::era_start(era));
+        .filter(|point| point.number > names::owner_epoch_start(owner_epoch));
     // A point from a clock that was behind must not make those before it expire.
     let expired = own.take_while(|point| point.time.0 <= cutoff || point.time > now);
     expired

@@ -135,13 +135,15 @@ pub(crate) struct Context {
 
 impl Context {
     /// Returns the era in which this cluster owns the bucket; `None` if it does not, or that is unknown.
-    pub(crate) fn era(&self) -> Option<u64> {
+    pub(crate) fn owner_epoch(&self) -> Option<u64> {
         let (claim_id, state) = (self.broker.image().bucket?, self.state.lock());
         let owner = state
             .owner
             .as_ref()
             .filter(|owner| owner.claim_id == claim_id);
-        owner.filter(|_| !state.is_copy).map(|owner| owner.era)
+        owner
+            .filter(|_| !state.is_copy)
+            .map(|owner| owner.owner_epoch)
     }
 
     /// Returns the longest retention of any broker, so that one broker's file does not decide
@@ -163,7 +165,9 @@ impl Context {
 
     /// Returns whether this broker runs the rounds and deletes objects.
     pub(crate) fn is_in_charge(&self, image: &Image) -> bool {
-        self.era().is_some() && self.broker.runs_cluster_jobs(image) && self.state.lock().is_alone
+        self.owner_epoch().is_some()
+            && self.broker.runs_cluster_jobs(image)
+            && self.state.lock().is_alone
     }
 
     pub(crate) async fn change(&self, command: RemoteCommand) -> Result<(), RemoteError> {
@@ -211,8 +215,8 @@ pub(crate) fn owner_of(image: &Image, topic_id: TopicId) -> Tenant {
 }
 
 /// Returns whether the cluster was restored without claiming the bucket.
-pub(crate) fn is_drill(image: &Image) -> bool {
+pub(crate) fn is_read_only_restore(image: &Image) -> bool {
     image
         .restored
-        .is_some_and(|restored| restored.era.is_none())
+        .is_some_and(|restored| restored.owner_epoch.is_none())
 }

@@ -10,7 +10,7 @@ use ottla_bucket::{Owner, names};
 use ottla_metadata::{Image, ObjectId, Position, RemoteCommand};
 use ottla_tasks::Backoff;
 
-use crate::context::{Context, RemoteError, is_drill};
+use crate::context::{Context, RemoteError, is_read_only_restore};
 use heartbeats::{Heartbeats, Verdict};
 
 const INTERVAL_MS: u64 = 10_000;
@@ -27,12 +27,12 @@ pub(crate) async fn run(cx: &Context) {
     let mut backoff = START_BACKOFF;
     let mut heartbeats = Heartbeats::default();
     let mut is_starting = true;
-    if is_drill(&cx.broker.image()) {
+    if is_read_only_restore(&cx.broker.image()) {
         warn!(
             "this cluster is a restore drill and makes no backup: to replace the original, restore on empty disks with ottla.restore.mode=takeover"
         );
     }
-    while cx.config.is_writable && !is_drill(&cx.broker.image()) {
+    while cx.config.is_writable && !is_read_only_restore(&cx.broker.image()) {
         let attempt = async {
             let probe = if is_probed {
                 Ok(true)
@@ -88,7 +88,7 @@ pub(crate) async fn run(cx: &Context) {
 
 async fn exchange_heartbeats(
     cx: &Context,
-    era: u64,
+    owner_epoch: u64,
     heartbeats: &mut Heartbeats,
 ) -> Result<(), RemoteError> {
     let listed = cx.bucket.heartbeats().await?;
@@ -97,7 +97,8 @@ async fn exchange_heartbeats(
     }
     let image = cx.broker.image();
     let newest = listed.last().map(|&(id, _)| id);
-    let newest = newest.filter(|heartbeat| heartbeat.version > names::era_start(era));
+    let newest =
+        newest.filter(|heartbeat| heartbeat.version > names::owner_epoch_start(owner_epoch));
     let is_own = |heartbeat: ObjectId| {
         image
             .live_brokers()
@@ -119,19 +120,20 @@ async fn exchange_heartbeats(
     };
     let last = newest.map_or(0, |heartbeat| heartbeat.version);
     let id = ObjectId {
-        version: names::next_number(last, era, cx.broker.time().timestamp),
+        version: names::next_number(last, owner_epoch, cx.broker.time().timestamp),
         unique: own.incarnation,
     };
     let (foreign, old): (Vec<_>, Vec<_>) = listed
         .into_iter()
-        .partition(|heartbeat| is_foreign(&image, era, heartbeat));
+        .partition(|heartbeat| is_foreign(&image, owner_epoch, heartbeat));
     cx.bucket.replace_heartbeats(&old, id, position).await?;
-    check_history(cx, era, &foreign).await
+    check_history(cx, owner_epoch, &foreign).await
 }
 
 /// Returns whether a heartbeat comes from metadata that `image` does not descend from.
-fn is_foreign(image: &Image, era: u64, (id, position): &(ObjectId, Position)) -> bool {
-    id.version > names::era_start(era) && !image.history.contains(*position, image.index)
+fn is_foreign(image: &Image, owner_epoch: u64, (id, position): &(ObjectId, Position)) -> bool {
+    id.version > names::owner_epoch_start(owner_epoch)
+        && !image.history.contains(*position, image.index)
 }
 
 /// Fails if the cluster went back to older disks, or has come back from them (guarantee
@@ -139,13 +141,13 @@ fn is_foreign(image: &Image, era: u64, (id, position): &(ObjectId, Position)) ->
 /// heartbeat stays until an operator removes it.
 pub(crate) async fn check_history(
     cx: &Context,
-    era: u64,
+    owner_epoch: u64,
     heartbeats: &[(ObjectId, Position)],
 ) -> Result<(), RemoteError> {
     let find = || {
         heartbeats
             .iter()
-            .find(|heartbeat| is_foreign(&cx.broker.image(), era, heartbeat))
+            .find(|heartbeat| is_foreign(&cx.broker.image(), owner_epoch, heartbeat))
     };
     if find().is_some() {
         // Another broker may merely have been ahead.
@@ -175,10 +177,10 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
     }
     let mut owner = cx.bucket.owner().await?;
     let is_first = cx.broker.runs_cluster_jobs(&image);
-    if is_first && let Some(era) = claimable(cx, &image, owner.as_ref()) {
-        info!(era, "claiming the bucket");
+    if is_first && let Some(owner_epoch) = claimable(cx, &image, owner.as_ref()) {
+        info!(owner_epoch, "claiming the bucket");
         let claim = Owner {
-            era,
+            owner_epoch,
             cluster_id: image.cluster_id.clone().unwrap_or_default(),
             formation_id: image.formation_id,
             claim_id: cx.bucket.new_object(0).unique,
@@ -200,7 +202,7 @@ pub(crate) async fn check(cx: &Context) -> Result<u64, RemoteError> {
             "the claim on the bucket is not in the metadata yet".to_owned(),
         ));
     }
-    cx.era().ok_or_else(|| {
+    cx.owner_epoch().ok_or_else(|| {
         RemoteError::Refused(match owner.filter(|owner| !is_own(&owner)) {
             Some(owner) if Some(&owner.cluster_id) == image.cluster_id.as_ref() => {
                 "the bucket belongs to another cluster with this id, after a takeover".to_owned()
@@ -224,8 +226,8 @@ fn claimable(cx: &Context, image: &Image, owner: Option<&Owner>) -> Option<u64> 
             let is_original = Some(&owner.cluster_id) == image.cluster_id.as_ref();
             image
                 .restored?
-                .era
-                .filter(|era| is_original && *era == owner.era + 1)
+                .owner_epoch
+                .filter(|owner_epoch| is_original && *owner_epoch == owner.owner_epoch + 1)
         }
     }
 }

@@ -14,7 +14,7 @@ use ottla_types::{PartitionId, WallClockMs};
 use crate::{
     backup::{self, member::Member, protocol::encode_reply},
     collector,
-    context::{BackupStatus, Context, Peers, RemoteError, is_drill},
+    context::{BackupStatus, Context, Peers, RemoteError, is_read_only_restore},
     ownership, restore,
     source::remote_log,
     tiering::{Tiering, forgotten},
@@ -25,7 +25,7 @@ const STALE_INTERVALS: u64 = 3;
 const STALE_GRACE_MS: u64 = 30_000;
 const RETENTION_IS_HELD: &str = "retention has been off since the restore. Once records and the offsets of idle groups may expire, run \
     `ottla config set brokers ottla.restore.retention.hold=false`";
-const DRILL_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
+const READ_ONLY_RESTORE_MAKES_NO_BACKUP: &str = "backup: a restore drill makes none. Unset ottla.backup.interval.ms, \
     or restore on empty disks with ottla.restore.mode=takeover";
 
 struct Inner {
@@ -44,7 +44,7 @@ pub struct Status {
     /// What needs an operator; empty if the bucket and the backup are known to work.
     pub problems: Vec<String>,
     /// Whether the cluster was restored without claiming the bucket, and so writes nothing.
-    pub is_drill: bool,
+    pub is_read_only_restore: bool,
     /// `None` if no interval is set.
     pub backup: Option<BackupStatus>,
     pub size_bytes: u64,
@@ -147,16 +147,16 @@ impl Remote {
     pub fn brief_status(&self) -> Status {
         let cx = &self.0.cx;
         let image = self.0.cx.broker.image();
-        let (era, state) = (cx.era(), cx.state.lock());
+        let (owner_epoch, state) = (cx.owner_epoch(), cx.state.lock());
         let problems = state
             .tasks
             .iter()
             .filter_map(|(task, attempts)| Some(format!("{task}: {}", attempts.problem.as_ref()?)));
-        let is_drill = is_drill(&image) || !cx.config.is_writable;
+        let is_read_only_restore = is_read_only_restore(&image) || !cx.config.is_writable;
         let mut status = Status {
             problems: problems.collect(),
             backup: cx.config.backup_interval_ms.map(|_| state.backup),
-            is_drill,
+            is_read_only_restore,
             ..Status::default()
         };
         if !cx.config.is_writable && image.restored.is_none() {
@@ -165,8 +165,10 @@ impl Remote {
         }
         if let Some(interval_ms) = cx.config.backup_interval_ms {
             let age_ms = cx.broker.clock().now().ms_since(state.backed_up_at);
-            if is_drill {
-                status.problems.push(DRILL_MAKES_NO_BACKUP.to_owned());
+            if is_read_only_restore {
+                status
+                    .problems
+                    .push(READ_ONLY_RESTORE_MAKES_NO_BACKUP.to_owned());
             } else if age_ms.saturating_sub(STALE_GRACE_MS) / STALE_INTERVALS >= interval_ms {
                 status.problems.push(format!(
                     "backup: no complete restore point for {} s",
@@ -175,10 +177,10 @@ impl Remote {
             }
         }
         // A drill is not meant to last.
-        if !is_drill && cx.broker.holds_retention() {
+        if !is_read_only_restore && cx.broker.holds_retention() {
             status.problems.push(RETENTION_IS_HELD.to_owned());
         }
-        if status.problems.is_empty() && era.is_none() && !is_drill {
+        if status.problems.is_empty() && owner_epoch.is_none() && !is_read_only_restore {
             status
                 .problems
                 .push("ownership: not checked yet".to_owned());

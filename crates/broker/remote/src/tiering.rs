@@ -147,8 +147,8 @@ impl Tiering {
         let mut remaining = Remaining::Nothing;
         if current(cx, id).is_ok_and(|(log, _)| progress.needs_maintenance(cx, &log)) {
             // Without an era, the bucket is not looked at.
-            let has_era = cx.era().is_some();
-            let audit = (has_era && progress.passes.is_multiple_of(PASSES_PER_AUDIT))
+            let has_owner_epoch = cx.owner_epoch().is_some();
+            let audit = (has_owner_epoch && progress.passes.is_multiple_of(PASSES_PER_AUDIT))
                 .then_some(progress.audits);
             let result = self
                 .maintain(cx, id, audit)
@@ -157,7 +157,7 @@ impl Tiering {
             progress.audits += usize::from(audit.is_some() && result.is_ok());
             progress.passes = result
                 .as_ref()
-                .map_or(0, |()| progress.passes.wrapping_add(has_era.into()));
+                .map_or(0, |()| progress.passes.wrapping_add(has_owner_epoch.into()));
             // An interrupted pass is repeated at once, but only once.
             let repeats = result.as_ref().is_err_and(RemoteError::is_transient)
                 && progress.maintenance.is_clean();
@@ -191,11 +191,11 @@ impl Tiering {
     ) -> Result<Remaining, RemoteError> {
         let slot = self.slot(cx, id).await;
         let (log, settings) = current(cx, id)?;
-        let era = cx.era();
+        let owner_epoch = cx.owner_epoch();
         let mut lost = None;
-        if let Some(era) = era {
+        if let Some(owner_epoch) = owner_epoch {
             // This replaces a manifest that is lost or outdated.
-            let mut edit = Edit::begin(cx, era, &log).await?;
+            let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
             if let Some(turn) = audit {
                 lost = edit.audit(turn).await?;
                 edit.commit().await?;
@@ -204,9 +204,11 @@ impl Tiering {
         let (log, _) = current(cx, id)?;
         retention::expire(cx, &log, &settings).await?;
         let mut remaining = Remaining::Nothing;
-        let Some(era) = era else { return Ok(remaining) };
+        let Some(owner_epoch) = owner_epoch else {
+            return Ok(remaining);
+        };
         let (log, _) = current(cx, id)?;
-        let mut edit = Edit::begin(cx, era, &log).await?;
+        let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
         edit.drop_expired().await?;
         if let Some(pass) = compaction::plan(cx, &edit, &settings).await? {
             drop(slot);
@@ -227,11 +229,11 @@ impl Tiering {
     ) -> Result<(), RemoteError> {
         let _slot = self.slot(cx, id).await;
         let (log, _) = current(cx, id)?;
-        if let Some(era) = cx
-            .era()
+        if let Some(owner_epoch) = cx
+            .owner_epoch()
             .filter(|_| progress.has_new_start(&log) && !needs_repair(cx, &log))
         {
-            let mut edit = Edit::begin(cx, era, &log).await?;
+            let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
             edit.drop_expired().await?;
             edit.commit().await?;
             progress.stored_start = remote_log(&log).start;
@@ -252,7 +254,7 @@ impl Tiering {
         if is_needless(&log, &settings) {
             let start = remote.start;
             let now = cx.broker.time().timestamp;
-            let version = names::next_number(remote.version, cx.era().unwrap_or(0), now);
+            let version = names::next_number(remote.version, cx.owner_epoch().unwrap_or(0), now);
             let log = RemoteLog {
                 start,
                 end: start,
@@ -266,11 +268,11 @@ impl Tiering {
                 .await
                 .map(|()| false);
         }
-        let Some(era) = cx.era() else {
+        let Some(owner_epoch) = cx.owner_epoch() else {
             return Ok(false);
         };
         if needs_repair(cx, &log) {
-            let mut edit = Edit::begin(cx, era, &log).await?;
+            let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
             edit.restore_markers().await?;
             if may_have_foreign_records(cx, &log) {
                 edit.drop_foreign().await?;
@@ -292,7 +294,7 @@ impl Tiering {
             _ if closed <= pending.start => return Ok(false),
             _ => closed,
         };
-        let mut edit = Edit::begin(cx, era, &log).await?;
+        let mut edit = Edit::begin(cx, owner_epoch, &log).await?;
         let was_full = edit.append(pending.start..end).await?;
         edit.commit().await?;
         progress.measured_at = None;
@@ -317,7 +319,7 @@ impl Progress {
         self.needs_maintenance(cx, log)
             || !self.uploads.is_clean()
             || is_needless(log, settings)
-            || (cx.era().is_some()
+            || (cx.owner_epoch().is_some()
                 && (may_upload || self.has_new_start(log) || needs_repair(cx, log)))
     }
 
@@ -340,7 +342,7 @@ impl Progress {
         let interval_ms = cx.server.storage.log_retention_check_interval_ms;
         let has_history = remote_log(log).manifest.is_some()
             || ((self.maintained_at.is_none() || !self.maintenance.is_clean())
-                && cx.era().is_some()
+                && cx.owner_epoch().is_some()
                 && may_be_forgotten(log));
         has_history
             && log.remote.is_some_and(|remote| remote.is_verified())

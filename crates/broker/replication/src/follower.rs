@@ -100,20 +100,20 @@ impl Follower {
     }
 
     /// Subscribes if the newly connected stream goes to this partition's leader.
-    pub(crate) fn on_link_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
+    pub(crate) fn on_stream_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
         if self.leader == Some(leader) {
             self.subscribe(effects);
         }
     }
 
-    pub(crate) fn on_link_down(&mut self, leader: BrokerId) {
+    pub(crate) fn on_stream_down(&mut self, leader: BrokerId) {
         if self.leader == Some(leader) {
             self.phase = Phase::Disconnected;
         }
     }
 
     /// Resubscribes after a truncation, so that the leader checks for divergence again (guarantee
-    /// `safe-truncation`). A disconnected follower subscribes in `on_link_up` instead.
+    /// `safe-truncation`). A disconnected follower subscribes in `on_stream_up` instead.
     pub(crate) fn on_truncated(&mut self, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Disconnected {
             self.subscribe(effects);
@@ -229,7 +229,7 @@ mod tests {
         let epoch = LeaderEpoch::saturating(3);
         let mut effects = Vec::new();
         let mut follower = Follower::new(Some(leader), epoch, 0);
-        follower.on_link_up(leader, &mut effects);
+        follower.on_stream_up(leader, &mut effects);
         let frame = |follower: &Follower| FrameHeader {
             leader_epoch: epoch,
             subscription: follower.subscription(),
@@ -267,7 +267,7 @@ mod tests {
         let mut follower = Follower::new(Some(leader), epoch, 0);
         follower.on_truncated(&mut effects);
         assert!(effects.is_empty() && !follower.is_subscribed());
-        follower.on_link_up(leader, &mut effects);
+        follower.on_stream_up(leader, &mut effects);
         assert!(follower.is_subscribed());
         follower.on_truncated(&mut effects);
         assert_eq!(effects.len(), 2, "resubscribed");
@@ -298,14 +298,14 @@ mod tests {
             effects.clone()
         };
         for subscription in 1..4 {
-            follower.on_link_up(leader, &mut Vec::new());
+            follower.on_stream_up(leader, &mut Vec::new());
             let late = receive(&mut follower, subscription - 1, FrameKind::Marks);
             assert_eq!(late, [], "stale subscription");
             let first = receive(&mut follower, subscription, FrameKind::Marks);
             assert_eq!(first, [Effect::Acknowledge]);
             assert_eq!(receive(&mut follower, subscription, FrameKind::Marks), []);
         }
-        follower.on_link_up(leader, &mut Vec::new());
+        follower.on_stream_up(leader, &mut Vec::new());
         assert_eq!(receive(&mut follower, 4, FrameKind::Rejected), []);
     }
 }

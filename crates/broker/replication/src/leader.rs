@@ -62,8 +62,8 @@ pub struct Leader {
     leader_epoch: LeaderEpoch,
     epoch_start_offset: Offset,
     settings: Settings,
-    /// The effective flush mode. After a switch to `Ack` it stays `Page` until the ISR has flushed
-    /// up to the high watermark.
+    /// The effective flush mode. After a switch to `Fsync` it stays `PageCache` until the ISR has
+    /// flushed up to the high watermark.
     flush_mode: FlushMode,
     replicas: Vec<BrokerId>,
     registered: BrokerMap<Registered>,
@@ -193,8 +193,8 @@ impl Leader {
     /// may end this leadership.
     pub(crate) fn on_settings(&mut self, settings: Settings) {
         self.settings = settings;
-        if settings.flush_mode == FlushMode::Page {
-            self.flush_mode = FlushMode::Page;
+        if settings.flush_mode == FlushMode::PageCache {
+            self.flush_mode = FlushMode::PageCache;
         }
     }
 
@@ -352,7 +352,7 @@ impl Leader {
         self.advance_high_watermark(now, effects);
     }
 
-    /// Completes a switch to flush mode `Ack` once the ISR has flushed up to the high watermark.
+    /// Completes a switch to flush mode `Fsync` once the ISR has flushed up to the high watermark.
     /// Until then, committed records may exist only in page caches (guarantee
     /// `acked-means-replicated`).
     fn complete_flush_mode_switch(&mut self) {
@@ -360,7 +360,7 @@ impl Leader {
             return;
         }
         let flushed = self.isr.maximal().all(|member| {
-            self.stored_in(member, FlushMode::Ack)
+            self.stored_in(member, FlushMode::Fsync)
                 .is_some_and(|at| at >= self.high_watermark)
         });
         if flushed {
@@ -373,7 +373,7 @@ impl Leader {
             return;
         }
         // Use the configured flush mode, not the effective one. Otherwise, under constant load, the
-        // flushed offsets would never reach the high watermark and a switch to `Ack` would never
+        // flushed offsets would never reach the high watermark and a switch to `Fsync` would never
         // complete.
         let mode = self.settings.flush_mode;
         let mut reached = self.marks.log_end_offset;
@@ -408,8 +408,8 @@ impl Leader {
             (stored.log_end_offset, stored.flushed_offset)
         };
         Some(match mode {
-            FlushMode::Ack => flushed_offset,
-            FlushMode::Page => log_end_offset,
+            FlushMode::Fsync => flushed_offset,
+            FlushMode::PageCache => log_end_offset,
         })
     }
 

@@ -303,7 +303,7 @@ impl Replica {
         if let Some(leader) = assignment.leader
             && self.links.contains(&leader)
         {
-            follower.on_link_up(leader, effects);
+            follower.on_stream_up(leader, effects);
         }
         self.subscription = follower.subscription();
         self.role = Role::Follower(follower);
@@ -428,25 +428,25 @@ impl Replica {
 
     /// Records that the replica stream to `leader` is connected, and subscribes if this replica
     /// follows it.
-    pub fn on_link_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
+    pub fn on_stream_up(&mut self, leader: BrokerId, effects: &mut Vec<Effect>) {
         self.links.insert(leader);
         if let Role::Follower(follower) = &mut self.role {
-            follower.on_link_up(leader, effects);
+            follower.on_stream_up(leader, effects);
             self.subscription = follower.subscription();
         }
     }
 
-    pub fn on_link_down(&mut self, leader: BrokerId) {
+    pub fn on_stream_down(&mut self, leader: BrokerId) {
         self.links.remove(&leader);
         if let Role::Follower(follower) = &mut self.role {
-            follower.on_link_down(leader);
+            follower.on_stream_down(leader);
         }
     }
 
     /// Forgets every stream, after changes of their state were missed.
-    pub fn on_all_links_down(&mut self) {
+    pub fn on_all_streams_down(&mut self) {
         while let Some(leader) = self.links.pop_first() {
-            self.on_link_down(leader);
+            self.on_stream_down(leader);
         }
     }
 
@@ -563,7 +563,7 @@ mod tests {
     #[should_panic(expected = "offsets are out of order")]
     fn a_truncation_that_leaves_the_flushed_offset_behind_panics() {
         let settings = Settings {
-            flush_mode: FlushMode::Ack,
+            flush_mode: FlushMode::Fsync,
             min_insync_replicas: 1,
             replica_lag_time_ms_max: 1,
         };
@@ -578,7 +578,7 @@ mod tests {
     #[test]
     fn a_leader_waits_for_its_disk_only_as_long_as_a_follower_may_lag() {
         let settings = Settings {
-            flush_mode: FlushMode::Ack,
+            flush_mode: FlushMode::Fsync,
             min_insync_replicas: 1,
             replica_lag_time_ms_max: 1_000,
         };

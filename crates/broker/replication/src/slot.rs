@@ -62,7 +62,7 @@ pub struct Removing<P, C> {
 pub enum Remains {
     Ordinary,
     /// Its topic was deleted, and could be undeleted.
-    Retained,
+    SoftDeleted,
     /// It is newer than its deletion, as after the controllers were restored to a time before an
     /// undelete.
     OutlivedDeletion,
@@ -73,7 +73,7 @@ pub enum Remains {
 pub enum Placement {
     Assigned(Expectations),
     /// The topic was deleted, and may be undeleted.
-    Retained,
+    SoftDeleted,
     /// The topic was deleted for good.
     Deleted,
     /// A reassignment removed the replica in this leader epoch.
@@ -244,7 +244,7 @@ impl<H, P, C> Slots<H, P, C> {
             (Remains::OutlivedDeletion, _) | (_, Placement::Unknown) => Removal::KeepAsStray,
             // An undeleted log is parked too, because bringing it back records the undelete
             // (guarantee `no-unrequested-deletion`).
-            (_, Placement::Retained) | (Remains::Retained, Placement::Assigned(_)) => {
+            (_, Placement::SoftDeleted) | (Remains::SoftDeleted, Placement::Assigned(_)) => {
                 Removal::Retain
             }
             // No opening would follow, and the directory would be forgotten.

@@ -89,7 +89,7 @@ pub enum Verdict {
     /// `safe-truncation`).
     RemoveLeader,
     /// Keep the records and ask for the leadership, because the log contains the leader's.
-    Challenge { leader_end: Offset },
+    LogComparison { leader_end: Offset },
     /// Copy the records to a stray of this kind, then truncate.
     SetAside(StrayKind),
 }
@@ -117,7 +117,7 @@ impl Tail<'_> {
             return Verdict::SetAside(StrayKind::Truncated);
         };
         if let Some(leader) = leader.filter(|leader| self.contains(leader)) {
-            Verdict::Challenge {
+            Verdict::LogComparison {
                 leader_end: leader.log_end_offset,
             }
         } else if self.is_below_log_start(unclean) {
@@ -240,7 +240,7 @@ mod tests {
     fn after_an_outage_the_longer_log_wins_and_a_diverged_one_is_kept() {
         let leader_end = Offset::saturating(5);
         for (witnesses, leader, expected) in [
-            (2, leader(1, 5, 4), Verdict::Challenge { leader_end }),
+            (2, leader(1, 5, 4), Verdict::LogComparison { leader_end }),
             (1, leader(-1, 5, 4), Verdict::SetAside(PossibleLoss)),
             (1, leader(4, 6, 4), Verdict::SetAside(PossibleLoss)),
             (2, leader(4, 6, 4), Verdict::SetAside(Truncated)),

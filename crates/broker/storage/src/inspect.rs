@@ -97,8 +97,8 @@ pub fn is_partition_metadata(name: &str) -> bool {
 
 /// Returns whether a file ties its partition to the journal, which may then have newer records than
 /// the segments. A clean shutdown leaves no such file.
-pub fn is_journal_link(name: &str) -> bool {
-    names::parse_journal_link(name).is_some()
+pub fn is_journal_marker(name: &str) -> bool {
+    names::parse_journal_marker(name).is_some()
 }
 
 /// Returns whether a directory is named `<topic>-<number>`, unlike a deleted or parked one.

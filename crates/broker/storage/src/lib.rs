@@ -77,7 +77,7 @@ pub use log::{
 };
 pub use log_dir::{
     DirOwner, Disposal, FinalState, LogCopy, LogDir, LogTail, OpenedDir, Parked, PartitionMarks,
-    RetainedLog, SetAsideError, Stray, check_formats,
+    SetAsideError, SoftDeletedLog, Stray, check_formats,
 };
 pub use nonblocking::without_waiting;
 pub use producers::{ActiveProducer, PRODUCER_BYTES, SequenceVerdict};

@@ -47,7 +47,7 @@ pub use checkpoints::PartitionMarks;
 pub use copy::LogCopy;
 pub use level::check_formats;
 pub use owner::DirOwner;
-pub use parked::{Parked, RetainedLog, Stray};
+pub use parked::{Parked, SoftDeletedLog, Stray};
 pub use removals::{Disposal, FinalState};
 pub use tails::{LogTail, SetAsideError};
 

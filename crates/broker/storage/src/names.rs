@@ -42,7 +42,7 @@ pub(crate) const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 pub(crate) const DELETED_DIR: &str = "-delete";
 const FUTURE_DIR: &str = "-future";
 const STRAY_DIR: &str = "-stray";
-const RETAINED_DIR: &str = "-retained";
+const SOFT_DELETED_DIR: &str = "-retained";
 
 const FILE_NAME_MAX: usize = 255;
 const DIGITS: usize = 20;
@@ -134,10 +134,10 @@ pub(crate) fn stray_dir(topic: &str, partition: PartitionIndex, unique: &str) ->
     former_dir(topic, partition, unique, STRAY_DIR)
 }
 
-/// Formats `<topic>-<partition>.<topic id>-retained`, shortening the topic to fit a file name.
-pub(crate) fn retained_dir(topic: &str, id: PartitionId) -> String {
+/// Formats `<topic>-<partition>.<topic id>-soft_deleted`, shortening the topic to fit a file name.
+pub(crate) fn soft_deleted_dir(topic: &str, id: PartitionId) -> String {
     let unique = id.topic_id.uuid().simple().to_string();
-    former_dir(topic, id.partition, &unique, RETAINED_DIR)
+    former_dir(topic, id.partition, &unique, SOFT_DELETED_DIR)
 }
 
 /// Formats `<topic>-<partition>.<topic id>-future`, shortening the topic to fit a file name.
@@ -146,12 +146,12 @@ pub(crate) fn future_dir(topic: &str, id: PartitionId) -> String {
     former_dir(topic, id.partition, &unique, FUTURE_DIR)
 }
 
-/// Parses `<topic>-<partition>.<topic id>-retained`. A long topic name is returned truncated.
-pub(crate) fn parse_retained_dir(name: &str) -> Option<(&str, PartitionId)> {
-    parse_dir_with_id(name, RETAINED_DIR)
+/// Parses `<topic>-<partition>.<topic id>-soft_deleted`. A long topic name is returned truncated.
+pub(crate) fn parse_soft_deleted_dir(name: &str) -> Option<(&str, PartitionId)> {
+    parse_dir_with_id(name, SOFT_DELETED_DIR)
 }
 
-/// Like [`parse_retained_dir`], for the copy that a move fills.
+/// Like [`parse_soft_deleted_dir`], for the copy that a move fills.
 pub(crate) fn parse_future_dir(name: &str) -> Option<(&str, PartitionId)> {
     parse_dir_with_id(name, FUTURE_DIR)
 }
@@ -240,12 +240,12 @@ pub(crate) fn parse_journal_file(name: &str) -> Option<(u64, JournalName)> {
 }
 
 /// Returns the name of the file that links a segment to its entries in a journal.
-pub(crate) fn journal_link(base_offset: Offset, id: u64, number: u64) -> String {
+pub(crate) fn journal_marker(base_offset: Offset, id: u64, number: u64) -> String {
     segment_file(base_offset, &format!("{LINK_INFIX}{id:016x}.{number}"))
 }
 
 /// Returns the base offset, journal id and link number in the name of a link.
-pub(crate) fn parse_journal_link(name: &str) -> Option<(Offset, u64, u64)> {
+pub(crate) fn parse_journal_marker(name: &str) -> Option<(Offset, u64, u64)> {
     let (base_offset, suffix) = parse_segment_file(name)?;
     let (id, number) = parse_journal_id_and_number(suffix.strip_prefix(LINK_INFIX)?)?;
     Some((base_offset, id, number))

@@ -13,7 +13,7 @@ use std::{
     fmt,
 };
 
-use ottla_types::{BrokerId, ImpairmentKind, LinkState};
+use ottla_types::{BrokerId, DegradationKind, LinkState};
 
 use self::links::connected;
 pub use self::links::{Link, LinkKind, UncheckedLogin};
@@ -36,7 +36,7 @@ pub struct Health {
     /// The flags of brokers, such as `maintenance`. They are no problem by themselves.
     pub flags: BTreeMap<BrokerId, Vec<String>>,
     /// The hangs and demotions that brokers report of themselves; each broker's worst first.
-    pub impairments: Vec<Impairment>,
+    pub degradations: Vec<Degradation>,
     /// The links between the nodes that respond. Apache Kafka measures none.
     pub links: Vec<Link>,
     /// Why replicas fail or partitions have no leader, as lowercase clauses. Each broker reports a
@@ -47,7 +47,7 @@ pub struct Health {
     /// The reassignments that have begun and make no progress, with the reasons.
     pub blocked_moves: Vec<(String, TopicPartition)>,
     /// Each Ottla broker's log directories that are `failed`, `stalled`, `full` or `demoted`, by path.
-    pub impaired_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
+    pub degraded_dirs: BTreeMap<BrokerId, BTreeMap<String, String>>,
     /// The brokers that have a bucket and are not known to be able to use it, with the reasons.
     pub bucket_problems: BTreeMap<BrokerId, Vec<String>>,
     /// The first problem of each mirror that has one. The text may quote the source cluster.
@@ -70,11 +70,11 @@ pub struct Health {
 
 /// One thing that keeps a running broker from doing its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Impairment {
+pub struct Degradation {
     /// The broker that has it.
     pub broker: BrokerId,
     /// What is wrong.
-    pub kind: ImpairmentKind,
+    pub kind: DegradationKind,
     /// What was measured, as a lowercase clause that names the disk or the link.
     pub evidence: String,
 }
@@ -93,7 +93,7 @@ pub enum NodeStatus {
     /// A log directory is offline.
     FailedDisk,
     /// The broker, or a disk of it, hangs or is demoted.
-    Impaired(ImpairmentKind),
+    Degraded(DegradationKind),
     /// A disk of the broker is full.
     FullDisk,
     /// The broker is in a controlled shutdown.
@@ -115,10 +115,10 @@ impl NodeStatus {
             NodeStatus::Unreachable => "unreachable",
             NodeStatus::Stale => "cut off from the quorum",
             NodeStatus::FailedDisk => "on a failed disk",
-            NodeStatus::Impaired(ImpairmentKind::StalledDisk) => "on a stalled disk",
-            NodeStatus::Impaired(ImpairmentKind::Blocked) => "blocked",
-            NodeStatus::Impaired(ImpairmentKind::Demoted) => "demoted",
-            NodeStatus::Impaired(ImpairmentKind::DemotedDisk) => "on a demoted disk",
+            NodeStatus::Degraded(DegradationKind::StalledDisk) => "on a stalled disk",
+            NodeStatus::Degraded(DegradationKind::Blocked) => "blocked",
+            NodeStatus::Degraded(DegradationKind::Demoted) => "demoted",
+            NodeStatus::Degraded(DegradationKind::DemotedDisk) => "on a demoted disk",
             NodeStatus::FullDisk => "on a full disk",
             NodeStatus::ShuttingDown => "shutting down",
             NodeStatus::Lagging => "catching up",
@@ -210,8 +210,8 @@ pub enum Problem {
     Brokers(NodeStatus, Vec<BrokerId>),
     /// These controllers are impaired, and not already named as brokers.
     Controllers(NodeStatus, Vec<BrokerId>),
-    /// An entry of [`Health::impairments`].
-    Impaired(Impairment),
+    /// An entry of [`Health::degradations`].
+    Degraded(Degradation),
     /// These links, which all lead to one listener, are silent.
     Silent(Vec<Link>),
     /// An entry of [`Health::login_problems`].
@@ -245,7 +245,7 @@ pub enum Problem {
         voters: usize,
     },
     /// Without the node, these partitions would be offline or below min ISR.
-    WouldImpair(PartitionStatus, Vec<TopicPartition>),
+    WouldDegrade(PartitionStatus, Vec<TopicPartition>),
 }
 
 impl Health {
@@ -258,18 +258,18 @@ impl Health {
     /// gaps in the check.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.lacks_quorum.then_some(Problem::NoQuorum));
-        let impaired = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
+        let degraded = |nodes: &BTreeMap<BrokerId, NodeStatus>| {
             let all = nodes.iter().map(|(id, status)| (*status, *id));
             Vec::from_iter(all.filter(|(status, _)| *status != NodeStatus::Up))
         };
-        let mut brokers = impaired(&self.brokers);
-        let mut controllers = impaired(&self.controllers);
-        brokers.retain(|(status, id)| self.worst_impairment(*id) != Some(*status));
+        let mut brokers = degraded(&self.brokers);
+        let mut controllers = degraded(&self.controllers);
+        brokers.retain(|(status, id)| self.worst_degradation(*id) != Some(*status));
         // A node with both roles is named once.
         controllers.retain(|(_, id)| !self.is_absent(*id));
         problems.extend(group(brokers, Problem::Brokers));
         problems.extend(group(controllers, Problem::Controllers));
-        problems.extend(self.impairments.iter().cloned().map(Problem::Impaired));
+        problems.extend(self.degradations.iter().cloned().map(Problem::Degraded));
         problems.extend(self.link_problems(|id| !self.is_absent(id)));
         problems.extend(self.problems_with_logins(|_| true));
         let partitions = self
@@ -295,9 +295,9 @@ impl Health {
     }
 
     /// Returns the status that a broker's impairments give it, if it has any.
-    pub fn worst_impairment(&self, id: BrokerId) -> Option<NodeStatus> {
-        let own = self.impairments.iter().filter(|found| found.broker == id);
-        own.map(|found| NodeStatus::Impaired(found.kind)).min()
+    pub fn worst_degradation(&self, id: BrokerId) -> Option<NodeStatus> {
+        let own = self.degradations.iter().filter(|found| found.broker == id);
+        own.map(|found| NodeStatus::Degraded(found.kind)).min()
     }
 
     /// Returns whether a node's broker is in a state that explains whatever else is wrong with the node.
@@ -415,7 +415,7 @@ impl Health {
 
     fn risks_to_partitions(&self, node: BrokerId) -> Vec<Problem> {
         let broken = self.broken_links(LinkKind::Replication);
-        let mut impaired = Vec::new();
+        let mut degraded = Vec::new();
         let mut unknown = None;
         for partition in self
             .partitions
@@ -430,7 +430,7 @@ impl Health {
                     && !self.failing_replicas.contains(&(*id, name()))
             };
             if !partition.isr.iter().chain(&partition.elr).any(stays) {
-                impaired.push((PartitionStatus::Offline, name()));
+                degraded.push((PartitionStatus::Offline, name()));
                 continue;
             }
             let left = |ids: &[BrokerId]| {
@@ -442,10 +442,10 @@ impl Health {
                 Some(min_isr)
                     if left(&partition.replicas) >= min_isr
                         && self.holds_up(node, partition, &broken) => {}
-                Some(_) => impaired.push((PartitionStatus::BelowMinIsr, name())),
+                Some(_) => degraded.push((PartitionStatus::BelowMinIsr, name())),
             }
         }
-        let mut risks = group(impaired, Problem::WouldImpair);
+        let mut risks = group(degraded, Problem::WouldDegrade);
         risks.extend(unknown.map(|topic| {
             Problem::Unchecked(format!(
                 "min.insync.replicas of {topic}: it needs DESCRIBE_CONFIGS on the topic"
@@ -464,7 +464,7 @@ impl Health {
         });
         let mut cut_followers = cut_followers.map(|link| link.from);
         if partition.status == PartitionStatus::BelowMinIsr {
-            self.worst_impairment(node).is_some()
+            self.worst_degradation(node).is_some()
                 || cut_followers.any(|id| partition.elr.contains(&id))
         } else {
             // With more members, the leader could go on without the follower.
@@ -502,9 +502,9 @@ impl Problem {
             Problem::Partitions(_, partitions)
             | Problem::Obstacle(_, partitions)
             | Problem::BlockedMoves(_, partitions)
-            | Problem::WouldImpair(_, partitions) => partitions,
+            | Problem::WouldDegrade(_, partitions) => partitions,
             Problem::NoQuorum
-            | Problem::Impaired(_)
+            | Problem::Degraded(_)
             | Problem::Silent(_)
             | Problem::TooFewBrokers { .. }
             | Problem::Brokers(..)
@@ -521,7 +521,7 @@ impl Problem {
     /// Returns what was measured, if anything. Unlike the problem's text, it changes as time passes.
     pub fn evidence(&self) -> Option<String> {
         match self {
-            Problem::Impaired(impairment) => Some(impairment.evidence.clone()),
+            Problem::Degraded(degradation) => Some(degradation.evidence.clone()),
             Problem::Silent(links) => {
                 let waiting_ms = links.iter().map(|link| link.waiting_ms).max()?;
                 Some(format!("a ping has waited for {waiting_ms} ms"))
@@ -539,8 +539,8 @@ impl fmt::Display for Problem {
             Problem::NoQuorum => f.write_str("the controller quorum is unavailable"),
             Problem::Brokers(status, ids) => write_nodes(f, "broker", ids, *status),
             Problem::Controllers(status, ids) => write_nodes(f, "controller", ids, *status),
-            Problem::Impaired(Impairment { broker, kind, .. }) => {
-                write_nodes(f, "broker", &[*broker], NodeStatus::Impaired(*kind))
+            Problem::Degraded(Degradation { broker, kind, .. }) => {
+                write_nodes(f, "broker", &[*broker], NodeStatus::Degraded(*kind))
             }
             Problem::Silent(links) => {
                 let callers = Vec::from_iter(links.iter().map(|link| link.from));
@@ -585,7 +585,7 @@ impl fmt::Display for Problem {
                 f,
                 "the controller quorum would lose its majority, with {remaining} of {voters} voters up to date"
             ),
-            Problem::WouldImpair(status, _) => {
+            Problem::WouldDegrade(status, _) => {
                 write!(f, "{count} partition{plural} would be {}", status.label())
             }
         }

@@ -59,7 +59,7 @@ pub use consumer::{
 pub use error::RequestError;
 pub use group::{CommittedOffset, GroupError, GroupOffsets};
 pub use health::{
-    Health, Impairment, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus, Problem,
+    Degradation, Health, Link, LinkKind, NodeStatus, PartitionHealth, PartitionStatus, Problem,
     UncheckedLogin,
 };
 pub use leaders::PartitionError;
@@ -69,7 +69,7 @@ pub use ottla_access::{Acl, Operation, PatternType, Permission, ResourceType};
 pub use ottla_records::{Codec, TimestampType};
 pub use ottla_security::{ClientSecurity, HttpRequest, Properties};
 pub use ottla_types::{
-    BrokerCondition, BrokerId, EventKind, GroupState, GroupType, ImpairmentKind, LinkState,
+    BrokerCondition, BrokerId, DegradationKind, EventKind, GroupState, GroupType, LinkState,
     MirrorAction, MirrorStage, MoveState, PromotionMode, Reported, ScramMechanism, Severity,
     TopicId, TxnState,
 };

@@ -39,8 +39,8 @@ const USAGE_WAIT: Duration = Duration::from_secs(10);
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// A drained broker is removed this long after its fencing, by when a stopping one has exited.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
-/// A partition makes at most this many moves of each [`Leveling`] in [`MOVE_WINDOW`].
-const LEVELING_MOVES_MAX: usize = 4;
+/// A partition makes at most this many moves of each [`LoadBalancing`] in [`MOVE_WINDOW`].
+const LOAD_BALANCING_MOVES_MAX: usize = 4;
 const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a moved partition's earlier size counts. Its old replicas may report their deletion
@@ -63,9 +63,9 @@ pub struct Balancer {
     /// Whether most brokers are down. That is no reason to copy everything to the rest.
     is_outage: bool,
     /// Whether moves have begun, so that leveling continues to the narrower tolerance.
-    is_leveling: bool,
+    is_load_balancing: bool,
     /// The times of each partition's recent moves, since a broker last changed.
-    leveling_moves: BTreeMap<(PartitionId, Leveling), Vec<Duration>>,
+    load_balancing_moves: BTreeMap<(PartitionId, LoadBalancing), Vec<Duration>>,
     /// When each partition was last seen moving, with its size and write rate.
     moved: BTreeMap<PartitionId, (Duration, (u64, u64))>,
 }
@@ -84,7 +84,7 @@ pub struct Round {
 
 /// The moves that any tenant can cause by changing its load, and that are therefore limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Leveling {
+enum LoadBalancing {
     Replicas,
     Leaders,
 }
@@ -105,7 +105,7 @@ enum Hold {
     Demoted(BrokerId),
     /// With the time that is left.
     Delay(Duration),
-    /// Only partitions that have made [`LEVELING_MOVES_MAX`] are left to move.
+    /// Only partitions that have made [`LOAD_BALANCING_MOVES_MAX`] are left to move.
     MoveLimit,
 }
 
@@ -128,20 +128,20 @@ impl Balancer {
     pub fn start_now(&mut self, image: &Image, now: Duration) {
         self.observe(image, now);
         self.changed_at = None;
-        self.is_leveling = true;
+        self.is_load_balancing = true;
         self.reset_limits();
     }
 
     fn reset_limits(&mut self) {
-        self.leveling_moves.clear();
+        self.load_balancing_moves.clear();
         self.disk_faults.end_backoffs();
     }
 
     /// Returns the times of the moves of each partition that has reached its limit.
     fn limited(&self) -> impl Iterator<Item = &Vec<Duration>> {
-        self.leveling_moves
+        self.load_balancing_moves
             .values()
-            .filter(|times| times.len() >= LEVELING_MOVES_MAX)
+            .filter(|times| times.len() >= LOAD_BALANCING_MOVES_MAX)
     }
 
     fn observe(&mut self, image: &Image, now: Duration) {
@@ -172,7 +172,7 @@ impl Balancer {
             self.reset_limits();
         }
         self.moved.retain(|_, (at, _)| now < *at + SIZE_MEMORY);
-        self.leveling_moves.retain(|_, times| {
+        self.load_balancing_moves.retain(|_, times| {
             times.retain(|time| now < *time + MOVE_WINDOW);
             !times.is_empty()
         });

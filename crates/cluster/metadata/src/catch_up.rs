@@ -69,7 +69,8 @@ impl CatchUp {
                 // No partition relies on a replica that a reassignment is still adding.
             } else if record.leader().is_some() {
                 backlog.fetching.push(id);
-            } else if (record.refilling().contains(&broker_id) || record.is_offline_on(broker_id))
+            } else if (record.rereplicating().contains(&broker_id)
+                || record.is_offline_on(broker_id))
                 && record.replicas().len() > 1
             {
                 backlog.leaderless.push(id);

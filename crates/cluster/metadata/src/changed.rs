@@ -31,7 +31,9 @@ impl Changed {
                     }));
                 }
                 Record::RemoveTopic { topic_id } => changed.removed_topics.push(*topic_id),
-                Record::RetainTopic(topic) => changed.removed_topics.push(topic.deletion.topic_id),
+                Record::SoftDeleteTopic(topic) => {
+                    changed.removed_topics.push(topic.deletion.topic_id)
+                }
                 Record::Broker(_) => changed.brokers = true,
                 // The static defaults of an unregistered broker no longer count.
                 Record::RemoveBroker { .. } => (changed.brokers, changed.configs) = (true, true),
@@ -46,7 +48,7 @@ impl Changed {
                 | Record::Bucket(_)
                 | Record::Quorum(_)
                 | Record::Topic { .. }
-                | Record::RetainedPartition { .. }
+                | Record::SoftDeletedPartition { .. }
                 | Record::MissedMarker(..)
                 | Record::ScramUser(..)
                 | Record::ScramDecoyKey(_)

@@ -1,7 +1,7 @@
 //! Decides which brokers and disks lose their roles for lack of progress, and when they return
 //! (ADR 58).
 //!
-//! Brokers measure their disks, shards and links with [`Gauge`]s and report [`Vitals`]. The active
+//! Brokers measure their disks, shards and links with [`Gauge`]s and report [`Probes`]. The active
 //! controller compares them. This is a pure state machine: events carry their time.
 //!
 //! # Invariants
@@ -29,7 +29,7 @@ use crate::{Demotion, Image};
 
 pub use comparison::{Finding, Standing, Thresholds};
 pub(crate) use diagnosis::Report;
-pub use gauge::{DiskReading, Gauge, Reading, Recent, Vitals};
+pub use gauge::{DiskReading, Gauge, Probes, Reading, Recent};
 pub use load::{DiskLoad, NodeLoad, Work};
 
 /// The healthy period after a first demotion.
@@ -50,14 +50,14 @@ pub struct DetectorSettings {
 
 impl DetectorSettings {
     /// Returns whether any probe takes so long that its disk, shard or link could be found slow.
-    pub(crate) fn has_slow_probe(&self, vitals: &Vitals) -> bool {
+    pub(crate) fn has_slow_probe(&self, probes: &Probes) -> bool {
         let limit_ms = self
             .disks
             .floor_ms
             .min(self.links.floor_ms)
             .min(self.disks.hang_ms);
-        let disks = vitals.disks.iter().map(|disk| &disk.reading);
-        let mut readings = disks.chain(vitals.links.values()).chain([&vitals.shards]);
+        let disks = probes.disks.iter().map(|disk| &disk.reading);
+        let mut readings = disks.chain(probes.links.values()).chain([&probes.shards]);
         readings.any(|reading| reading.typical_ms() >= limit_ms)
     }
 }
@@ -119,12 +119,12 @@ impl Detector {
         };
         self.note_symptoms(diagnosis.symptoms(), now);
         self.note_demotions(census.reports, now);
-        let is_impaired = |report: &&Report<'_>| {
+        let is_degraded = |report: &&Report<'_>| {
             let subject = (report.broker_id, None);
             self.suspects.contains_key(&subject) || self.healthy_since.contains_key(&subject)
         };
-        let impaired = census.reports.iter().filter(is_impaired).count();
-        let is_short = 2 * census.in_service.saturating_sub(impaired) <= census.registered;
+        let degraded = census.reports.iter().filter(is_degraded).count();
+        let is_short = 2 * census.in_service.saturating_sub(degraded) <= census.registered;
         let mut verdicts = BTreeMap::new();
         for report in census.reports {
             let mut demotions = report.demotions.to_vec();

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::partition::{Event, InheritEvent};
 use crate::{
     BrokerRecord, ConfigResource, History, InternalTopic, PartitionRecord, QuorumRecord, Record,
-    Restored, RetainedTopic, Tombstones, remote::RemoteLogs,
+    Restored, SoftDeletedTopic, Tombstones, remote::RemoteLogs,
 };
 
 /// One topic in the metadata image, with the state of each of its partitions.
@@ -72,7 +72,8 @@ pub struct Image {
     pub deleted_topics: Tombstones,
     /// Deleted topics that can still be undeleted (guarantee `complete-undelete`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub retained_topics: BTreeMap<TopicId, Arc<RetainedTopic>>,
+    #[serde(rename = "retained_topics")]
+    pub soft_deleted_topics: BTreeMap<TopicId, Arc<SoftDeletedTopic>>,
     /// The internal topics by name, whether or not they exist (guarantee
     /// `no-unrequested-deletion`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -130,7 +131,7 @@ impl Image {
                 name,
                 owner,
             } => {
-                self.retained_topics.remove(topic_id);
+                self.soft_deleted_topics.remove(topic_id);
                 self.topic_ids.insert(name.clone(), *topic_id);
                 self.topics.entry(*topic_id).or_insert_with(|| {
                     Arc::new(TopicImage {
@@ -144,15 +145,15 @@ impl Image {
             Record::InternalTopic { name, topic } => {
                 Arc::make_mut(&mut self.internal_topics).insert(name.clone(), topic.clone());
             }
-            Record::RetainTopic(topic) => {
+            Record::SoftDeleteTopic(topic) => {
                 let topic_id = topic.deletion.topic_id;
                 self.remove_topic(&topic_id);
-                self.retained_topics
+                self.soft_deleted_topics
                     .insert(topic_id, Arc::new(topic.clone()));
             }
             Record::MissedMarker(id, marker) => {
                 let topic = self
-                    .retained_topics
+                    .soft_deleted_topics
                     .get_mut(&id.topic_id)
                     .map(Arc::make_mut);
                 if let Some(state) = topic.and_then(|topic| topic.partitions.get_mut(&id.partition))
@@ -162,8 +163,8 @@ impl Image {
                     *state = next;
                 }
             }
-            Record::RetainedPartition { id, state } => {
-                if let Some(topic) = self.retained_topics.get_mut(&id.topic_id) {
+            Record::SoftDeletedPartition { id, state } => {
+                if let Some(topic) = self.soft_deleted_topics.get_mut(&id.topic_id) {
                     Arc::make_mut(topic)
                         .partitions
                         .insert(id.partition, state.clone());
@@ -171,7 +172,7 @@ impl Image {
             }
             Record::RemoveTopic { topic_id } => {
                 self.remove_topic(topic_id);
-                self.retained_topics.remove(topic_id);
+                self.soft_deleted_topics.remove(topic_id);
                 self.deleted_topics.insert(*topic_id);
                 if self.remote_logs.contains_key(topic_id) {
                     Arc::make_mut(&mut self.remote_logs).remove(topic_id);

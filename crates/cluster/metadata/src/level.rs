@@ -170,20 +170,20 @@ impl Record {
             Record::Broker(broker) if !broker.flags.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.former_directory_ids.is_empty() => Level::V2,
             Record::Broker(broker) if !broker.demotions.is_empty() => Level::V2,
-            Record::Partition { state, .. } | Record::RetainedPartition { state, .. }
+            Record::Partition { state, .. } | Record::SoftDeletedPartition { state, .. }
                 if state.was_found_unwritten() =>
             {
                 Level::V3
             }
             Record::Partition { state, .. } if state.has_level_2_fields() => Level::V2,
-            Record::RetainedPartition { state, .. } if state.has_disk_faults() => Level::V2,
+            Record::SoftDeletedPartition { state, .. } if state.has_disk_faults() => Level::V2,
             Record::Cluster { .. }
             | Record::History(..)
             | Record::Quorum(..)
             | Record::Topic { .. }
             | Record::InternalTopic { .. }
-            | Record::RetainTopic(..)
-            | Record::RetainedPartition { .. }
+            | Record::SoftDeleteTopic(..)
+            | Record::SoftDeletedPartition { .. }
             | Record::MissedMarker(..)
             | Record::RemoveTopic { .. }
             | Record::Partition { .. }

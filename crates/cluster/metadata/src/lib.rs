@@ -16,13 +16,13 @@ mod apply;
 pub mod balancer;
 mod broker;
 mod catch_up;
-mod challenge;
 mod changed;
 pub mod clock;
 pub mod codec;
 mod command;
 mod config_resource;
 mod declarations;
+mod degradation;
 mod demotion;
 pub mod detector;
 mod disk_fault;
@@ -30,20 +30,20 @@ mod elections;
 mod error;
 mod history;
 mod image;
-mod impairment;
 mod internal;
 mod invariants;
 mod level;
+mod log_comparison;
 mod mirror;
 mod partition;
 mod queries;
 mod quorum;
 mod record;
 mod remote;
-mod retained;
 mod scram;
 pub mod sessions;
 mod settings;
+mod soft_deleted;
 #[cfg(test)]
 mod tests;
 mod tombstones;
@@ -52,7 +52,6 @@ pub use apply::group_configs::GROUP_CONFIG_OWNER;
 pub use apply::{Applied, ClusterState, PARTITIONS_PER_REQUEST_MAX, PRODUCER_ID_BLOCK};
 pub use broker::{BrokerRecord, DirectoryEpoch, Endpoint, Registration, SecurityProtocol};
 pub use catch_up::{Backlog, CatchUp};
-pub use challenge::{Challenge, ComparedLog, Comparison, MissedOutage};
 pub use changed::Changed;
 pub use codec::{COMMAND_BYTES_MAX, CodecError};
 pub use command::{
@@ -62,14 +61,15 @@ pub use command::{
     SourceTopic, StraySource, TopicRef,
 };
 pub use config_resource::ConfigResource;
+pub use degradation::{Degradation, Saturation};
 pub use demotion::Demotion;
 pub use disk_fault::{DiskFault, ReplicaCondition, ReportedReplicas};
 pub use error::{AlterPartitionError, CommandError};
 pub use history::{History, Position};
 pub use image::{Image, TopicImage};
-pub use impairment::{Impairment, Saturation};
 pub use internal::{INTERNAL_TOPIC_PROTECTION, InternalTopicSpec};
 pub use invariants::violations_between;
+pub use log_comparison::{ComparedLog, Comparison, LogComparison, MissedOutage};
 pub use mirror::{
     Bounds, CopiedAccess, Gap, MIRROR_TOPIC_PREFIX, Mirror, MirrorCut, MirrorOptions, MirrorState,
     MirroredTopic, Promotion, Setting, SettingValue, Settings,
@@ -80,8 +80,8 @@ pub use partition::{
     PartitionRecord, ReportedLog, StoredPartition,
 };
 pub use quorum::{ControllerAddress, QuorumCommand, QuorumRecord, Recovery};
-pub use record::{InternalTopic, QuotaAlteration, Record, RetainedTopic};
+pub use record::{InternalTopic, QuotaAlteration, Record, SoftDeletedTopic};
 pub use remote::{ObjectId, PointId, RemoteLog, RestoreSource, Restored};
-pub use retained::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use scram::ScramChange;
+pub use soft_deleted::{DeleteDelay, Deletion, IntactLogs, MissedMarker};
 pub use tombstones::Tombstones;

@@ -49,7 +49,7 @@ use replicas::{Replicas, Standing};
 pub(crate) use restart::{DataState, FoundLog, Restart};
 pub use stored::{InvalidPartition, PartitionRecord as StoredPartition};
 
-use crate::{Challenge, DiskFault, MissedOutage, RestoreSource};
+use crate::{DiskFault, LogComparison, MissedOutage, RestoreSource};
 
 /// The committed state of a partition.
 ///
@@ -102,7 +102,7 @@ impl PartitionRecord {
     }
 
     /// Returns the partition epoch, which increases with every change of this record except of
-    /// [`PartitionRecord::refilling`].
+    /// [`PartitionRecord::rereplicating`].
     #[inline]
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.partition_epoch
@@ -132,9 +132,9 @@ impl PartitionRecord {
     /// Returns the replicas whose log was replaced by an empty one or an older copy, or was damaged
     /// as the last in-sync one, and that have not been in the ISR since (guarantee
     /// `safe-rolling-restart`).
-    pub fn refilling(&self) -> Members<'_> {
+    pub fn rereplicating(&self) -> Members<'_> {
         self.replicas
-            .members(|replica| replica.standing == Standing::Refilling)
+            .members(|replica| replica.standing == Standing::Rereplicating)
     }
 
     /// Returns the ISR and the ELR together.
@@ -226,8 +226,8 @@ impl PartitionRecord {
 
     /// Returns the claim of an uncompared replica to have more than the last leader (guarantee
     /// `safe-truncation`).
-    pub fn challenge(&self) -> Option<&Challenge> {
-        self.leadership.vacancy()?.challenge.as_ref()
+    pub fn log_comparison(&self) -> Option<&LogComparison> {
+        self.leadership.vacancy()?.log_comparison.as_ref()
     }
 
     /// Returns the source of a restored partition, until a replica has downloaded its records.
@@ -304,7 +304,7 @@ impl PartitionRecord {
     pub(crate) fn has_level_2_fields(&self) -> bool {
         self.restoring().is_some()
             || self.inherited().promotion.is_some()
-            || self.challenge().is_some()
+            || self.log_comparison().is_some()
             || !self.uncompared().is_empty()
             || self.has_disk_faults()
             || self
@@ -338,8 +338,8 @@ impl PartitionRecord {
                 .iter()
                 .any(|log| log.broker_id == broker)
             || self
-                .challenge()
-                .is_some_and(|challenge| challenge.challenger == broker)
+                .log_comparison()
+                .is_some_and(|log_comparison| log_comparison.candidate == broker)
     }
 
     /// Returns the election candidates for when the ISR and ELR are empty: the last known ELR, or

@@ -10,10 +10,10 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use uuid::Uuid;
 
 use crate::partition::Electable;
-use crate::quorum::ERA_BITS;
+use crate::quorum::INDEX_BITS_PER_RECOVERY;
 use crate::{
     BrokerFlag, BrokerRecord, Deletion, Image, PartitionRecord, QuotaAlteration, Record,
-    RetainedTopic,
+    SoftDeletedTopic,
 };
 
 impl Image {
@@ -140,8 +140,8 @@ impl Image {
         for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });
         }
-        for topic in self.retained_topics.values() {
-            records.push(Record::RetainTopic(topic.as_ref().clone()));
+        for topic in self.soft_deleted_topics.values() {
+            records.push(Record::SoftDeleteTopic(topic.as_ref().clone()));
         }
         for (name, topic) in self.internal_topics.iter() {
             let name = name.clone();
@@ -296,16 +296,16 @@ impl Image {
     }
 
     /// Returns the last state of a partition whose topic is deleted but not purged.
-    pub fn retained_partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
-        self.retained_topics
+    pub fn soft_deleted_partition(&self, id: PartitionId) -> Option<&PartitionRecord> {
+        self.soft_deleted_topics
             .get(&id.topic_id)?
             .partitions
             .get(&id.partition)
     }
 
     /// Returns the topic of this deletion, unless it was purged or undeleted since.
-    pub fn retained(&self, deletion: Deletion) -> Option<&RetainedTopic> {
-        let topic = self.retained_topics.get(&deletion.topic_id)?;
+    pub fn soft_deleted(&self, deletion: Deletion) -> Option<&SoftDeletedTopic> {
+        let topic = self.soft_deleted_topics.get(&deletion.topic_id)?;
         (topic.deletion == deletion).then_some(topic)
     }
 
@@ -314,7 +314,7 @@ impl Image {
     pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
         // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
         let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);
-        ((self.index >> ERA_BITS) + step) << ERA_BITS
+        ((self.index >> INDEX_BITS_PER_RECOVERY) + step) << INDEX_BITS_PER_RECOVERY
     }
 
     /// Returns the id of the quorum's formation, followed by those of its recoveries. Empty before

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use ottla_types::{BrokerEpoch, BrokerId};
 
 /// The number of low bits of a log index that count within its era.
-pub(crate) const ERA_BITS: u32 = 40;
+pub(crate) const INDEX_BITS_PER_RECOVERY: u32 = 40;
 
 /// The host and port at which other nodes reach a controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,8 +113,10 @@ impl QuorumRecord {
 
     /// Returns whether this metadata descends from the quorum that issued the broker epoch.
     pub fn descends_from_issuer(&self, epoch: BrokerEpoch) -> bool {
-        let era = epoch.get().unsigned_abs() >> ERA_BITS;
+        let recovery_epoch = epoch.get().unsigned_abs() >> INDEX_BITS_PER_RECOVERY;
         let mut recoveries = self.recoveries.iter();
-        era == 0 || recoveries.any(|recovery| recovery.index >> ERA_BITS == era)
+        recovery_epoch == 0
+            || recoveries
+                .any(|recovery| recovery.index >> INDEX_BITS_PER_RECOVERY == recovery_epoch)
     }
 }

@@ -39,8 +39,10 @@ pub enum Record {
         topic: InternalTopic,
     },
     /// A topic was deleted, but brokers keep its logs. [`Record::Topic`] undeletes it.
-    RetainTopic(RetainedTopic),
-    RetainedPartition {
+    #[serde(rename = "RetainTopic")]
+    SoftDeleteTopic(SoftDeletedTopic),
+    #[serde(rename = "RetainedPartition")]
+    SoftDeletedPartition {
         id: PartitionId,
         /// The partition's complete new state.
         state: PartitionRecord,
@@ -118,7 +120,7 @@ pub struct QuotaAlteration {
 /// A deleted topic that has not been purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RetainedTopic {
+pub struct SoftDeletedTopic {
     pub deletion: Deletion,
     /// The topic's name, which a new topic may have taken.
     pub name: String,

@@ -62,7 +62,8 @@ pub struct PointId {
 pub struct Restored {
     pub point: PointId,
     /// The era that the cluster claims in the bucket; `None` in a drill.
-    pub era: Option<u64>,
+    #[serde(rename = "era")]
+    pub owner_epoch: Option<u64>,
     /// All lower producer ids are the old cluster's (guarantee `consistent-restore`).
     pub first_producer_id: ProducerId,
 }

@@ -28,7 +28,7 @@ use self::{resignation::Testimony, session::Session};
 use crate::{
     Command, Image,
     balancer::Link,
-    detector::{Census, Detector, DetectorSettings, Report, Vitals},
+    detector::{Census, Detector, DetectorSettings, Probes, Report},
 };
 
 pub use resignation::ControllerNode;
@@ -253,12 +253,12 @@ impl Sessions {
     }
 
     /// Records what a broker has measured, which it sends with each heartbeat.
-    pub fn report(&mut self, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {
+    pub fn report(&mut self, id: BrokerId, epoch: BrokerEpoch, probes: Probes) {
         let settings = self.detector_settings;
         if let Some(session) = self.current(id, epoch) {
             session.has_slow_probe =
-                settings.is_some_and(|settings| settings.has_slow_probe(&vitals));
-            session.vitals = Some(vitals);
+                settings.is_some_and(|settings| settings.has_slow_probe(&probes));
+            session.probes = Some(probes);
         }
     }
 
@@ -276,7 +276,7 @@ impl Sessions {
     pub fn working_links(&self) -> BTreeSet<Link> {
         let mut working = BTreeSet::new();
         for (&from, session) in &self.brokers {
-            for (&to, reading) in session.vitals.iter().flat_map(|vitals| &vitals.links) {
+            for (&to, reading) in session.probes.iter().flat_map(|probes| &probes.links) {
                 let waiting = Duration::from_millis(reading.waiting_ms);
                 if reading.recent.is_some() && waiting < self.limits.session {
                     working.insert(Link { from, to });
@@ -417,7 +417,7 @@ impl Sessions {
         let reports = Vec::from_iter(live.filter_map(|(id, session)| {
             Some(Report {
                 broker_id: *id,
-                vitals: session.vitals.as_ref()?,
+                probes: session.probes.as_ref()?,
                 demotions: &session.demotions,
             })
         }));

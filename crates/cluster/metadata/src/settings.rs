@@ -111,7 +111,7 @@ impl Image {
             Some(value) => value
                 .trim()
                 .parse()
-                .map_or(FlushMode::Page, FlushMode::of_flush_messages),
+                .map_or(FlushMode::PageCache, FlushMode::of_flush_messages),
             None => unset,
         }
     }

@@ -8,7 +8,7 @@
 
 mod layout;
 mod leaders;
-mod leveling;
+mod load_balancing;
 mod rules;
 
 use ottla_types::BrokerId;

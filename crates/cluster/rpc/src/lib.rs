@@ -11,12 +11,12 @@ pub mod convert;
 mod gate;
 mod login;
 pub mod login_check;
+mod probes;
 mod resolver;
 mod sessions;
 pub mod stream;
 mod tcp;
 mod timeouts;
-mod vitals;
 
 pub use connect::Connector;
 pub use connection::{Connection, PeerAccess};

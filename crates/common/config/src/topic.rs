@@ -358,7 +358,7 @@ mod tests {
     fn unset_keys_use_ottla_defaults() {
         let server = server_with("");
         let topic = TopicConfig::resolve(None, None, None, &server);
-        assert_eq!(topic.flush_mode(), FlushMode::Ack);
+        assert_eq!(topic.flush_mode(), FlushMode::Fsync);
         assert_eq!(topic.retention_ms, Some(604_800_000));
         assert_eq!(topic.retention_bytes, None);
         assert_eq!(topic.segment_bytes, 1 << 30);
@@ -400,7 +400,7 @@ mod tests {
         let server = server_with("");
         let topic = map(&[("flush.messages", "9223372036854775807")]);
         let topic = TopicConfig::resolve(&topic, None, None, &server);
-        assert_eq!(topic.flush_mode(), FlushMode::Page);
+        assert_eq!(topic.flush_mode(), FlushMode::PageCache);
     }
 
     #[test]

@@ -122,7 +122,7 @@ impl DemotionCause {
 
 named_enum!(
     /// What keeps a running broker from doing its work, from worst to least.
-    ImpairmentKind {
+    DegradationKind {
         /// A call to one of its disks has hung for a session timeout.
         StalledDisk = "stalled disk",
         /// One of its shards has handled nothing for a session timeout.

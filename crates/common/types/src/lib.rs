@@ -24,7 +24,7 @@ mod topic_name;
 mod transaction;
 
 pub use admin::{
-    BrokerCondition, BrokerFlag, DemotionCause, ImpairmentKind, LinkState, MirrorAction,
+    BrokerCondition, BrokerFlag, DegradationKind, DemotionCause, LinkState, MirrorAction,
     MirrorStage, MoveState, PromotionMode, SaturatedResource,
 };
 pub use causes::with_causes;

@@ -33,10 +33,10 @@ use crate::{
     listener::{ControllerListener, Incoming, accept_all},
     peers::{MESSAGE_BYTES_MAX, Peers},
     preferred::PreferredLeaders,
+    probes::{PING_INTERVAL, ping_voters, probe_disk},
     raft::{Probe, Quorum, QuorumStartError, RaftService, ReplicaKey, StoreError, open_disk},
     service::{ControllerService, proposal_permits},
     sessions::SessionHub,
-    vitals::{PING_INTERVAL, ping_voters, probe_disk},
 };
 
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";

@@ -45,10 +45,10 @@ impl PartitionCounts {
         match record {
             Record::Partition { id, state } => self.partition(*id, state),
             Record::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
-            Record::RetainTopic(topic) => self.remove_topic(topic.deletion.topic_id),
+            Record::SoftDeleteTopic(topic) => self.remove_topic(topic.deletion.topic_id),
             Record::Cluster { .. }
             | Record::InternalTopic { .. }
-            | Record::RetainedPartition { .. }
+            | Record::SoftDeletedPartition { .. }
             | Record::MissedMarker(..)
             | Record::Quorum(_)
             | Record::Topic { .. }

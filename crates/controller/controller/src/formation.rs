@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The interval between checks of the quorum's membership.
-const ROUND: Duration = crate::vitals::PING_INTERVAL;
+const ROUND: Duration = crate::probes::PING_INTERVAL;
 /// The timeout of an `Identify` call to a voter.
 const IDENTIFY_LIMIT: Duration = Duration::from_millis(500);
 /// How long a new controller waits for the other voters before it names the absent ones.

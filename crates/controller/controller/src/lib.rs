@@ -31,13 +31,13 @@ mod links;
 mod listener;
 mod peers;
 mod preferred;
+mod probes;
 mod raft;
 mod recovery;
 mod relation;
 mod replica_key;
 mod service;
 mod sessions;
-mod vitals;
 
 #[cfg(test)]
 mod cluster_tests;

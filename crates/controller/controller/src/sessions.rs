@@ -19,7 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use ottla_metadata::{
     Command,
-    detector::Vitals,
+    detector::Probes,
     sessions::{Action, Beat, ControllerNode, Dial, Due, FenceReason, Limits, Probe, Sessions},
 };
 use ottla_rpc::controller::FenceCause;
@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use crate::{
     clock::Clocks, cluster::Cluster, election::Elections, leadership::Active, peers::Peers,
-    raft::Quorum, vitals::PING_INTERVAL,
+    probes::PING_INTERVAL, raft::Quorum,
 };
 
 /// Pause between connection attempts to one broker.
@@ -460,8 +460,8 @@ impl SessionHub {
         }
     }
 
-    pub(crate) fn report(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, vitals: Vitals) {
-        self.during(period, |sessions| sessions.report(id, epoch, vitals));
+    pub(crate) fn report(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, probes: Probes) {
+        self.during(period, |sessions| sessions.report(id, epoch, probes));
     }
 
     pub(crate) fn broker_status(

@@ -137,9 +137,9 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
         items.iter().map(subject).collect()
     }
     let topic = |name: &str| Subject::Topic(name.to_owned());
-    let retained = |deletion: &Deletion| {
+    let soft_deleted = |deletion: &Deletion| {
         image
-            .retained(*deletion)
+            .soft_deleted(*deletion)
             .map_or(Subject::Cluster, |deleted| topic(&deleted.name))
     };
     match command {
@@ -149,8 +149,8 @@ pub(crate) fn subjects(command: &Command, image: &Image) -> Vec<Subject> {
             TopicRef::Name(name) => topic(name),
             TopicRef::Id(id) => image.topic_name(*id).map_or(Subject::Cluster, topic),
         }),
-        Command::UndeleteTopic(deletion, _) => vec![retained(deletion)],
-        Command::PurgeTopics(all) => each(all, retained),
+        Command::UndeleteTopic(deletion, _) => vec![soft_deleted(deletion)],
+        Command::PurgeTopics(all) => each(all, soft_deleted),
         Command::ImportStrays { target, .. } => vec![match target {
             ImportTarget::Topic(request) => topic(&request.name),
             ImportTarget::Partitions(request) => topic(&request.name),
@@ -208,7 +208,9 @@ fn mirror_options(options: &MirrorOptions) -> String {
 }
 
 fn deleted(image: &Image, deletion: &Deletion) -> String {
-    let name = image.retained(*deletion).map_or("?", |topic| &topic.name);
+    let name = image
+        .soft_deleted(*deletion)
+        .map_or("?", |topic| &topic.name);
     format!("topic {name} with id {}", deletion.topic_id)
 }
 

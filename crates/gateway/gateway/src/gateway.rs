@@ -123,13 +123,13 @@ impl Gateway {
                 parts.broker.metadata(),
                 Connections::within(open_files_max()),
             ),
-            Role::Controller(link) => {
+            Role::Controller(controller_client) => {
                 routes
                     .0
                     .retain(|route| controller::APIS.contains(&route.api));
                 let connections =
                     Connections::new(controller::CONNECTIONS_MAX, controller::LOGINS_MAX);
-                (link.metadata.clone(), connections)
+                (controller_client.metadata.clone(), connections)
             }
         };
         let network = &config.server.network;

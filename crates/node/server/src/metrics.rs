@@ -17,6 +17,7 @@ mod group_types;
 mod mirror;
 mod named;
 mod pages;
+mod probes;
 mod process;
 mod recent;
 mod registry;
@@ -25,7 +26,6 @@ mod series;
 mod share;
 mod tasks;
 mod topics;
-mod vitals;
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -42,9 +42,9 @@ pub(crate) use clients::ClientMetrics;
 pub(crate) use mirror::MirrorMetrics;
 pub(crate) use named::{ClusterMetricsError, NamedMetrics};
 pub(crate) use pages::Pages;
+pub(crate) use probes::ProbeMetrics;
 pub(crate) use recent::Recent;
 pub(crate) use remote::RemoteMetrics;
-pub(crate) use vitals::VitalsMetrics;
 
 /// A node's statistics for one scrape. Components that are not running are `None`.
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) recent: recent::Window,
     pub(crate) named: Option<NamedMetrics>,
     pub(crate) health: Option<(BrokerState, Vec<LogDirInfo>)>,
-    pub(crate) vitals: VitalsMetrics,
+    pub(crate) probes: ProbeMetrics,
     pub(crate) broker: Option<MetricsSnapshot>,
     pub(crate) groups: Option<GroupMetrics>,
     pub(crate) transactions: Option<TransactionMetrics>,
@@ -126,7 +126,7 @@ impl Collector for NodeMetrics {
         if let Some((state, log_dirs)) = &self.health {
             broker::health(encoder, *state, log_dirs)?;
         }
-        self.vitals.encode(encoder)?;
+        self.probes.encode(encoder)?;
         if let Some(named) = &self.named {
             named.encode_into(encoder)?;
         }

@@ -44,11 +44,11 @@ impl NodeBucket {
             .map_err(|error| refused(&error.to_string()))?;
         let bucket = Bucket::new(store, config.cache_bytes);
         // A drill must not write. Its brokers never claim the bucket, and all others test it first.
-        let may_be_drill = config
+        let may_be_read_only_restore = config
             .restore
             .as_ref()
             .is_some_and(|restore| !restore.is_takeover);
-        if server.roles.broker && !may_be_drill {
+        if server.roles.broker && !may_be_read_only_restore {
             let bucket = bucket.clone();
             if let Some(Ok(false)) = briefly(async move { bucket.honors_conditions().await }).await
             {

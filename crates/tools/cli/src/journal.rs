@@ -12,7 +12,7 @@ pub(crate) fn warn_of_newer_records<'a>(files: impl Iterator<Item = &'a Path>) {
         .flat_map(fs::read_dir)
         .flatten()
         .flatten();
-    if entries.any(|entry| inspect::is_journal_link(&entry.file_name().to_string_lossy())) {
+    if entries.any(|entry| inspect::is_journal_marker(&entry.file_name().to_string_lossy())) {
         eprintln!(
             "warning: the node is running or was not stopped cleanly, so its newest records may be \
              only in its journal, which this command does not read"

@@ -93,7 +93,7 @@ pub struct BucketState {
     /// What keeps the broker from using it.
     pub problems: Vec<String>,
     /// Whether the cluster was restored without claiming the bucket.
-    pub is_drill: bool,
+    pub is_read_only_restore: bool,
     pub has_backup: bool,
     /// The age of the newest complete restore point, if the broker knows of one.
     pub backup_age_ms: Option<u64>,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_types::Level;
-use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 
 use crate::{GUIDE, advice, check_text, directory, root, unreleased};
 
@@ -279,7 +279,9 @@ impl Reader<'_> {
             depth == 0 && is(token, ",")
         };
         for member in members.split(ends_member) {
-            match split_attributes(member) {
+            let (mut attributes, member) = split_attributes(member);
+            let member = with_stored_name(member, &mut attributes);
+            match (attributes, &member[..]) {
                 (attributes, [name, rest @ ..]) if is_enum => {
                     self.shape(&format!("{owner}::{name}"), &attributes, rest, false);
                 }
@@ -337,6 +339,21 @@ fn split_attributes(mut tokens: &[TokenTree]) -> (Vec<String>, &[TokenTree]) {
             _ => return (attributes, tokens),
         };
     }
+}
+
+/// Gives a field or variant the name under which it is stored, and removes that `serde(rename)` from
+/// `attributes`. A change of the Rust name alone then changes no fact.
+fn with_stored_name(member: &[TokenTree], attributes: &mut Vec<String>) -> Vec<TokenTree> {
+    let mut member = member.to_vec();
+    attributes.retain(|attribute| {
+        let renamed = attribute.strip_prefix("serde(rename=\"");
+        let Some(stored) = renamed.and_then(|rest| rest.strip_suffix("\")")) else {
+            return true;
+        };
+        member[0] = Ident::new(stored, Span::call_site()).into();
+        false
+    });
+    member
 }
 
 /// Returns the contents of all brackets at any depth, which include the attributes.

@@ -84,8 +84,8 @@ impl World {
             return Ok(());
         }
         let stored = match self.rules().bounds.mode {
-            FlushMode::Ack => &node.log[..node.durable],
-            FlushMode::Page => &node.log[..],
+            FlushMode::Fsync => &node.log[..node.durable],
+            FlushMode::PageCache => &node.log[..],
         };
         if stored.starts_with(committed) {
             return Ok(());

@@ -49,8 +49,8 @@ enum Mode {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let mode = match arguments.mode {
-        Mode::Ack => FlushMode::Ack,
-        Mode::Page => FlushMode::Page,
+        Mode::Ack => FlushMode::Fsync,
+        Mode::Page => FlushMode::PageCache,
     };
     let without = arguments
         .without

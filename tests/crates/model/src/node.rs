@@ -363,7 +363,7 @@ impl Node {
         self.proposal = None;
         self.drop_empty_epochs();
         let harmless =
-            matches!(loss, Loss::Unflushed { .. }) && rules.bounds.mode == FlushMode::Ack;
+            matches!(loss, Loss::Unflushed { .. }) && rules.bounds.mode == FlushMode::Fsync;
         self.loss = if harmless { Loss::Nothing } else { loss };
     }
 
@@ -382,7 +382,7 @@ impl Node {
         let mut replica = Replica::new(self.id, settings, marks, known, first_subscription);
         for other in BROKERS {
             if other != self.id {
-                replica.on_link_up(other, &mut Vec::new());
+                replica.on_stream_up(other, &mut Vec::new());
             }
         }
         self.replica = Some(replica);

@@ -47,8 +47,8 @@ impl Bounds {
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mode = match self.mode {
-            FlushMode::Ack => "ack",
-            FlushMode::Page => "page",
+            FlushMode::Fsync => "ack",
+            FlushMode::PageCache => "page",
         };
         write!(
             f,
@@ -102,13 +102,13 @@ impl Guard {
     #[must_use]
     pub fn bounds(self) -> Bounds {
         let (mode, counts) = match self {
-            Guard::IsrShrinkAwaitsCommit => (FlushMode::Ack, [1, 0, 0, 0, 0]),
-            Guard::TruncateByLeaderEpoch => (FlushMode::Ack, [1, 1, 1, 0, 0]),
-            Guard::ElectFromIsrOrElr => (FlushMode::Ack, [1, 2, 3, 0, 0]),
-            Guard::CheckReportEpoch => (FlushMode::Page, [2, 2, 3, 0, 1]),
-            Guard::CheckBrokerEpochOnJoin => (FlushMode::Ack, [1, 0, 2, 1, 0]),
-            Guard::CheckFlushGeneration => (FlushMode::Ack, [2, 1, 1, 0, 1]),
-            Guard::RemoveAfterUncleanRestart => (FlushMode::Ack, [1, 1, 2, 1, 0]),
+            Guard::IsrShrinkAwaitsCommit => (FlushMode::Fsync, [1, 0, 0, 0, 0]),
+            Guard::TruncateByLeaderEpoch => (FlushMode::Fsync, [1, 1, 1, 0, 0]),
+            Guard::ElectFromIsrOrElr => (FlushMode::Fsync, [1, 2, 3, 0, 0]),
+            Guard::CheckReportEpoch => (FlushMode::PageCache, [2, 2, 3, 0, 1]),
+            Guard::CheckBrokerEpochOnJoin => (FlushMode::Fsync, [1, 0, 2, 1, 0]),
+            Guard::CheckFlushGeneration => (FlushMode::Fsync, [2, 1, 1, 0, 1]),
+            Guard::RemoveAfterUncleanRestart => (FlushMode::Fsync, [1, 1, 2, 1, 0]),
         };
         Bounds::new(mode, counts)
     }

@@ -104,7 +104,7 @@ impl Search {
         let states_max = self.world.rules().bounds.states_max;
         while (at as usize) < self.states.len() && self.states.len() < states_max {
             if at as usize == level_ends {
-                depth = depth + 1;
+                depth += 1;
                 level_ends = self.states.len();
             }
             let from = *self.states.get(at);

@@ -17,20 +17,20 @@ fn assert_invariants(bounds: Bounds) {
 
 #[test]
 fn to_r13_hold_over_two_leader_changes() {
-    assert_invariants(Bounds::new(FlushMode::Ack, [1, 2, 3, 0, 0]));
-    assert_invariants(Bounds::new(FlushMode::Page, [2, 2, 3, 0, 0]));
+    assert_invariants(Bounds::new(FlushMode::Fsync, [1, 2, 3, 0, 0]));
+    assert_invariants(Bounds::new(FlushMode::PageCache, [2, 2, 3, 0, 0]));
 }
 
 #[test]
 fn to_r14_hold_when_a_broker_loses_data() {
-    assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 1, 0]));
-    assert_invariants(Bounds::new(FlushMode::Page, [1, 1, 2, 1, 0]));
+    assert_invariants(Bounds::new(FlushMode::Fsync, [1, 1, 2, 1, 0]));
+    assert_invariants(Bounds::new(FlushMode::PageCache, [1, 1, 2, 1, 0]));
 }
 
 #[test]
 fn hold_with_a_delayed_message() {
-    assert_invariants(Bounds::new(FlushMode::Ack, [1, 1, 2, 0, 1]));
-    assert_invariants(Bounds::new(FlushMode::Page, [2, 1, 1, 0, 1]));
+    assert_invariants(Bounds::new(FlushMode::Fsync, [1, 1, 2, 0, 1]));
+    assert_invariants(Bounds::new(FlushMode::PageCache, [2, 1, 1, 0, 1]));
 }
 
 /// Two ISR changes leave the leader alone with an ELR member, which then replaces it.
@@ -38,7 +38,7 @@ fn hold_with_a_delayed_message() {
 fn a_stuck_leader_is_replaced_safely_while_it_still_runs() {
     assert_invariants(Bounds {
         demotions: 1,
-        ..Bounds::new(FlushMode::Ack, [1, 1, 3, 0, 0])
+        ..Bounds::new(FlushMode::Fsync, [1, 1, 3, 0, 0])
     });
 }
 

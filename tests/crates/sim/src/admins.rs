@@ -10,8 +10,8 @@ mod controllers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_controller_client::RetriedCommand;
 use ottla_invariants::Violation;
-use ottla_link::RetriedCommand;
 use ottla_metadata::{
     AlterConfigOp, Command, CommandError, ConfigAlteration, ConfigResource, CreatePartitions,
     CreateTopic, DeleteTopic, Image, Outcome, PartitionRecord, Reassignment, TopicRef,

@@ -3,9 +3,9 @@
 mod balancer;
 mod bucket;
 mod controller;
+mod controller_client;
 pub(crate) mod crashes;
 pub(crate) mod handlers;
-mod link;
 pub(crate) mod mirrors;
 mod pings;
 mod process;

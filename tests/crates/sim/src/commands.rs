@@ -1,4 +1,5 @@
-//! Carries the commands of `Link::execute`, such as barriers, over the simulated network.
+//! Carries the commands of `ControllerClient::execute`, such as barriers, over the simulated
+//! network.
 //!
 //! A command is resent until its deadline, so it must be idempotent. `admins.rs` simulates retries
 //! of the other commands.
@@ -8,7 +9,7 @@ use std::sync::mpsc;
 use futures::{FutureExt as _, channel::oneshot};
 use tokio::time::Instant;
 
-use ottla_link::{ControllerError, Link, PendingCall, Transport};
+use ottla_controller_client::{ControllerClient, ControllerError, PendingCall, Transport};
 use ottla_metadata::{
     Command, Outcome,
     balancer::{Request, Status},
@@ -70,11 +71,11 @@ impl Transport for Queues {
 }
 
 impl Commands {
-    /// Makes `link` submit its commands to the returned queue.
-    pub(crate) fn attach(link: &Link) -> Commands {
+    /// Makes `controller_client` submit its commands to the returned queue.
+    pub(crate) fn attach(controller_client: &ControllerClient) -> Commands {
         let (submit, submitted) = mpsc::channel();
         let (ask, asked) = mpsc::channel();
-        link.set_transport(Queues {
+        controller_client.set_transport(Queues {
             commands: submit,
             size_queries: ask,
         });

@@ -5,8 +5,8 @@ mod group;
 
 use std::collections::BTreeMap;
 
-use ottla_link::SessionState;
-use ottla_metadata::{Command, Outcome, detector::Vitals, sessions::Beat};
+use ottla_controller_client::SessionState;
+use ottla_metadata::{Command, Outcome, detector::Probes, sessions::Beat};
 use ottla_types::BrokerEpoch;
 
 use crate::{net::Place, params::Micros};
@@ -108,7 +108,7 @@ pub(crate) enum Request {
 pub(crate) struct Heartbeat {
     pub(crate) epoch: BrokerEpoch,
     pub(crate) beat: Beat,
-    pub(crate) vitals: Vitals,
+    pub(crate) probes: Probes,
     pub(crate) clock: ottla_types::ClockReading,
 }
 

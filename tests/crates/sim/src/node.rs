@@ -14,8 +14,8 @@ use ottla_broker::{
     driven::{DiskJob, DrivenBroker, DrivenClock, ReplicaSnapshot},
 };
 use ottla_bucket::{Bucket, testing::MemoryStore};
+use ottla_controller_client::{RequestId, Subject};
 use ottla_coordinator::{Coordinator, StateTopic, transaction::TxnCoordinator};
-use ottla_link::{RequestId, Subject};
 use ottla_metadata::{Image, InternalTopicSpec, sessions::Beat};
 use ottla_storage::PRODUCER_BYTES;
 use ottla_types::{BrokerId, MonotonicMs, PartitionId, WallClockMs};
@@ -37,7 +37,7 @@ use crate::{
 
 /// Transport state of a broker's controller link.
 #[derive(Default)]
-pub(crate) struct Link {
+pub(crate) struct ControllerConnection {
     /// The in-flight registration: request token, incarnation id and send time.
     pub(crate) registering: Option<(u64, uuid::Uuid, Micros)>,
     pub(crate) not_before: Micros,
@@ -95,7 +95,7 @@ pub(crate) struct Node {
     pub(crate) blocked_shard: Option<usize>,
     /// When the controller in this process last handed over its role.
     pub(crate) resigned_at: Option<std::time::Instant>,
-    pub(crate) link: Link,
+    pub(crate) controller_client: ControllerConnection,
     /// Connection ids of this node's streams to leaders, by leader and lane.
     pub(crate) calls: BTreeMap<(usize, u32), u64>,
     /// Connection ids of all replica streams to or from this node.
@@ -149,7 +149,7 @@ impl Node {
             blocked_shard: None,
             hangs_next_sync: false,
             resigned_at: None,
-            link: Link::default(),
+            controller_client: ControllerConnection::default(),
             calls: BTreeMap::new(),
             streams: BTreeSet::new(),
             call_not_before: BTreeMap::new(),
@@ -195,7 +195,7 @@ impl Node {
             self.wall_offset_ms = 0;
         }
         self.set_clock(now);
-        self.link = Link::default();
+        self.controller_client = ControllerConnection::default();
         self.jobs.clear();
         self.blocked_shard = None;
         self.resigned_at = None;
@@ -226,7 +226,7 @@ impl Node {
                 .set(Some(disk.files.calls_after_failure()).filter(|calls| *calls > 0));
         }
         self.step_at = vec![[None; 2]; broker.shard_count()];
-        self.link.commands = Commands::attach(broker.link());
+        self.controller_client.commands = Commands::attach(broker.controller_client());
         self.groups = params.groups.as_ref().map(|groups| {
             let clock = Arc::clone(&self.clock);
             let disks = self.disks.clone();

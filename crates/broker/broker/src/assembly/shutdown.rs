@@ -35,14 +35,16 @@ impl Parts {
         self.advance_state(BrokerState::PendingControlledShutdown);
         let config = &self.shared.config;
         let clock = &self.shared.clock;
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         let broker_id = config.broker_id;
-        let mut session = link.session();
-        if !session.borrow().unfenced || !can_hand_over(&link.metadata().load(), broker_id) {
+        let mut session = controller_client.session();
+        if !session.borrow().unfenced
+            || !can_hand_over(&controller_client.metadata().load(), broker_id)
+        {
             info!("skipping controlled shutdown: no other broker can take over");
             return;
         }
-        link.want_shutdown();
+        controller_client.want_shutdown();
         let started = clock.instant();
         let mut has_moved_all = false;
         loop {
@@ -64,7 +66,7 @@ impl Parts {
             if elapsed >= Duration::from_millis(config.server.cluster.shutdown_timeout_ms) {
                 return warn!("controlled shutdown timed out");
             }
-            let image = link.metadata().load_full();
+            let image = controller_client.metadata().load_full();
             has_moved_all = !can_hand_over(&image, broker_id)
                 && image.partitions_led_by(broker_id).next().is_none();
         }
@@ -73,28 +75,28 @@ impl Parts {
     /// Has the controller fence this broker, and waits until the other brokers no longer list it.
     /// Clients would otherwise be sent to a closed port until the controller notices.
     pub(crate) async fn leave(&self) {
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         let broker_id = self.shared.config.broker_id;
-        let session = *link.session().borrow();
-        let is_alone = link
+        let session = *controller_client.session().borrow();
+        let is_alone = controller_client
             .metadata()
             .load()
             .live_brokers()
             .all(|broker| broker.broker_id == broker_id);
-        let Some(broker_epoch) = link
+        let Some(broker_epoch) = controller_client
             .broker_epoch()
             .filter(|_| session.connected && !is_alone)
         else {
             return;
         };
         // Without this, the next heartbeat would unfence the broker again.
-        link.want_shutdown();
+        controller_client.want_shutdown();
         let fence = Command::FenceBroker {
             broker_id,
             broker_epoch,
         };
         let deadline = self.shared.clock.instant() + FENCE_TIMEOUT;
-        if let Err(error) = link.execute(fence, deadline).await {
+        if let Err(error) = controller_client.execute(fence, deadline).await {
             info!(%error, "stopping without being fenced");
         }
     }
@@ -142,7 +144,7 @@ impl Parts {
         let log_dir = &disk.log_dir;
         let own = marks.iter().filter(|(number, _)| *number == disk.number);
         log_dir.write_checkpoints(&Vec::from_iter(own.map(|(_, marks)| marks.clone())))?;
-        match self.shared.link.broker_epoch() {
+        match self.shared.controller_client.broker_epoch() {
             Some(epoch) if !log_dir.failed() => log_dir.mark_clean_shutdown(Some(epoch)),
             Some(_) | None => Ok(()),
         }

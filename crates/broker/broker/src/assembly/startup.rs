@@ -44,7 +44,7 @@ impl Parts {
         config
             .events
             .record_own(Kind::Node, severity, &format!("started {how}"));
-        self.shared.link.register(Registration {
+        self.shared.controller_client.register(Registration {
             broker_id: config.broker_id,
             cluster_id: config.server.cluster_id.clone(),
             formation_id: opened().find_map(|opened| opened.formation_id),
@@ -112,7 +112,7 @@ impl Parts {
         self: Arc<Self>,
         recovery: impl Future<Output = Option<Recovered>>,
     ) {
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         self.advance_state(BrokerState::Recovering);
         let Some(recovered) = recovery.await else {
             return;
@@ -120,16 +120,16 @@ impl Parts {
         let Some(recovered) = self.adopt_held_logs(recovered).await else {
             return;
         };
-        link.reregister_with_damage(&recovered.damaged);
+        controller_client.reregister_with_damage(&recovered.damaged);
         self.report_missing_logs(&recovered.found).await;
-        link.open_feed();
-        link.fed().await;
+        controller_client.open_feed();
+        controller_client.fed().await;
         self.report_stale_directory();
         self.persist_cluster_id().await;
         recovered.counters.report(&self.shared).await;
         self.declare_settings().await;
-        link.set_ready();
-        let unfenced = link
+        controller_client.set_ready();
+        let unfenced = controller_client
             .session()
             .wait_for(|state| state.unfenced)
             .await
@@ -142,7 +142,7 @@ impl Parts {
     /// Puts the static settings that other nodes need into the metadata, before any client is served.
     /// Retries until it succeeds.
     async fn declare_settings(&self) {
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         let config = &self.shared.config;
         let image = self.shared.image.load_full();
         let broker_id = config.broker_id;
@@ -167,10 +167,15 @@ impl Parts {
         self.declare(alter(alterations)).await;
         if raises_min_isr {
             info!("made this broker's min.insync.replicas the cluster's default");
-            link.metadata()
+            controller_client
+                .metadata()
                 .until(|image| image.configs_of(&file) == Some(values))
                 .await;
-            if let Some(raise) = link.metadata().load_full().raise_min_isr_to_files() {
+            if let Some(raise) = controller_client
+                .metadata()
+                .load_full()
+                .raise_min_isr_to_files()
+            {
                 self.declare(alter(vec![raise])).await;
             }
         }
@@ -179,7 +184,11 @@ impl Parts {
     async fn declare(&self, command: Command) {
         let shared = &self.shared;
         let deadline = || shared.clock.instant() + Duration::from_secs(5);
-        while let Err(error) = shared.link.execute(command.clone(), deadline()).await {
+        while let Err(error) = shared
+            .controller_client
+            .execute(command.clone(), deadline())
+            .await
+        {
             warn!(%error, "declare static settings, retrying");
             shared.clock.sleep(Duration::from_millis(200)).await;
         }
@@ -192,20 +201,20 @@ impl Parts {
 
     /// Waits for an image that includes the current registration.
     pub(super) async fn current_image(&self) -> Arc<Image> {
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         let is_current = |image: &Image| {
-            let epoch = link.broker_epoch();
+            let epoch = controller_client.broker_epoch();
             epoch.is_some_and(|epoch| image.index >= epoch.get().unsigned_abs())
         };
-        link.metadata().until(is_current).await;
-        link.metadata().load_full()
+        controller_client.metadata().until(is_current).await;
+        controller_client.metadata().load_full()
     }
 
     /// Reports each replica that is in the ISR or ELR but has no directory (guarantee
     /// `stale-disks-detected`). This must precede the first image, for which the shards would
     /// create an empty log in its place.
     async fn report_missing_logs(&self, found: &BTreeSet<PartitionId>) {
-        let link = &self.shared.link;
+        let controller_client = &self.shared.controller_client;
         let broker_id = self.shared.config.broker_id;
         let image = self.current_image().await;
         let has_strays = self.disks.iter().any(|disk| disk.log_dir.stray_count() > 0);
@@ -255,9 +264,9 @@ impl Parts {
         metrics
             .damaged_replicas_found
             .add_len(missing.len() + lost.len());
-        link.reregister_with_damage(&lost);
+        controller_client.reregister_with_damage(&lost);
         missing.extend(&unwritten);
-        link.reregister_without(&missing, &unwritten);
+        controller_client.reregister_without(&missing, &unwritten);
     }
 
     /// Returns whether a replica without a directory has lost nothing, as when the broker crashed
@@ -285,7 +294,7 @@ impl Parts {
     /// Alerts the operator if the controller found the log directory to be an older copy (guarantee
     /// `stale-disks-detected`).
     fn report_stale_directory(&self) {
-        let image = self.shared.link.metadata().load();
+        let image = self.shared.controller_client.metadata().load();
         let broker = image.broker(self.shared.config.broker_id);
         if broker.is_some_and(|broker| broker.directory_epoch.stale) {
             self.shared.metrics.stale_directories.inc();
@@ -301,7 +310,7 @@ impl Parts {
     /// Persists the cluster id (guarantee `unique-node-identity`) and the machine's boot id in the
     /// log directories.
     async fn persist_cluster_id(&self) {
-        let image = self.shared.link.metadata().load_full();
+        let image = self.shared.controller_client.metadata().load_full();
         let Some(cluster_id) = image.cluster_id.clone() else {
             return;
         };

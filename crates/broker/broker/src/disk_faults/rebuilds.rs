@@ -60,7 +60,11 @@ pub(super) async fn admit(
     let config = &shared.config;
     let request = Request::Sizes(config.broker_id);
     let deadline = shared.clock.instant() + REQUEST_TIMEOUT;
-    let status = shared.link.call_balancer(&request, deadline).await.ok()?;
+    let status = shared
+        .controller_client
+        .call_balancer(&request, deadline)
+        .await
+        .ok()?;
     let percent_max = image.balancer_settings().disk_percent_max;
     let mut rooms = Vec::from_iter(disks.iter().map(|disk| {
         let space = disk.space.measured.lock().unwrap_or(DiskSpace {

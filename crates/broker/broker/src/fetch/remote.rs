@@ -133,7 +133,7 @@ pub(super) fn fill(
         if !fits || !is_wanted || header.next_offset() > chunk.end {
             break;
         }
-        bytes.end = bytes.end + batch.len();
+        bytes.end += batch.len();
         end = header.next_offset();
     }
     if bytes.is_empty() {

@@ -213,10 +213,10 @@ pub(crate) enum Input {
         follower: BrokerId,
     },
     ChunkRead(ChunkRead),
-    LinkUp {
+    StreamUp {
         leader: BrokerId,
     },
-    LinkDown {
+    StreamDown {
         leader: BrokerId,
     },
     /// Frames and changes of links were dropped while the shard was blocked.
@@ -324,8 +324,8 @@ impl Input {
             Input::Switch(switch) => Scope::Partition(switch.id),
             Input::Image { .. }
             | Input::StreamClosed { .. }
-            | Input::LinkUp { .. }
-            | Input::LinkDown { .. }
+            | Input::StreamUp { .. }
+            | Input::StreamDown { .. }
             | Input::FramesLost
             | Input::SpaceChanged
             | Input::DirectoryFailed { .. }

@@ -33,7 +33,10 @@ pub(super) fn shed(batch: &mut Batch) -> Vec<Input> {
     let from_leaders = inputs.extract_if(.., |input| {
         matches!(
             input,
-            Input::Frames(_) | Input::LinkUp { .. } | Input::LinkDown { .. } | Input::FramesLost
+            Input::Frames(_)
+                | Input::StreamUp { .. }
+                | Input::StreamDown { .. }
+                | Input::FramesLost
         )
     });
     let count = removed.len();

@@ -77,7 +77,7 @@ fn is_expendable(shared: &Shared, id: PartitionId) -> bool {
     let Some(record) = record.filter(|record| record.replicas().contains(&broker_id)) else {
         // Apache Kafka's copies have a random id in their name, so they never get past this.
         return image.deleted_topics.contains(&id.topic_id)
-            || image.retained_topics.contains_key(&id.topic_id)
+            || image.soft_deleted_topics.contains_key(&id.topic_id)
             || image.last_removal(id, broker_id).is_some();
     };
     let view = shared.registry.get(id).map(|handle| handle.view.load());

@@ -24,8 +24,8 @@ use crate::{
 };
 
 impl Partition {
-    pub(crate) fn on_link_up(&mut self, env: &Env, now: Now, leader: BrokerId) {
-        self.replica.on_link_up(leader, &mut self.effects);
+    pub(crate) fn on_stream_up(&mut self, env: &Env, now: Now, leader: BrokerId) {
+        self.replica.on_stream_up(leader, &mut self.effects);
         self.perform(env, now);
     }
 
@@ -33,18 +33,18 @@ impl Partition {
         self.follower.leader() == Some(leader)
     }
 
-    pub(crate) fn on_link_down(&mut self, leader: BrokerId) {
-        self.replica.on_link_down(leader);
+    pub(crate) fn on_stream_down(&mut self, leader: BrokerId) {
+        self.replica.on_stream_down(leader);
     }
 
     /// Subscribes again, as after a broken stream.
     pub(crate) fn on_frames_lost(&mut self, env: &Env, now: Now) {
         // A link that the replica has seen come up may have gone down since.
-        self.replica.on_all_links_down();
+        self.replica.on_all_streams_down();
         if let Some(leader) = self.follower.leader()
             && env.peers.fetchers.is_up(leader)
         {
-            self.on_link_up(env, now, leader);
+            self.on_stream_up(env, now, leader);
         }
     }
 
@@ -144,7 +144,7 @@ impl Partition {
                 return self.replica.back_off(now.at, BACK_OFF_MS);
             }
             Err(CopyError::MissedTombstones) => {
-                return self.refill(
+                return self.rereplicate(
                     env,
                     now,
                     "the follower missed expired tombstones or markers",
@@ -162,7 +162,7 @@ impl Partition {
         }
         self.on_log_changed(env, now);
         self.apply_leader_marks(env, now, &input.header);
-        if self.settings.flush_mode == FlushMode::Page || active(Mutant::ReportBeforeFlush) {
+        if self.settings.flush_mode == FlushMode::PageCache || active(Mutant::ReportBeforeFlush) {
             self.follower.request_ack();
         }
     }
@@ -245,11 +245,11 @@ impl Partition {
         let delay_ms = match removal {
             Removal::Allowed => return true,
             Removal::Wait { delay_ms } => delay_ms,
-            Removal::Challenge { leader_end } => {
+            Removal::LogComparison { leader_end } => {
                 self.move_log_start(env, now, frame.header.log_start_offset);
                 let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
                 self.divergence
-                    .challenge(cx, frame, leader_end, self.log_start.persisted());
+                    .log_comparison(cx, frame, leader_end, self.log_start.persisted());
                 POLL_MS
             }
         };
@@ -287,7 +287,7 @@ impl Partition {
         // An electable replica is exempt, because it truncates only uncommitted records.
         let touched = log.cleaner_marks().touched.min(log.log_end_offset());
         if to < touched && !self.metadata.is_electable {
-            return self.refill(env, now, "records that replaced older values are truncated");
+            return self.rereplicate(env, now, "records that replaced older values are truncated");
         }
         let outcome = log.truncate_to(to);
         self.after_truncation(env, now, outcome);
@@ -324,7 +324,7 @@ impl Partition {
 
     /// Discards the follower's log and replicates it again, because compaction has made it
     /// impossible to continue (ADR 13).
-    fn refill(&mut self, env: &Env, now: Now, reason: &str) {
+    fn rereplicate(&mut self, env: &Env, now: Now, reason: &str) {
         if self.waits_for_disk(now) {
             return;
         }
@@ -334,7 +334,7 @@ impl Partition {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
         warn!(topic = %handle.topic, partition = %handle.id.partition, %end, reason, "refilling compacted replica from its leader");
-        env.metrics.cleaner_refills.inc();
+        env.metrics.cleaner_rereplications.inc();
         let outcome = log.truncate_fully_and_start_at(start);
         let outcome = outcome.and_then(|()| self.log_start.persist_reset(&self.log, start));
         self.after_truncation(env, now, outcome);

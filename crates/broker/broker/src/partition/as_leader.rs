@@ -59,7 +59,7 @@ impl Partition {
         let mut group = WriteGroup::default();
         let may_append = self.append_missed_markers(env, now);
         let is_paced =
-            self.replica.leader().is_some() && self.settings.flush_mode == FlushMode::Ack;
+            self.replica.leader().is_some() && self.settings.flush_mode == FlushMode::Fsync;
         let batches = match self.log.owner().filter(|_| is_paced) {
             Some(owner) => {
                 self.produces

@@ -82,7 +82,7 @@ impl Cleaning {
         // Removing tombstones under a follower that is copying them would restart its copy.
         let clean = log.cleaner_marks().clean;
         let keep_tombstones = copied_from.is_some_and(|offset| offset < clean);
-        let time = env.link.time().bounds;
+        let time = env.controller_client.time().bounds;
         // Coordinators write into the disk's reserve, and only compaction gives it back (guarantee
         // `full-disk-tolerance`).
         if metadata.is_internal && disk.space.is_blocked(Writer::Producer) {

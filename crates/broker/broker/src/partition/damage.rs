@@ -12,7 +12,7 @@
 
 use tracing::{error, info, warn};
 
-use ottla_link::Report;
+use ottla_controller_client::Report;
 use ottla_metadata::PartitionRecord;
 use ottla_replication::Replica;
 use ottla_storage::LogError;
@@ -38,7 +38,7 @@ enum Repair {
     TruncationDue,
     /// The corrupt segments were removed, and the replica has not rejoined the ISR yet (guarantee
     /// `leader-completeness`).
-    Refilling,
+    Rereplicating,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl DamageState {
     /// `was_damaged` is set if recovery has removed corrupt segments from the log.
     pub(super) fn new(was_damaged: bool) -> DamageState {
         let repair = if was_damaged {
-            Repair::Refilling
+            Repair::Rereplicating
         } else {
             Repair::NotNeeded
         };
@@ -106,7 +106,7 @@ impl DamageState {
         }
         let mut next_report = known.map_or(now, |known| known.next_report);
         if !is_last_copy && cx.metadata.leader.is_some() && now >= next_report {
-            cx.env.link.report(Report::Damage(cx.log.id()));
+            cx.env.controller_client.report(Report::Damage(cx.log.id()));
             next_report = now.plus_ms(REPORT_MS);
         }
         self.report = Some(DamageReport {
@@ -134,7 +134,7 @@ impl DamageState {
         env.metrics.damaged_replicas_found.add(u64::from(is_new));
         let outcome = log.quarantine_damage();
         self.repair = match outcome {
-            Ok(()) => Repair::Refilling,
+            Ok(()) => Repair::Rereplicating,
             Err(_) => Repair::TruncationDue,
         };
         let end = log.log_end_offset();
@@ -157,11 +157,11 @@ impl DamageState {
         metadata: &Metadata,
         record: &PartitionRecord,
     ) -> Result<(), LogError> {
-        let refilled = record.leader() != Some(env.config.broker_id);
+        let rereplicated = record.leader() != Some(env.config.broker_id);
         // After a restart or a failed attempt, nothing shows how the replica came back.
         let has_just_joined = replica.leader_epoch().is_some() && !metadata.is_electable;
         let elections = metadata.elections;
-        let kind = if refilled && has_just_joined {
+        let kind = if rereplicated && has_just_joined {
             elections.outage.map(|outage| elections.stray_kind(outage))
         } else {
             Some(StrayKind::PossibleLoss)
@@ -174,11 +174,11 @@ impl DamageState {
         let kept = log.forget_damage(kind.is_none())?;
         self.repair = Repair::NotNeeded;
         let (topic, partition) = local.name();
-        if refilled {
+        if rereplicated {
             env.metrics.damaged_replicas_healed.inc();
             info!(%topic, %partition, "corrupt replica repaired");
         }
-        if !refilled || !kept.is_empty() {
+        if !rereplicated || !kept.is_empty() {
             error!(%topic, %partition, files = ?kept, "records may be lost, keeping the corrupt segment files");
         }
         strays::keep_lost_files(env, local, kept, kind.unwrap_or(StrayKind::PossibleLoss));

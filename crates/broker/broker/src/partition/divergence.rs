@@ -12,7 +12,7 @@ use std::{
 
 use tracing::{error, warn};
 
-use ottla_link::Report;
+use ottla_controller_client::Report;
 use ottla_metadata::{ComparedLog, Comparison, PartitionRecord};
 use ottla_replication::{
     lineage,
@@ -53,8 +53,8 @@ pub(super) enum Removal {
         delay_ms: u64,
     },
     /// The follower keeps them, adopts the leader's log start offset and then calls
-    /// [`Divergence::challenge`].
-    Challenge {
+    /// [`Divergence::log_comparison`].
+    LogComparison {
         leader_end: Offset,
     },
 }
@@ -91,7 +91,7 @@ impl Divergence {
                     delay_ms: STALE_LEADER_RETRY_MS,
                 }
             }
-            Verdict::Challenge { leader_end } => Removal::Challenge { leader_end },
+            Verdict::LogComparison { leader_end } => Removal::LogComparison { leader_end },
             Verdict::SetAside(kind) => Removal::after(self.set_aside(cx, offset, kind)),
         }
     }
@@ -106,7 +106,7 @@ impl Divergence {
             return Removal::Allowed;
         };
         let lacks_witness = outage.witnesses < 2 && cx.metadata.elr.is_empty();
-        let now = cx.env.link.time().bounds.earliest;
+        let now = cx.env.controller_client.time().bounds.earliest;
         let has_expired = || {
             cx.log
                 .get()
@@ -204,7 +204,7 @@ impl Divergence {
         });
         match tail.judge(elections, leader_log) {
             // A damaged log contains no other.
-            Verdict::Challenge { .. } if cx.log.damage().is_some() => {
+            Verdict::LogComparison { .. } if cx.log.damage().is_some() => {
                 Verdict::SetAside(StrayKind::PossibleLoss)
             }
             verdict => verdict,
@@ -222,13 +222,13 @@ impl Divergence {
         }
         cx.record_error("has committed records that its leader lacks");
         cx.env
-            .link
+            .controller_client
             .report(Report::StaleLeader(cx.log.id(), leader_epoch));
     }
 
     /// Asks the controller to let this replica take over from the sender of `frame`, whose log ends at
     /// `log_end_offset`. It does so only once it has persisted that leader's log start offset.
-    pub(super) fn challenge(
+    pub(super) fn log_comparison(
         &mut self,
         cx: Context<'_>,
         frame: &FrameInput,
@@ -252,11 +252,13 @@ impl Divergence {
             log_start_offset,
             log_end_offset,
         };
-        cx.env.link.report(Report::Comparison(Comparison {
-            id: cx.log.id(),
-            leader_epoch,
-            leader_log,
-        }));
+        cx.env
+            .controller_client
+            .report(Report::Comparison(Comparison {
+                id: cx.log.id(),
+                leader_epoch,
+                leader_log,
+            }));
     }
 
     /// Starts or checks the copy of the records from `offset` on. Returns the milliseconds until the
@@ -322,18 +324,22 @@ impl Divergence {
 }
 
 /// Reports the final log, if this replica was the leader that `record` shows as challenged.
-pub(super) fn answer_challenge(cx: Context<'_>, record: &PartitionRecord) {
-    let challenged = record.challenge().map(|challenge| challenge.leader);
+pub(super) fn answer_log_comparison(cx: Context<'_>, record: &PartitionRecord) {
+    let challenged = record
+        .log_comparison()
+        .map(|log_comparison| log_comparison.leader);
     if challenged == Some(cx.env.config.broker_id) {
         let marks = cx.replica.marks();
-        cx.env.link.report(Report::Comparison(Comparison {
-            id: cx.log.id(),
-            leader_epoch: record.leader_epoch(),
-            leader_log: ComparedLog {
-                log_start_offset: marks.log_start_offset,
-                log_end_offset: marks.log_end_offset,
-            },
-        }));
+        cx.env
+            .controller_client
+            .report(Report::Comparison(Comparison {
+                id: cx.log.id(),
+                leader_epoch: record.leader_epoch(),
+                leader_log: ComparedLog {
+                    log_start_offset: marks.log_start_offset,
+                    log_end_offset: marks.log_end_offset,
+                },
+            }));
     }
 }
 

@@ -189,7 +189,7 @@ impl FlushState {
         settings: &TopicSettings,
         bytes: usize,
     ) {
-        if settings.flush_mode == FlushMode::Ack {
+        if settings.flush_mode == FlushMode::Fsync {
             self.new_bytes += bytes;
             return;
         }

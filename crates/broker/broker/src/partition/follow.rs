@@ -61,7 +61,7 @@ impl FollowerState {
             env.peers.fetchers.acquire(new);
             let subscribed = replica.follower().is_some_and(|f| f.is_subscribed());
             if !subscribed && env.peers.fetchers.is_up(new) {
-                replica.on_link_up(new, effects);
+                replica.on_stream_up(new, effects);
             }
         }
         self.leader = leader;

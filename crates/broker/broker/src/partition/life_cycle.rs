@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 
-use ottla_link::Report;
+use ottla_controller_client::Report;
 use ottla_metadata::{Image, PartitionRecord};
 use ottla_mutants::{Mutant, active};
 use ottla_replication::{Effect, Fit, Settings};
@@ -39,7 +39,7 @@ impl Partition {
         self.take_role(env, now, image, record);
         let cx = Context::new(env, &self.log, &self.replica, &self.metadata);
         publish::report_log(cx, image, record);
-        divergence::answer_challenge(cx, record);
+        divergence::answer_log_comparison(cx, record);
     }
 
     /// Stores what the image says, so that a new role begins with it. Changes no record of the log.
@@ -195,7 +195,9 @@ impl Partition {
                 self.changes.readable = true;
                 self.changes.marks = true;
             }
-            Effect::ProposeIsr(proposal) => env.link.report(Report::Isr(self.log.id(), proposal)),
+            Effect::ProposeIsr(proposal) => env
+                .controller_client
+                .report(Report::Isr(self.log.id(), proposal)),
             Effect::IsrChanged { joined, left } => {
                 env.metrics.isr_expands.add_len(joined.len());
                 env.metrics.isr_shrinks.add_len(left.len());
@@ -383,7 +385,8 @@ impl Partition {
                 env,
                 format_args!("cannot use the log: {}", with_causes(error)),
             );
-            env.link.reregister_with_damage(&[self.log.id()]);
+            env.controller_client
+                .reregister_with_damage(&[self.log.id()]);
         }
     }
 

@@ -189,7 +189,7 @@ impl LocalLog {
         imported_epoch: Option<LeaderEpoch>,
     ) -> Result<u64, DiskError> {
         let config = settings.log.clone();
-        let now = env.link.time().timestamp;
+        let now = env.controller_client.time().timestamp;
         let log_dir = &self.disk.log_dir;
         let topic = &self.handle.topic;
         let id = self.id();

@@ -48,7 +48,7 @@ impl Metadata {
             .map(|leader| (leader, record.leader_epoch()));
         let leader = record.leader().and_then(|leader| image.broker(leader));
         self.leader_flushes = leader.is_some_and(|leader| {
-            image.flush_mode(topic, leader.broker_id, leader.default_flush_mode) == FlushMode::Ack
+            image.flush_mode(topic, leader.broker_id, leader.default_flush_mode) == FlushMode::Fsync
         });
         self.is_internal = image.internal_topics.contains_key(topic);
         self.elr = record.elr().to_vec();

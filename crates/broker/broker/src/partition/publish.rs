@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 
-use ottla_link::Report;
+use ottla_controller_client::Report;
 use ottla_metadata::{Image, KnownCommits, LogReport, PartitionRecord, ReportedLog};
 use ottla_replication::{Leader, Role, lineage};
 use ottla_storage::{Log, LogReader};
@@ -122,7 +122,7 @@ pub(super) fn report_log(cx: Context<'_>, image: &Image, record: &PartitionRecor
     });
     if !is_reported {
         let tells_deletions = cx.metadata.remote.get().is_none();
-        cx.env.link.report(Report::Log(LogReport {
+        cx.env.controller_client.report(Report::Log(LogReport {
             log_start_offset: Some(start).filter(|start| tells_deletions && *start > Offset::ZERO),
             id: cx.log.id(),
             last_epoch,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
-use ottla_link::MetadataCache;
+use ottla_controller_client::MetadataCache;
 use ottla_metadata::Image;
 use ottla_rpc::replication::Hello;
 use ottla_types::{BrokerEpoch, BrokerId};

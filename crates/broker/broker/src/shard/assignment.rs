@@ -138,8 +138,8 @@ impl Shard {
                 must_be_complete: must_be_complete(image, id, broker_id),
                 is_offline: record.is_offline_on(broker_id),
             })
-        } else if image.retained_topics.contains_key(&id.topic_id) {
-            Placement::Retained
+        } else if image.soft_deleted_topics.contains_key(&id.topic_id) {
+            Placement::SoftDeleted
         } else if image.deleted_topics.contains(&id.topic_id) {
             Placement::Deleted
         } else {

@@ -119,7 +119,7 @@ impl Shard {
             Some(_) => ProduceError::OutcomeUnknown,
             None => ProduceError::DeletedAfterAppend,
         };
-        let is_retained = self.image.retained_topics.contains_key(&id.topic_id);
+        let is_soft_deleted = self.image.soft_deleted_topics.contains_key(&id.topic_id);
         let has_metadata = was_assigned || partition.has_metadata();
         let is_unwritten = partition.log().is_unwritten();
         let marks = partition.marks();
@@ -142,16 +142,16 @@ impl Shard {
         let mut outlived_deletion = !has_metadata
             && self.image.deleted_topics.contains(&id.topic_id)
             && log_dir.was_undeleted(topic, id.partition);
-        if let Some((log, last)) = log.as_ref().zip(self.image.retained_partition(id)) {
+        if let Some((log, last)) = log.as_ref().zip(self.image.soft_deleted_partition(id)) {
             // A deletion counts as a removal in the epoch that an undelete begins.
             let disposal = log_dir.disposal_after(topic, id.partition, last.leader_epoch().next());
             outlived_deletion |= log.latest_epoch() > Some(last.leader_epoch())
                 || disposal.is_ok_and(|disposal| disposal == Disposal::KeepAsStray);
         }
-        let final_state = final_state.filter(|_| is_retained);
+        let final_state = final_state.filter(|_| is_soft_deleted);
         let remains = match final_state {
             _ if outlived_deletion => Remains::OutlivedDeletion,
-            Some(_) => Remains::Retained,
+            Some(_) => Remains::SoftDeleted,
             None => Remains::Ordinary,
         };
         Some(Removing {

@@ -172,13 +172,13 @@ impl Shard {
                     .topics
                     .get(&id.topic_id)
                     .map(|topic| &topic.owner);
-                let retained = self
+                let soft_deleted = self
                     .image
-                    .retained_topics
+                    .soft_deleted_topics
                     .get(&id.topic_id)
                     .map(|topic| &topic.owner);
                 Waiting {
-                    tenant: live.or(retained).map(|owner| Tenant::named(owner)),
+                    tenant: live.or(soft_deleted).map(|owner| Tenant::named(owner)),
                     partitions: BTreeMap::new(),
                 }
             });
@@ -219,7 +219,7 @@ impl Shard {
         // name.
         openings.retain(|opening| {
             self.image
-                .retained_topics
+                .soft_deleted_topics
                 .contains_key(&opening.id.topic_id)
                 && self.slots.removing(opening.id).is_none()
                 && opening.is_new(&disk.log_dir)

@@ -50,7 +50,7 @@ impl Opening {
             record.inherited().imported_from.is_none()
                 && !record.inherited().undeleted
                 && record.removals().is_empty()
-        }) && !log_dir.with_retained(|logs| logs.contains_key(&self.id))
+        }) && !log_dir.with_soft_deleted(|logs| logs.contains_key(&self.id))
     }
 
     pub(super) fn run(self, log_dir: &LogDir, now: Now) -> Opened {
@@ -70,7 +70,7 @@ impl Opening {
         let epoch = record
             .map(|record| record.leader_epoch())
             .unwrap_or_default();
-        log_dir.restore_retained(topic, id, epoch)?;
+        log_dir.restore_soft_deleted(topic, id, epoch)?;
         let must_be_complete = must_be_complete(image, id, broker_id);
         if must_be_complete && !log_dir.has_partition(topic, id)? {
             return Ok(None);
@@ -145,7 +145,7 @@ impl Shard {
                     .list_strays()
                     .is_ok_and(|all| all.iter().any(|stray| stray.id == id))
             };
-            log_dir.with_retained(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
+            log_dir.with_soft_deleted(|logs| logs.contains_key(&id)) || stray.is_some_and(has_stray)
         };
         self.disks
             .iter()
@@ -187,7 +187,7 @@ impl Shard {
             .record(id, self.env.clock.now(), Offset::ZERO, reason);
         self.slots
             .on_open_failed(id, location, Retry::WhenNotCountedOn);
-        self.env.link.reregister_with_damage(&[id]);
+        self.env.controller_client.reregister_with_damage(&[id]);
     }
 
     /// Schedules a retry for a log that failed to open: at the next tick, or after `REOPEN_MS` for
@@ -211,7 +211,7 @@ impl Shard {
         if self.slots.on_open_failed(id, location.clone(), retry) {
             warn!(%topic, partition = %id.partition, %error, "could not open log");
             if matches!(error, LogError::TopicIdMismatch { found: None, .. }) {
-                self.env.link.reregister_with_damage(&[id]);
+                self.env.controller_client.reregister_with_damage(&[id]);
             }
         }
     }

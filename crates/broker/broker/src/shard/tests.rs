@@ -33,7 +33,7 @@ fn with_isr(leader: i32, isr: Vec<BrokerId>) -> Rig {
     .try_into()
     .unwrap();
     rig.apply(&topic(1, "t", 1, &state));
-    rig.shard.env.mailbox.post(Input::LinkUp { leader: PEER });
+    rig.shard.env.mailbox.post(Input::StreamUp { leader: PEER });
     rig.settle();
     rig
 }

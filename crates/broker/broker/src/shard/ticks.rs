@@ -48,7 +48,7 @@ impl Shard {
         let full = self.ticks.count.is_multiple_of(IDLE_TICKS).then(|| {
             let limits = LogLimits::new(&self.registry, &image, &self.env.config);
             self.wake_due(now, &limits);
-            (self.env.link.time(), limits)
+            (self.env.controller_client.time(), limits)
         });
         let Ticks { awake, alarms, .. } = &mut self.ticks;
         awake.retain(|id| {

@@ -89,7 +89,7 @@ fn broker(id: i32) -> Record {
         offline_directories: Vec::new(),
         no_space: false,
         demotions: Vec::new(),
-        default_flush_mode: FlushMode::Ack,
+        default_flush_mode: FlushMode::Fsync,
         directory_epoch: Default::default(),
         flags: BTreeSet::new(),
         former_directory_ids: Vec::new(),

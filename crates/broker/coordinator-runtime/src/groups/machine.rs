@@ -161,13 +161,17 @@ impl StateMachine for Coordinator {
         });
         old_sizes.ne(new_sizes)
             || old.acls != new.acls
-            || old.retained_topics.keys().ne(new.retained_topics.keys())
+            || old
+                .soft_deleted_topics
+                .keys()
+                .ne(new.soft_deleted_topics.keys())
     }
 
     fn on_metadata(&mut self, cx: Context<'_>, old: &Image) {
-        let mut known = old.topics.keys().chain(old.retained_topics.keys());
+        let mut known = old.topics.keys().chain(old.soft_deleted_topics.keys());
         let new = cx.image;
-        if known.any(|id| !new.topics.contains_key(id) && !new.retained_topics.contains_key(id)) {
+        if known.any(|id| !new.topics.contains_key(id) && !new.soft_deleted_topics.contains_key(id))
+        {
             self.on_topics_changed(&ImageTopics(cx.image));
         }
         self.reassign(cx.now, cx.image.index, &ImageTopics(cx.image));

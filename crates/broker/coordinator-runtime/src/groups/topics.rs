@@ -16,8 +16,8 @@ impl Topics for ImageTopics<'_> {
         !self.0.topics.contains_key(&topic_id) && self.0.deleted_topics.contains(&topic_id)
     }
 
-    fn is_retained(&self, topic_id: TopicId) -> bool {
-        self.0.retained_topics.contains_key(&topic_id)
+    fn is_soft_deleted(&self, topic_id: TopicId) -> bool {
+        self.0.soft_deleted_topics.contains_key(&topic_id)
     }
 
     fn cut_between(&self, id: PartitionId, earlier: LeaderEpoch, later: LeaderEpoch) -> LogCut {

@@ -176,7 +176,7 @@ impl Cluster for Context<'_> {
         producer: ProducerId,
     ) -> Option<Route> {
         self.image
-            .retained_topics
+            .soft_deleted_topics
             .iter()
             .find_map(|(&topic_id, topic)| {
                 let record = (topic.name == name).then(|| topic.partitions.get(&partition))??;

@@ -235,7 +235,7 @@ impl Coordinator {
                         stored == current
                             || topics.former_topic_id(topic, partition) == Some(stored)
                     }
-                    (Some(stored), None) => !topics.is_retained(stored),
+                    (Some(stored), None) => !topics.is_soft_deleted(stored),
                     (None, _) => true,
                 })
                 .cloned(),

@@ -63,7 +63,7 @@ impl Member {
             Call::Upload { number } => {
                 let mut tails = self.tails.lock().await;
                 let cut = std::mem::take(&mut *self.current(number)?);
-                if cx.era().is_none() {
+                if cx.owner_epoch().is_none() {
                     ownership::check(cx).await?;
                 }
                 let mut report = tails.upload(cx, number, cut.logs).await?;

@@ -23,7 +23,7 @@ use super::{
     records::{self, Cursor, Sink},
     topic::OpenTransactions,
 };
-use crate::context::{Context, RemoteError, is_drill};
+use crate::context::{Context, RemoteError, is_read_only_restore};
 
 const RETRY_MS: u64 = 200;
 const BACKOFF: Backoff = Backoff::linear(Duration::from_millis(RETRY_MS), Duration::from_secs(10));
@@ -53,7 +53,7 @@ pub(crate) async fn run(cx: &Context) {
             continue;
         };
         // Until a takeover has fenced the original, that could delete the point.
-        if cx.era().is_none() && !is_drill(&image) {
+        if cx.owner_epoch().is_none() && !is_read_only_restore(&image) {
             cx.sleep_ms(RETRY_MS / 4).await;
             continue;
         }

@@ -30,11 +30,11 @@ pub(super) async fn make_consistent(
     point: &mut Point,
 ) -> Result<Earlier, RemoteError> {
     // This cluster may not descend from the points of earlier eras.
-    let floor = names::era_start(
+    let floor = names::owner_epoch_start(
         point
             .image
             .restored
-            .and_then(|restored| restored.era)
+            .and_then(|restored| restored.owner_epoch)
             .unwrap_or(0),
     );
     let complete = bucket

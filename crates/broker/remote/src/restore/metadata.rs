@@ -58,8 +58,8 @@ pub async fn prepare_restoration(
     };
     let mut point = bucket.get_point(id).await?;
     check_brokers(&point, config)?;
-    let next_era = bucket.owner().await?.map(|owner| owner.era + 1);
-    if config.is_takeover && next_era.is_none() {
+    let next_owner_epoch = bucket.owner().await?.map(|owner| owner.owner_epoch + 1);
+    if config.is_takeover && next_owner_epoch.is_none() {
         let reason = "the bucket has no owners/ to take it over from: is it a complete copy?";
         return Err(RemoteError::Refused(reason.to_owned()));
     }
@@ -71,7 +71,7 @@ pub async fn prepare_restoration(
         .saturating_add(SKIPPED_PRODUCER_IDS + random);
     let restored = begun.unwrap_or(Restored {
         point: id,
-        era: next_era.filter(|_| config.is_takeover),
+        owner_epoch: next_owner_epoch.filter(|_| config.is_takeover),
         first_producer_id: ProducerId(first_producer_id),
     });
     let earlier = match config.accepts {
@@ -148,7 +148,7 @@ fn records(
                     },
                 ),
             }),
-            Record::RetainTopic(topic) => Some(Record::RemoveTopic {
+            Record::SoftDeleteTopic(topic) => Some(Record::RemoveTopic {
                 topic_id: topic.deletion.topic_id,
             }),
             Record::InternalTopic { name, mut topic } => {
@@ -217,7 +217,7 @@ fn records(
             | Record::Restored(_)
             | Record::Bucket(_)
             | Record::RemoteLog { .. }
-            | Record::RetainedPartition { .. }
+            | Record::SoftDeletedPartition { .. }
             | Record::MissedMarker(..)
             | Record::RemoveAcl(_)
             | Record::RemoveBroker { .. } => None,

@@ -59,7 +59,7 @@ impl Cursor {
                 skipped += batch.len();
             } else if header.next_offset() <= end {
                 self.next = header.next_offset();
-                taken = taken + batch.len();
+                taken += batch.len();
             }
         }
         self.is_dropped = taken > 0

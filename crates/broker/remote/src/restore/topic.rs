@@ -21,7 +21,7 @@ use ottla_types::{
 };
 
 use super::{Points, coordinators};
-use crate::context::{Context, RemoteError, is_drill};
+use crate::context::{Context, RemoteError, is_read_only_restore};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -51,7 +51,7 @@ pub(crate) async fn begin(
     time: Option<WallClockMs>,
 ) -> Result<RestoredTopic, RemoteError> {
     let refused = |reason: &dyn ToString| RemoteError::Refused(reason.to_string());
-    if cx.era().is_none() && !is_drill(&cx.broker.image()) {
+    if cx.owner_epoch().is_none() && !is_read_only_restore(&cx.broker.image()) {
         return Err(refused(&"the bucket is not this cluster's"));
     }
     let point = find_point(&cx.bucket, source, time).await?;
@@ -71,7 +71,7 @@ pub(crate) async fn begin(
         .values()
         .map(|record| record.replication_factor())
         .max();
-    let factor = if is_drill(&current) {
+    let factor = if is_read_only_restore(&current) {
         factor.min(Some(current.brokers.len()))
     } else {
         factor

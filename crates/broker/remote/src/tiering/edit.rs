@@ -32,7 +32,7 @@ impl<'a> Edit<'a> {
     /// Loads the current manifest.
     pub(super) async fn begin(
         cx: &'a Context,
-        era: u64,
+        owner_epoch: u64,
         local: &'a LedLog,
     ) -> Result<Edit<'a>, RemoteError> {
         let id = local.id;
@@ -47,7 +47,7 @@ impl<'a> Edit<'a> {
         }
         let is_unusable = is_missing || matches!(loaded, Err(BucketError::Corrupt { .. }));
         let begins_again = is_unusable && base.start >= local.local_start;
-        let version = names::next_number(base.version, era, cx.broker.time().timestamp);
+        let version = names::next_number(base.version, owner_epoch, cx.broker.time().timestamp);
         if is_unusable && !begins_again {
             serve_without_history(cx, local, version).await?;
         }
@@ -372,9 +372,9 @@ pub(super) async fn adopt_newer(
     let id = local.id;
     let newest = cx.bucket.newest_manifest(local.id).await?;
     // Those of an earlier era are from the future that a takeover has abandoned.
-    let floor = base
-        .version
-        .max(names::era_start(cx.era().unwrap_or(u64::MAX)));
+    let floor = base.version.max(names::owner_epoch_start(
+        cx.owner_epoch().unwrap_or(u64::MAX),
+    ));
 
     let Some(newest) = newest.filter(|object| object.version > floor) else {
         return Ok(());

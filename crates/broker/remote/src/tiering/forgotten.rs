@@ -15,7 +15,7 @@ pub(crate) async fn run(cx: &Context) {
     let mut checked = Checked::new();
     loop {
         cx.sleep_ms(cx.config.task_interval_ms).await;
-        if cx.era().is_some() {
+        if cx.owner_epoch().is_some() {
             cx.conclude("history", check_new_leaders(cx, &mut checked).await);
         }
     }

@@ -126,7 +126,7 @@ fn proposed(effects: &[Effect]) -> Option<Vec<BrokerId>> {
 
 #[test]
 fn high_watermark_waits_for_the_slowest_in_sync_follower() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     assert_eq!(f.leader.high_watermark(), o(0));
@@ -135,11 +135,11 @@ fn high_watermark_waits_for_the_slowest_in_sync_follower() {
 
 #[test]
 fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
-    let mut ack = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut ack = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     ack.log(3, 10);
     ack.report(report(B2, 10, 10));
     assert_eq!(ack.leader.high_watermark(), o(3), "acked-means-replicated");
-    let mut page = Fixture::new(FlushMode::Page, &[ME, B2]);
+    let mut page = Fixture::new(FlushMode::PageCache, &[ME, B2]);
     page.log(0, 10);
     page.report(report(B2, 9, 0));
     assert_eq!(page.leader.high_watermark(), o(9));
@@ -147,15 +147,15 @@ fn in_mode_ack_only_flushed_offsets_count_and_in_mode_page_the_log_end_does() {
 
 #[test]
 fn a_switch_to_ack_mode_completes_once_the_isr_has_flushed() {
-    let mut f = Fixture::new(FlushMode::Page, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::PageCache, &[ME, B2]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
     assert_eq!(f.leader.high_watermark(), o(10));
-    f.leader.on_settings(settings(FlushMode::Ack));
-    assert_eq!(f.leader.flush_mode(), FlushMode::Page);
+    f.leader.on_settings(settings(FlushMode::Fsync));
+    assert_eq!(f.leader.flush_mode(), FlushMode::PageCache);
     f.log(10, 12);
     f.report(report(B2, 12, 10));
-    assert_eq!(f.leader.flush_mode(), FlushMode::Ack);
+    assert_eq!(f.leader.flush_mode(), FlushMode::Fsync);
     assert_eq!(
         f.leader.high_watermark(),
         o(10),
@@ -165,7 +165,7 @@ fn a_switch_to_ack_mode_completes_once_the_isr_has_flushed() {
 
 #[test]
 fn below_min_isr_the_high_watermark_stands_still() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     assert!(!f.leader.has_min_isr());
     f.log(10, 10);
     assert_eq!(f.leader.high_watermark(), o(0), "acked-means-replicated");
@@ -173,7 +173,7 @@ fn below_min_isr_the_high_watermark_stands_still() {
 
 #[test]
 fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.report(report(B3, 0, 0));
     f.tick(5_000);
     f.log(10, 10);
@@ -196,7 +196,7 @@ fn a_follower_with_an_unconfirmed_offset_older_than_the_limit_leaves() {
 
 #[test]
 fn under_steady_load_a_follower_that_is_never_at_the_end_stays() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     for step in 1..500 {
         f.log(step * 10, step * 10);
         f.report(report(B2, step * 10 - 5, step * 10 - 5));
@@ -206,11 +206,11 @@ fn under_steady_load_a_follower_that_is_never_at_the_end_stays() {
 
 #[test]
 fn a_switch_to_ack_mode_completes_under_constant_load() {
-    let mut f = Fixture::new(FlushMode::Page, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::PageCache, &[ME, B2, B3]);
     f.log(0, 10);
     f.report(report(B2, 10, 0));
     f.report(report(B3, 10, 0));
-    f.leader.on_settings(settings(FlushMode::Ack));
+    f.leader.on_settings(settings(FlushMode::Fsync));
     for end in (20..100).step_by(10) {
         // Every replica always has unflushed records.
         f.log(end - 10, end);
@@ -220,7 +220,7 @@ fn a_switch_to_ack_mode_completes_under_constant_load() {
     }
     assert_eq!(
         f.leader.flush_mode(),
-        FlushMode::Ack,
+        FlushMode::Fsync,
         "acked-means-replicated"
     );
 }
@@ -231,22 +231,22 @@ fn a_stalled_follower_is_removed_only_above_min_isr() {
         stalled: true,
         ..report(B2, 0, 0)
     };
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(1, 1);
     assert_eq!(proposed(&f.report(stalled)), None, "slow-nodes-demoted");
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(1, 1);
     assert_eq!(proposed(&f.report(stalled)), Some(vec![ME, B3]));
 }
 
 #[test]
 fn new_settings_apply_only_with_the_next_assignment() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     f.log(10, 10);
     assert_eq!(f.leader.high_watermark(), o(0), "below min isr");
     f.leader.on_settings(Settings {
         min_insync_replicas: 1,
-        ..settings(FlushMode::Ack)
+        ..settings(FlushMode::Fsync)
     });
     assert_eq!(f.leader.high_watermark(), o(0), "epoch-fencing");
     let known = assignment(1, &[ME]);
@@ -256,7 +256,7 @@ fn new_settings_apply_only_with_the_next_assignment() {
 
 #[test]
 fn a_follower_with_a_full_disk_is_removed_immediately() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(1, 1);
     let full = FollowerReport {
         no_space: true,
@@ -267,7 +267,7 @@ fn a_follower_with_a_full_disk_is_removed_immediately() {
 
 #[test]
 fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     assert_eq!(
@@ -303,7 +303,7 @@ fn a_proposed_member_stays_in_the_maximal_isr_until_resolved() {
 
 #[test]
 fn a_retried_proposal_keeps_its_broker_epochs() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     f.log(10, 10);
     let broker_epochs = |effects: Vec<Effect>| {
         effects.into_iter().find_map(|effect| {
@@ -353,7 +353,7 @@ fn a_retried_proposal_keeps_its_broker_epochs() {
 
 #[test]
 fn a_late_response_does_not_affect_the_next_proposal() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME]);
     f.log(10, 10);
     let first = f.leader.isr.partition_epoch();
     assert_eq!(proposed(&f.report(report(B2, 10, 10))), Some(vec![ME, B2]));
@@ -378,7 +378,7 @@ fn a_late_response_does_not_affect_the_next_proposal() {
 
 #[test]
 fn a_follower_joins_only_under_its_registered_broker_epoch() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     // Broker 3 reports under a newer broker epoch than the one in the committed metadata.
@@ -413,7 +413,7 @@ fn starts_at(broker: BrokerId, start: Option<i64>) -> FollowerReport {
 
 #[test]
 fn the_low_watermark_is_that_of_the_slowest_live_replica() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(10, 10);
     f.report(starts_at(B2, Some(7)));
     assert_eq!(f.leader.low_watermark(o(9)), None, "B3 has not reported");
@@ -436,7 +436,7 @@ fn the_low_watermark_is_that_of_the_slowest_live_replica() {
 
 #[test]
 fn the_low_watermark_ignores_fenced_replicas_outside_the_isr() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2, B3]);
     f.log(10, 10);
     f.report(starts_at(B2, Some(7)));
     let mut fenced = assignment(2, &[ME, B2]);
@@ -452,7 +452,7 @@ fn the_low_watermark_ignores_fenced_replicas_outside_the_isr() {
 
 #[test]
 fn a_replica_below_an_acknowledged_low_watermark_cannot_join() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     f.leader.on_low_watermark_acked(o(6));
@@ -465,7 +465,7 @@ fn a_replica_below_an_acknowledged_low_watermark_cannot_join() {
 
 #[test]
 fn a_replica_that_reports_no_log_start_can_join() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     f.leader.on_low_watermark_acked(o(6));

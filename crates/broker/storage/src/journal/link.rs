@@ -167,6 +167,6 @@ impl Journal {
     }
 
     fn link_path(&self, dir: &Path, key: SegmentKey) -> PathBuf {
-        dir.join(names::journal_link(key.base_offset, self.id, key.link))
+        dir.join(names::journal_marker(key.base_offset, self.id, key.link))
     }
 }

@@ -52,7 +52,7 @@ impl Journal {
         let entries = check_partition_read("list", dir, self.dir.files.list(dir))?;
         let mut found = FoundSegments::among(&entries);
         for entry in &entries {
-            let Some((base_offset, id, link)) = names::parse_journal_link(&entry.name) else {
+            let Some((base_offset, id, link)) = names::parse_journal_marker(&entry.name) else {
                 continue;
             };
             let first = SegmentKey { link, base_offset };

@@ -30,17 +30,17 @@ pub(super) fn quarantine(dir: &PartitionDir, base_offset: Offset) -> Result<(), 
     dir.remove_segment(base_offset)
 }
 
-/// Deletes the `.damaged` files if the log was `refilled`, and otherwise renames them to `.lost`.
-/// Returns the names of all `.lost` files.
+/// Deletes the `.damaged` files if the log was `rereplicated`, and otherwise renames them to
+/// `.lost`. Returns the names of all `.lost` files.
 pub(super) fn clear_quarantine(
     dir: &PartitionDir,
-    refilled: bool,
+    rereplicated: bool,
 ) -> Result<Vec<String>, DiskError> {
     let state = dir.state();
     for name in files_ending_in(state, dir.path(), names::DAMAGED)? {
         let path = dir.join(&name);
         // An empty `.damaged` file is only a marker.
-        if refilled || is_free(state, &path)? {
+        if rereplicated || is_free(state, &path)? {
             state.remove_file(&path)?;
             continue;
         }

@@ -208,11 +208,12 @@ impl Log {
 
     /// Clears the on-disk damage markers once the controller no longer needs them.
     ///
-    /// If the log was `refilled` from the leader, quarantined files are deleted. Otherwise they are
-    /// renamed to `.lost`. Returns the names of all `.lost` files, also those of a failed attempt.
-    pub fn forget_damage(&mut self, refilled: bool) -> Result<Vec<String>, LogError> {
+    /// If the log was `rereplicated` from the leader, quarantined files are deleted. Otherwise they
+    /// are renamed to `.lost`. Returns the names of all `.lost` files, also those of a failed
+    /// attempt.
+    pub fn forget_damage(&mut self, rereplicated: bool) -> Result<Vec<String>, LogError> {
         self.ensure_writable()?;
-        Ok(clear_quarantine(&self.dir, refilled)?)
+        Ok(clear_quarantine(&self.dir, rereplicated)?)
     }
 
     /// Makes recovery distrust what was recorded about `offset` and above: invalidates the journal

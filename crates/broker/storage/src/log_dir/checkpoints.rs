@@ -224,7 +224,7 @@ impl LogDir {
     /// Call it at startup, for a partition without a directory.
     pub fn has_vanished(&self, id: PartitionId) -> bool {
         let was_written = self.checkpoints.lock().written_before.contains(&id);
-        was_written && !self.with_retained(|logs| logs.contains_key(&id))
+        was_written && !self.with_soft_deleted(|logs| logs.contains_key(&id))
     }
 
     /// Returns whether a partition is known to have had no record in this log directory, or was
@@ -234,7 +234,7 @@ impl LogDir {
         self.level() >= Level::V3
             && !self.failed()
             && self.stray_count_of(StrayKind::WholeLog) == 0
-            && !self.with_retained(|logs| logs.contains_key(&id))
+            && !self.with_soft_deleted(|logs| logs.contains_key(&id))
             && !self.new_logs.contains(id)
             && !self.checkpoints.lock().written_before.contains(&id)
     }

@@ -81,7 +81,7 @@ impl LogDir {
     fn has_unreplayed_log(&self) -> Result<bool, DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
-        let is_link = |file: &Entry| names::parse_journal_link(&file.name).is_some();
+        let is_link = |file: &Entry| names::parse_journal_marker(&file.name).is_some();
         let is_unopened = |entry: &&Entry| {
             let partition = names::parse_partition_dir(&entry.name);
             entry.is_directory

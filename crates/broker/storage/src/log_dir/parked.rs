@@ -3,7 +3,7 @@
 //! | reason | name | returns by |
 //! |---|---|---|
 //! | [`Parked::Stray`] | `<topic>-<partition>.<id>-stray`, as in Kafka | an import |
-//! | [`Parked::Retained`] | `<topic>-<partition>.<topic id>-retained` | an undelete |
+//! | [`Parked::SoftDeleted`] | `<topic>-<partition>.<topic id>-soft_deleted` | an undelete |
 //!
 //! This file finds, claims, deletes and brings back a directory, whatever its reason. The
 //! submodules add what only one reason needs.
@@ -32,7 +32,7 @@ use crate::journal::Link;
 use crate::{meta, names};
 
 mod marks;
-mod retained;
+mod soft_deleted;
 mod strays;
 
 pub(super) use marks::{MARKS, Marks};
@@ -45,7 +45,7 @@ pub enum Parked {
     /// (guarantee `no-unrequested-deletion`).
     Stray(Uuid),
     /// Its topic was deleted, and can still be undeleted (guarantee `complete-undelete`).
-    Retained(PartitionId),
+    SoftDeleted(PartitionId),
 }
 
 /// What the name of a parked directory tells.
@@ -62,7 +62,7 @@ impl ParkedDir {
     pub(super) fn new(topic: &str, partition: PartitionIndex, reason: Parked) -> ParkedDir {
         let name = match reason {
             Parked::Stray(id) => names::stray_dir(topic, partition, &id.simple().to_string()),
-            Parked::Retained(id) => names::retained_dir(topic, id),
+            Parked::SoftDeleted(id) => names::soft_deleted_dir(topic, id),
         };
         ParkedDir {
             name,
@@ -79,19 +79,19 @@ impl ParkedDir {
         moving_in: &BTreeSet<PartitionId>,
         directory_id: Uuid,
     ) -> Option<ParkedDir> {
-        let (topic, partition, reason) = if let Some((topic, id)) = names::parse_retained_dir(name)
-        {
-            (topic, id.partition, Parked::Retained(id))
-        } else if let Some((topic, id)) = names::parse_future_dir(name)
-            && !moving_in.contains(&id)
-        {
-            let unique = id.topic_id.uuid().as_u128() ^ directory_id.as_u128();
-            let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
-            (topic, id.partition, Parked::Stray(Uuid::from_u128(unique)))
-        } else {
-            let (topic, partition, id) = names::parse_stray_dir(name)?;
-            (topic, partition, Parked::Stray(id))
-        };
+        let (topic, partition, reason) =
+            if let Some((topic, id)) = names::parse_soft_deleted_dir(name) {
+                (topic, id.partition, Parked::SoftDeleted(id))
+            } else if let Some((topic, id)) = names::parse_future_dir(name)
+                && !moving_in.contains(&id)
+            {
+                let unique = id.topic_id.uuid().as_u128() ^ directory_id.as_u128();
+                let unique = unique ^ (u128::from(id.partition.get().unsigned_abs()) << 96);
+                (topic, id.partition, Parked::Stray(Uuid::from_u128(unique)))
+            } else {
+                let (topic, partition, id) = names::parse_stray_dir(name)?;
+                (topic, partition, Parked::Stray(id))
+            };
         Some(ParkedDir {
             name: name.to_owned(),
             reason,
@@ -103,14 +103,14 @@ impl ParkedDir {
     fn stray_id(&self) -> Option<Uuid> {
         match self.reason {
             Parked::Stray(id) => Some(id),
-            Parked::Retained(_) => None,
+            Parked::SoftDeleted(_) => None,
         }
     }
 }
 
 /// A log of a deleted topic that is still on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RetainedLog {
+pub struct SoftDeletedLog {
     /// The topic name, truncated if the directory name had no room for it.
     topic: String,
     /// The total size of the segments; 0 if unknown.
@@ -119,9 +119,9 @@ pub struct RetainedLog {
     pub keep_ms_max: u64,
 }
 
-impl RetainedLog {
-    fn new(topic: &str, saved: Option<(FinalState, u64)>) -> RetainedLog {
-        RetainedLog {
+impl SoftDeletedLog {
+    fn new(topic: &str, saved: Option<(FinalState, u64)>) -> SoftDeletedLog {
+        SoftDeletedLog {
             topic: topic.to_owned(),
             size_bytes: saved.map_or(0, |(_, size_bytes)| size_bytes),
             keep_ms_max: saved.map_or(u64::MAX, |(state, _)| state.keep_ms_max),
@@ -146,25 +146,25 @@ pub(super) struct Parking {
 struct Index {
     /// The ids of the strays on disk, as of the last change or count.
     strays: Vec<Uuid>,
-    retained: BTreeMap<PartitionId, RetainedLog>,
+    soft_deleted: BTreeMap<PartitionId, SoftDeletedLog>,
     /// The retained logs that are under a [`Claim`].
     claimed: BTreeSet<PartitionId>,
 }
 
 impl Index {
-    fn find_retained(&self, id: PartitionId) -> Option<ParkedDir> {
-        let log = self.retained.get(&id)?;
+    fn find_soft_deleted(&self, id: PartitionId) -> Option<ParkedDir> {
+        let log = self.soft_deleted.get(&id)?;
         Some(ParkedDir::new(
             &log.topic,
             id.partition,
-            Parked::Retained(id),
+            Parked::SoftDeleted(id),
         ))
     }
 
     fn remove(&mut self, parked: Parked) {
         match parked {
             Parked::Stray(id) => self.strays.retain(|stray| *stray != id),
-            Parked::Retained(id) => drop(self.retained.remove(&id)),
+            Parked::SoftDeleted(id) => drop(self.soft_deleted.remove(&id)),
         }
     }
 }
@@ -184,7 +184,7 @@ struct Claim<'a> {
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         for parked in &self.dirs {
-            if let Parked::Retained(id) = parked.reason {
+            if let Parked::SoftDeleted(id) = parked.reason {
                 self.parking.index.lock().claimed.remove(&id);
             }
         }
@@ -228,8 +228,8 @@ impl LogDir {
         }
         let mut index = self.parking.index.lock();
         for id in ids {
-            if let Parked::Retained(id) = *id
-                && let Some(parked) = index.find_retained(id)
+            if let Parked::SoftDeleted(id) = *id
+                && let Some(parked) = index.find_soft_deleted(id)
             {
                 if index.claimed.insert(id) {
                     dirs.push(parked);
@@ -378,7 +378,7 @@ impl LogDir {
             checkpoints
                 .recovery_points
                 .extend(marks.recovery_point.map(|point| (key.clone(), point)));
-            if let (Some((state, _)), Some(point)) = (marks.retained, marks.recovery_point) {
+            if let (Some((state, _)), Some(point)) = (marks.soft_deleted, marks.recovery_point) {
                 let durable = state.high_watermark.min(point);
                 checkpoints.high_watermarks.insert(key.clone(), durable);
             }
@@ -418,7 +418,7 @@ mod tests {
             let moving_in = moving_in.iter().copied().collect();
             ParkedDir::parse(name, &moving_in, Uuid::max()).map(|parked| parked.reason)
         };
-        for reason in [Parked::Stray(Uuid::from_u128(9)), Parked::Retained(id)] {
+        for reason in [Parked::Stray(Uuid::from_u128(9)), Parked::SoftDeleted(id)] {
             let name = ParkedDir::new("t", id.partition, reason).name;
             assert_eq!(parse(&name, &[id]), Some(reason));
         }

@@ -384,7 +384,7 @@ impl LogDir {
             match disposal {
                 Disposal::Delete => self.delete_partition(topic, id.partition)?,
                 Disposal::Retain(state) => {
-                    self.park_as_retained(topic, id, state)?;
+                    self.park_as_soft_deleted(topic, id, state)?;
                     self.free_name(topic, id.partition);
                 }
                 Disposal::KeepAsStray => {

@@ -161,7 +161,7 @@ impl LogDir {
             topic: tail.topic.clone(),
             log_start_offset: start,
             recovery_point: None,
-            retained: None,
+            soft_deleted: None,
         };
         state.replace_file(&dir.join(MARKS), &marks.encode())?;
         let owner = meta::encode_partition_metadata(tail.id.topic_id);

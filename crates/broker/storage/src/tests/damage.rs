@@ -325,7 +325,7 @@ fn verified_slice_ends_before_a_corrupt_batch() {
 }
 
 #[test]
-fn damaged_log_is_quarantined_and_refilled() {
+fn damaged_log_is_quarantined_and_rereplicated() {
     for in_segment in [0, 2, 99] {
         let mut rig = TestLog::new(config());
         let all = fill(&mut rig, 50);

@@ -79,7 +79,7 @@ fn one_sync_covers_many_logs() {
         .0
     };
     let mut logs: Vec<_> = (0..20).map(|n| open(&rig.dir, n)).collect();
-    let mut jobs: _ = Vec::new();
+    let mut jobs = Vec::new();
     for log in &mut logs {
         log.append_as_leader(batch("links", 1), epoch(0), NOW)
             .unwrap();

@@ -189,7 +189,7 @@ fn an_imported_log_does_not_take_the_retry_of_a_deleted_batch_for_new() {
 }
 
 /// Creates the retained log of a deleted topic, with offsets 4 to 60 and high watermark 50.
-fn with_retained() -> (MemFiles, LogDir, Vec<Bytes>) {
+fn with_soft_deleted() -> (MemFiles, LogDir, Vec<Bytes>) {
     let mut rig = TestLog::new(config());
     fill(&mut rig, 30);
     rig.log.set_log_start_offset(offset(4)).unwrap();
@@ -209,11 +209,11 @@ fn with_retained() -> (MemFiles, LogDir, Vec<Bytes>) {
 }
 
 #[test]
-fn a_retained_log_returns_with_its_offsets_after_a_restart() {
-    let (files, dir, batches) = with_retained();
+fn a_soft_deleted_log_returns_with_its_offsets_after_a_restart() {
+    let (files, dir, batches) = with_soft_deleted();
     drop(dir);
     let dir = open(&files);
-    dir.load_retained().unwrap();
+    dir.load_soft_deleted().unwrap();
     assert_eq!(
         (
             dir.list_partitions().unwrap().len(),
@@ -221,8 +221,8 @@ fn a_retained_log_returns_with_its_offsets_after_a_restart() {
         ),
         (0, 0)
     );
-    assert!(dir.is_retained_intact(id()));
-    dir.restore_retained(TOPIC, id(), epoch(5)).unwrap();
+    assert!(dir.is_soft_deleted_intact(id()));
+    dir.restore_soft_deleted(TOPIC, id(), epoch(5)).unwrap();
     let (log, recovery) = dir.open_log(TOPIC, id(), config(), NOW).unwrap();
     assert_eq!(
         (log.log_start_offset(), recovery.high_watermark),
@@ -246,27 +246,27 @@ fn after_a_crash_a_removed_directory_differs_from_a_recreated_topic() {
 }
 
 #[test]
-fn a_retained_log_is_deleted_only_under_its_own_id() {
-    let (_files, dir, _) = with_retained();
+fn a_soft_deleted_log_is_deleted_only_under_its_own_id() {
+    let (_files, dir, _) = with_soft_deleted();
     let others = [
         Parked::Stray(id().topic_id.uuid()),
-        Parked::Retained(new_id()),
+        Parked::SoftDeleted(new_id()),
     ];
     dir.delete_parked(&others).unwrap();
-    assert!(dir.is_retained_intact(id()));
-    dir.delete_parked(&[Parked::Retained(id())]).unwrap();
-    assert!(dir.with_retained(|logs| logs.is_empty()));
+    assert!(dir.is_soft_deleted_intact(id()));
+    dir.delete_parked(&[Parked::SoftDeleted(id())]).unwrap();
+    assert!(dir.with_soft_deleted(|logs| logs.is_empty()));
     assert_eq!(dir.purge_deleted().unwrap(), 1);
 }
 
 #[test]
-fn a_retained_log_that_lost_a_segment_is_not_restored() {
-    let (files, dir, _) = with_retained();
+fn a_soft_deleted_log_that_lost_a_segment_is_not_restored() {
+    let (files, dir, _) = with_soft_deleted();
     let is_segment = |path: &std::path::PathBuf| path.extension().is_some_and(|end| end == "log");
     let segment = files.paths(&root()).into_iter().rfind(is_segment).unwrap();
     crate::Files::remove_file(&files, &segment).unwrap();
-    assert!(!dir.is_retained_intact(id()));
-    dir.restore_retained(TOPIC, id(), epoch(5)).unwrap();
+    assert!(!dir.is_soft_deleted_intact(id()));
+    dir.restore_soft_deleted(TOPIC, id(), epoch(5)).unwrap();
     assert!(!dir.has_partition(TOPIC, id()).unwrap());
     assert_eq!(dir.stray_count(), 1);
 }

@@ -176,7 +176,7 @@ fn an_unwritten_log_of_a_deleted_topic_is_intact() {
         dir.dispose(TOPIC, id(), crate::Disposal::Retain(Some(state)))
             .unwrap()
     );
-    assert!(dir.is_retained_intact(id()));
+    assert!(dir.is_soft_deleted_intact(id()));
 }
 
 #[test]

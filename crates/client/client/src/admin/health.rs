@@ -138,19 +138,19 @@ impl Admin {
         Ok(flags(&self.describe_health(Duration::ZERO).await?))
     }
 
-    /// Returns one broker's entry of [`Health::impaired_dirs`].
+    /// Returns one broker's entry of [`Health::degraded_dirs`].
     ///
     /// # Errors
     /// The broker did not respond.
-    pub async fn impaired_dirs(
+    pub async fn degraded_dirs(
         &self,
         broker: BrokerId,
     ) -> Result<BTreeMap<String, String>, AdminError> {
         let admin = self.pinned_to(broker).timeout(self.timeout);
-        Ok(impaired_dirs(&admin.describe_health(Duration::ZERO).await?))
+        Ok(degraded_dirs(&admin.describe_health(Duration::ZERO).await?))
     }
 
-    /// Returns only the [`Health::impairments`], [`Health::possible_losses`] and [`Health::links`]
+    /// Returns only the [`Health::degradations`], [`Health::possible_losses`] and [`Health::links`]
     /// of those `brokers` that respond. It costs one round trip.
     pub fn self_reports(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
@@ -546,9 +546,9 @@ fn survey_nodes(health: &mut Health, probes: &BTreeMap<BrokerId, Probe>) -> Opti
         let found = conditions
             .into_iter()
             .filter_map(|(applies, status)| applies.then_some(status));
-        let worst = found.chain(health.worst_impairment(*id)).min();
+        let worst = found.chain(health.worst_degradation(*id)).min();
         health.brokers.insert(*id, worst.unwrap_or(NodeStatus::Up));
-        health.impaired_dirs.insert(*id, impaired_dirs(&probe.own));
+        health.degraded_dirs.insert(*id, degraded_dirs(&probe.own));
         if probe.own.strays > probe.own.possible_losses {
             health.notices.push(format!(
                 "broker {id} keeps records that the cluster does not serve (see `ottla stray list`)"
@@ -617,7 +617,7 @@ fn capped_min_isr(
     ))
 }
 
-fn impaired_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> {
+fn degraded_dirs(response: &DescribeHealthResponse) -> BTreeMap<String, String> {
     let dirs = response.directories.iter();
     dirs.map(|directory| (directory.path.to_string(), directory.condition.to_string()))
         .collect()

@@ -128,10 +128,10 @@ fn link(kind: LinkKind, from: i32, to: i32, state: LinkState) -> Link {
 
 fn demote(health: &mut Health, id: i32) {
     let broker = BrokerId(id);
-    let kind = ImpairmentKind::Demoted;
-    health.brokers.insert(broker, Impaired(kind));
+    let kind = DegradationKind::Demoted;
+    health.brokers.insert(broker, Degraded(kind));
     let evidence = "a sync of /data takes 50 ms".to_owned();
-    health.impairments.push(Impairment {
+    health.degradations.push(Degradation {
         broker,
         kind,
         evidence,
@@ -207,7 +207,7 @@ fn a_node_that_holds_up_a_partition_may_stop_if_it_has_a_successor() {
 }
 
 #[test]
-fn a_login_without_a_response_forbids_stopping_any_node_but_an_impaired_party_to_it() {
+fn a_login_without_a_response_forbids_stopping_any_node_but_an_degraded_party_to_it() {
     let mut health = cluster(&[]);
     health.unchecked_logins.insert(UncheckedLogin {
         kind: LinkKind::Replication,
@@ -218,7 +218,7 @@ fn a_login_without_a_response_forbids_stopping_any_node_but_an_impaired_party_to
     assert_eq!(text(health.problems()), "could not check a login");
     assert_eq!(risks(&health, 2), "could not check a login");
     assert_eq!(risks(&health, 3), "could not check a login");
-    let blocked = Impaired(ImpairmentKind::Blocked);
+    let blocked = Degraded(DegradationKind::Blocked);
     health.brokers.insert(BrokerId(3), blocked);
     assert_eq!(risks(&health, 3), "");
     health.brokers.insert(BrokerId(3), Down);

@@ -111,7 +111,7 @@ impl Draft<'_> {
         if former.is_some() {
             self.restart_replicas(&restart, live);
         }
-        self.distrust_retained_logs(&restart);
+        self.distrust_soft_deleted_logs(&restart);
         Outcome::Registered { broker_epoch }
     }
 

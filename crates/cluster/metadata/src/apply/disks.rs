@@ -148,7 +148,7 @@ impl crate::Image {
         let acks_before_flush = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| {
                 let unset = broker.default_flush_mode;
-                self.flush_mode(topic, *id, unset) == FlushMode::Page
+                self.flush_mode(topic, *id, unset) == FlushMode::PageCache
             })
         };
         record.leader().is_none()

@@ -223,7 +223,7 @@ impl Draft<'_> {
         }
         for topic_id in Vec::from_iter(self.image.topics_of_mirror(name).map(|topic| topic.0)) {
             match delay {
-                Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
+                Some(delay) => self.soft_delete_topic(Deletion { index, topic_id }, delay),
                 None => self.emit(Record::RemoveTopic { topic_id }),
             }
         }
@@ -392,7 +392,7 @@ impl Draft<'_> {
     ) -> Result<TopicId, CommandError> {
         let is_unused = |id: &TopicId| {
             !self.image.topics.contains_key(id)
-                && !self.image.retained_topics.contains_key(id)
+                && !self.image.soft_deleted_topics.contains_key(id)
                 && !self.image.deleted_topics.contains(id)
         };
         let own = source

@@ -27,7 +27,7 @@ impl Image {
         for topic in self.topics.values() {
             *held.entry(&topic.owner).or_default() += topic.partitions.len();
         }
-        for topic in self.retained_topics.values() {
+        for topic in self.soft_deleted_topics.values() {
             let cost = topic.partitions.len() + cost_of_configs(&topic.configs);
             *held.entry(&topic.owner).or_default() += cost;
         }

@@ -93,7 +93,7 @@ impl Draft<'_> {
     /// not recreate it.
     fn created_before(&self, topic: &CreateTopic) -> Option<CreatedTopic> {
         if self.image.deleted_topics.contains(&topic.topic_id)
-            || self.image.retained_topics.contains_key(&topic.topic_id)
+            || self.image.soft_deleted_topics.contains_key(&topic.topic_id)
         {
             let assigned = topic.assignments.values().next();
             let replicas = assigned.map_or(REPLICATION_FACTOR, Vec::len);
@@ -219,7 +219,7 @@ impl Draft<'_> {
                 return Err(CommandError::PolicyViolation(message));
             }
             match request.delay {
-                Some(delay) => self.retain_topic(Deletion { index, topic_id }, delay),
+                Some(delay) => self.soft_delete_topic(Deletion { index, topic_id }, delay),
                 None => self.emit(Record::RemoveTopic { topic_id }),
             }
             Ok((name, topic_id))

@@ -6,8 +6,8 @@ use ottla_placement::{Goals, Move, Partition, Plan, Reason};
 use ottla_types::BrokerId;
 
 use super::{
-    Balancer, Hold, LEVELING_MOVES_MAX, Leveling, REMOVAL_WAIT, Round, Scope, Survey, slots::Slots,
-    view::View,
+    Balancer, Hold, LOAD_BALANCING_MOVES_MAX, LoadBalancing, REMOVAL_WAIT, Round, Scope, Survey,
+    slots::Slots, view::View,
 };
 use crate::elections::electable;
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
@@ -42,7 +42,7 @@ impl Balancer {
         let slots = Slots::new(image, settings.moves_max);
         let is_moving = !slots.is_empty();
         if is_moving || !plan.moves.is_empty() || hold.is_none() {
-            self.is_leveling = is_moving || !plan.moves.is_empty();
+            self.is_load_balancing = is_moving || !plan.moves.is_empty();
         }
         let mut moves = self.cancellations(&view, now);
         if moves.is_empty() && !matches!(hold, Some(Hold::Starting(_))) {
@@ -50,7 +50,7 @@ impl Balancer {
         }
         let mut commands = self.broker_commands(&view, now);
         commands.extend((!moves.is_empty()).then_some(BalanceCommand::Move(moves)));
-        let is_limited = !self.is_leveling && self.limited().next().is_some();
+        let is_limited = !self.is_load_balancing && self.limited().next().is_some();
         let mut survey = Survey::new(self, &view, plan, hold);
         let totals = survey.totals(Scope::Cluster);
         if preview && (hold.is_some() || is_limited) {
@@ -80,14 +80,14 @@ impl Balancer {
         let cutoff = cutoff.filter(|_| settings.is_enabled || is_preview);
         let records = Vec::from_iter(image.partitions());
         let is_limited = |id, kind| {
-            let times = self.leveling_moves.get(&(id, kind));
-            !is_preview && times.is_some_and(|times| times.len() >= LEVELING_MOVES_MAX)
+            let times = self.load_balancing_moves.get(&(id, kind));
+            !is_preview && times.is_some_and(|times| times.len() >= LOAD_BALANCING_MOVES_MAX)
         };
         let cut_followers = self.cut_followers(now);
         let partition = |&(id, record): &(_, &PartitionRecord)| {
             let mut partition = Partition {
-                keeps_brokers: is_limited(id, Leveling::Replicas),
-                keeps_leader: is_limited(id, Leveling::Leaders),
+                keeps_brokers: is_limited(id, LoadBalancing::Replicas),
+                keeps_leader: is_limited(id, LoadBalancing::Leaders),
                 ..self.partition(image, id, record, now, cutoff)
             };
             let cut = record
@@ -128,7 +128,7 @@ impl Balancer {
             ottla_placement::plan(&brokers, &view.partitions, goals)
         };
         let [wide, narrow] = TOLERANCE_PERCENT;
-        let idle = (optional && !self.is_leveling).then(|| within(wide));
+        let idle = (optional && !self.is_load_balancing).then(|| within(wide));
         let balanced = idle.filter(|plan| plan.moves.is_empty());
         balanced.unwrap_or_else(|| within(narrow))
     }
@@ -217,8 +217,11 @@ impl Balancer {
                 && let Some(checked) = view.checked(step.partition, Some(step.replicas.clone()))
             {
                 added.for_each(|broker_id| slots.take(id, *broker_id, is_repair));
-                if let Some(kind) = leveling(step.reason) {
-                    self.leveling_moves.entry((id, kind)).or_default().push(now);
+                if let Some(kind) = load_balancing(step.reason) {
+                    self.load_balancing_moves
+                        .entry((id, kind))
+                        .or_default()
+                        .push(now);
                 }
                 if step.reason < Reason::Leaders {
                     self.remember_size(view, step.partition, now);
@@ -230,10 +233,10 @@ impl Balancer {
     }
 }
 
-fn leveling(reason: Reason) -> Option<Leveling> {
+fn load_balancing(reason: Reason) -> Option<LoadBalancing> {
     match reason {
-        Reason::Bytes | Reason::Replicas => Some(Leveling::Replicas),
-        Reason::Leaders | Reason::Load => Some(Leveling::Leaders),
+        Reason::Bytes | Reason::Replicas => Some(LoadBalancing::Replicas),
+        Reason::Leaders | Reason::Load => Some(LoadBalancing::Leaders),
         Reason::Leaving(_)
         | Reason::Unfit(_)
         | Reason::ReplicationFactor

@@ -371,9 +371,9 @@ fn brokers(balancer: &Balancer, view: &View<'_>) -> Vec<BrokerBalance> {
             conditions.extend((replicas == 0).then_some(BrokerCondition::Drained));
             let is_voter = view.image.quorum.voters.contains_key(&broker_id);
             conditions.extend(is_voter.then_some(BrokerCondition::Voter));
-            let retained = view.image.retained_topics.values();
-            let mut retained = retained.flat_map(|topic| topic.partitions.values());
-            let has_deleted = retained.any(|record| record.replicas().contains(&broker_id));
+            let soft_deleted = view.image.soft_deleted_topics.values();
+            let mut soft_deleted = soft_deleted.flat_map(|topic| topic.partitions.values());
+            let has_deleted = soft_deleted.any(|record| record.replicas().contains(&broker_id));
             conditions.extend(has_deleted.then_some(BrokerCondition::HasDeletedTopics));
         }
         let disk_percent = balancer.usage_of(broker).and_then(|usage| {

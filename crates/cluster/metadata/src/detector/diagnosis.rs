@@ -8,7 +8,7 @@ use ottla_types::{BrokerId, DemotionCause};
 
 use super::{
     comparison::{FACTOR, Finding, Standing, Thresholds},
-    gauge::{DiskReading, Reading, Vitals},
+    gauge::{DiskReading, Probes, Reading},
     load::NodeLoad,
 };
 use crate::Demotion;
@@ -27,7 +27,7 @@ pub(super) struct Symptom {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report<'a> {
     pub(crate) broker_id: BrokerId,
-    pub(crate) vitals: &'a Vitals,
+    pub(crate) probes: &'a Probes,
     /// As committed.
     pub(crate) demotions: &'a [Demotion],
 }
@@ -75,7 +75,7 @@ impl Report<'_> {
 
     /// Returns what is demoted for a disk: a single disk stands for its broker.
     fn directory(&self, disk: &DiskReading) -> Option<Uuid> {
-        (self.vitals.disks.len() > 1).then_some(disk.directory_id)
+        (self.probes.disks.len() > 1).then_some(disk.directory_id)
     }
 }
 
@@ -108,7 +108,7 @@ impl Diagnosis<'_> {
 
     fn find_disks(&self, found: &mut Vec<(Subject, Symptom)>) {
         for report in self.reports {
-            for disk in &report.vitals.disks {
+            for disk in &report.probes.disks {
                 let directory = report.directory(disk);
                 let standing = report.standing(directory);
                 if !self.disks.is_exceeded(disk.reading, standing) {
@@ -147,10 +147,10 @@ impl Diagnosis<'_> {
     fn is_saturated(&self, report: &Report<'_>, disk: &DiskReading, probe_ms: u64) -> bool {
         let mut others = self
             .others(report.broker_id)
-            .flat_map(|other| &other.vitals.disks);
+            .flat_map(|other| &other.probes.disks);
         // A lack of CPU time delays the probe of the shards about as much.
         let shards_ms = report
-            .vitals
+            .probes
             .shards
             .recent
             .map_or(0, |recent| recent.high_ms);
@@ -166,7 +166,7 @@ impl Diagnosis<'_> {
 
     fn is_busiest(&self, report: &Report<'_>, exceeds: fn(NodeLoad, NodeLoad) -> bool) -> bool {
         self.others(report.broker_id)
-            .all(|other| exceeds(report.vitals.load, other.vitals.load))
+            .all(|other| exceeds(report.probes.load, other.probes.load))
     }
 
     /// Returns whether the broker's own load explains slow pings to and from it.
@@ -185,7 +185,7 @@ impl Diagnosis<'_> {
             .filter(|other| other.demotions.is_empty());
         let has_majority = 2 * trusted.count() >= self.reports.len();
         for other in self.others(broker_id) {
-            for disk in &other.vitals.disks {
+            for disk in &other.probes.disks {
                 let is_demoted = other.standing(other.directory(disk)) == Standing::Demoted;
                 if !is_demoted || !has_majority {
                     readings.push(disk.reading);
@@ -197,12 +197,12 @@ impl Diagnosis<'_> {
 
     fn find_blocked(&self, found: &mut Vec<(Subject, Symptom)>) {
         for report in self.reports {
-            let own = report.vitals.shards;
+            let own = report.probes.shards;
             if own.waiting_ms < self.disks.hang_ms {
                 continue;
             }
             let others = self.others(report.broker_id);
-            let others = Vec::from_iter(others.map(|other| other.vitals.shards));
+            let others = Vec::from_iter(others.map(|other| other.probes.shards));
             if let Some(Finding::Hung { waiting_ms }) =
                 self.disks.judge(own, report.standing(None), &others)
             {
@@ -222,7 +222,7 @@ impl Diagnosis<'_> {
         for report in self.reports {
             let from = report.broker_id;
             let own = report
-                .vitals
+                .probes
                 .links
                 .iter()
                 .filter(|(to, _)| is_reported(**to));

@@ -17,7 +17,7 @@ const PROBE_SLOTS_MAX: u64 = 4;
 
 /// What a broker reports in each heartbeat about its own progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Vitals {
+pub struct Probes {
     /// The time to write and sync a page, for each log directory that has not failed.
     pub disks: Vec<DiskReading>,
     /// The time until all shards have handled a message.

@@ -124,25 +124,25 @@ impl Cluster {
     }
 
     fn judge(&mut self) -> BTreeMap<BrokerId, Vec<Demotion>> {
-        let mut all = BTreeMap::<BrokerId, Vitals>::new();
+        let mut all = BTreeMap::<BrokerId, Probes>::new();
         for (&(id, target), probe) in &self.probes {
-            let vitals = all.entry(BrokerId(id)).or_default();
-            vitals.load = self.node_loads.get(&id).copied().unwrap_or_default();
+            let probes = all.entry(BrokerId(id)).or_default();
+            probes.load = self.node_loads.get(&id).copied().unwrap_or_default();
             let reading = probe.gauge.read(MonotonicMs(self.now_ms));
             match target {
-                Target::Disk(number) => vitals.disks.push(DiskReading {
+                Target::Disk(number) => probes.disks.push(DiskReading {
                     directory_id: Uuid::from_u128(number),
                     path: format!("/disk{number}"),
                     reading,
                     load: self.disk_loads.get(&id).copied().unwrap_or_default(),
                 }),
-                Target::Shards => vitals.shards = reading,
-                Target::Peer(peer) => drop(vitals.links.insert(BrokerId(peer), reading)),
+                Target::Shards => probes.shards = reading,
+                Target::Peer(peer) => drop(probes.links.insert(BrokerId(peer), reading)),
             }
         }
-        let reports = Vec::from_iter(all.iter().map(|(id, vitals)| Report {
+        let reports = Vec::from_iter(all.iter().map(|(id, probes)| Report {
             broker_id: *id,
-            vitals,
+            probes,
             demotions: &self.demotions[id],
         }));
         let census = Census {

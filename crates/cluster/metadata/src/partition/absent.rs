@@ -94,7 +94,9 @@ pub(super) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: 
         record
             .leadership
             .update_vacancy(|vacancy| vacancy.recovered_isr.push(broker_id));
-        record.replicas.update(broker_id, Replica::end_refill);
+        record
+            .replicas
+            .update(broker_id, Replica::end_rereplication);
         record.replicas.set_all_last_known();
     } else {
         record.replicas.set_standing(broker_id, Standing::Eligible);

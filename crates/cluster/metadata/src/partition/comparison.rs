@@ -15,7 +15,7 @@ use ottla_types::{BrokerId, Level};
 
 use super::PartitionRecord;
 use super::context::Electable;
-use crate::{Challenge, ComparedLog, MissedOutage};
+use crate::{ComparedLog, LogComparison, MissedOutage};
 
 /// Returns whether logs are compared at this level.
 pub(super) fn is_enabled(level: Level) -> bool {
@@ -49,7 +49,7 @@ pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecor
     let is_witness = |id: &&BrokerId| {
         before.is_some_and(|before| {
             before.missed_outage(**id).is_some()
-                && !before.refilling().contains(id)
+                && !before.rereplicating().contains(id)
                 && !before.adding_replicas.contains(id)
         })
     };
@@ -63,15 +63,15 @@ pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecor
 }
 
 /// Ends the leadership for a follower whose log contains `leader_log`, if it may challenge.
-pub(super) fn begin(record: &mut PartitionRecord, challenger: BrokerId, leader_log: ComparedLog) {
-    if record.missed_outage(challenger).is_some()
+pub(super) fn begin(record: &mut PartitionRecord, candidate: BrokerId, leader_log: ComparedLog) {
+    if record.missed_outage(candidate).is_some()
         && !record.recovering
         && let Some(leader) = record.leader()
     {
         record.leadership.vacate();
         record.leadership.update_vacancy(|vacancy| {
-            vacancy.challenge = Some(Challenge {
-                challenger,
+            vacancy.log_comparison = Some(LogComparison {
+                candidate,
                 leader,
                 leader_log,
             });
@@ -82,11 +82,11 @@ pub(super) fn begin(record: &mut PartitionRecord, challenger: BrokerId, leader_l
 /// Returns whether the election must wait for the challenged leader's report. Drops a challenge
 /// that has lost either replica.
 pub(super) fn is_pending(record: &mut PartitionRecord, electable: &Electable) -> bool {
-    let is_pending = record.challenge().is_some_and(|challenge| {
-        record.isr().contains(&challenge.leader)
-            && record.replicas().contains(&challenge.challenger)
-            && electable.brokers.contains(&challenge.leader)
-            && electable.brokers.contains(&challenge.challenger)
+    let is_pending = record.log_comparison().is_some_and(|log_comparison| {
+        record.isr().contains(&log_comparison.leader)
+            && record.replicas().contains(&log_comparison.candidate)
+            && electable.brokers.contains(&log_comparison.leader)
+            && electable.brokers.contains(&log_comparison.candidate)
     });
     if !is_pending {
         end(record);
@@ -97,5 +97,5 @@ pub(super) fn is_pending(record: &mut PartitionRecord, electable: &Electable) ->
 pub(super) fn end(record: &mut PartitionRecord) {
     record
         .leadership
-        .update_vacancy(|vacancy| vacancy.challenge = None);
+        .update_vacancy(|vacancy| vacancy.log_comparison = None);
 }

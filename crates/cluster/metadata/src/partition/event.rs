@@ -21,7 +21,7 @@ pub const MISSED_CHANGES_MAX: i32 = 1_000_000;
 pub(crate) enum Event<'a> {
     Replica(BrokerId, ReplicaEvent<'a>, Context<'a>),
     /// A broker has registered again while the topic is deleted.
-    RestartedWhileRetained(&'a Restart<'a>, FoundLog<'a>),
+    RestartedWhileSoftDeleted(&'a Restart<'a>, FoundLog<'a>),
     Election(Election, Context<'a>),
     Move(MoveEvent<'a>, Context<'a>),
     Placement(PlacementEvent),
@@ -88,8 +88,8 @@ impl PartitionRecord {
             Event::Replica(broker_id, event, cx) => {
                 replica_event::on_event(&mut next, broker_id, event, cx)?;
             }
-            Event::RestartedWhileRetained(restart, log) => {
-                restart::on_restart_while_retained(&mut next, restart, log);
+            Event::RestartedWhileSoftDeleted(restart, log) => {
+                restart::on_restart_while_soft_deleted(&mut next, restart, log);
             }
             Event::Election(election, cx) => {
                 elect::on_request(&mut next, election, cx);
@@ -148,7 +148,7 @@ impl PartitionRecord {
                 | InheritEvent::Restoring { .. }
                 | InheritEvent::MarkerMissed(_),
             )
-            | Event::RestartedWhileRetained(..)
+            | Event::RestartedWhileSoftDeleted(..)
             | Event::Committing { .. } => Fencing::Nothing,
             Event::Replica(..)
             | Event::Inherit(InheritEvent::Downloaded(_))
@@ -193,14 +193,14 @@ impl PartitionRecord {
     /// Returns whether the change to `after` must bump the partition epoch. Replication ignores who
     /// is refilling, so a change of only that must not invalidate the leader's ISR proposal.
     pub(crate) fn needs_new_epoch(&self, after: &PartitionRecord) -> bool {
-        if self.refilling() == after.refilling() {
+        if self.rereplicating() == after.rereplicating() {
             return self != after;
         }
-        let without_refills = |record: &PartitionRecord| {
+        let without_rereplications = |record: &PartitionRecord| {
             let mut record = record.clone();
-            record.replicas.update_known(Replica::end_refill);
+            record.replicas.update_known(Replica::end_rereplication);
             record
         };
-        without_refills(self) != without_refills(after)
+        without_rereplications(self) != without_rereplications(after)
     }
 }

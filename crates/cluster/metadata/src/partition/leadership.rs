@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
-use crate::{Challenge, RestoreSource};
+use crate::{LogComparison, RestoreSource};
 
 /// Whether a partition has a leader. An election discards the data of the other variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) enum Leadership {
     Restoring(Box<RestoreSource>),
     /// The record of a deleted topic goes on naming its last leader, but nothing is appended. It is
     /// `Led` until a log goes absent.
-    Retained {
+    SoftDeleted {
         last_leader: BrokerId,
         /// Never empty.
         absent_logs: Vec<AbsentLog>,
@@ -43,7 +43,7 @@ pub(super) struct Vacancy {
     pub(super) leader_was_stale: bool,
     /// See [`super::PartitionRecord::was_found_unwritten`].
     pub(super) was_found_unwritten: bool,
-    pub(super) challenge: Option<Challenge>,
+    pub(super) log_comparison: Option<LogComparison>,
 }
 
 impl Default for Leadership {
@@ -57,7 +57,7 @@ impl Leadership {
     pub(super) fn leader(&self) -> Option<BrokerId> {
         match self {
             Leadership::Led(leader)
-            | Leadership::Retained {
+            | Leadership::SoftDeleted {
                 last_leader: leader,
                 ..
             } => Some(*leader),
@@ -68,21 +68,21 @@ impl Leadership {
     pub(super) fn vacancy(&self) -> Option<&Vacancy> {
         match self {
             Leadership::Vacant(vacancy) => Some(vacancy),
-            Leadership::Led(_) | Leadership::Restoring(_) | Leadership::Retained { .. } => None,
+            Leadership::Led(_) | Leadership::Restoring(_) | Leadership::SoftDeleted { .. } => None,
         }
     }
 
     pub(super) fn restore_source(&self) -> Option<&RestoreSource> {
         match self {
             Leadership::Restoring(source) => Some(source),
-            Leadership::Led(_) | Leadership::Vacant(_) | Leadership::Retained { .. } => None,
+            Leadership::Led(_) | Leadership::Vacant(_) | Leadership::SoftDeleted { .. } => None,
         }
     }
 
     pub(super) fn absent_logs(&self) -> &[AbsentLog] {
         match self {
             Leadership::Vacant(vacancy) => &vacancy.absent_logs,
-            Leadership::Retained { absent_logs, .. } => absent_logs,
+            Leadership::SoftDeleted { absent_logs, .. } => absent_logs,
             Leadership::Led(_) | Leadership::Restoring(_) => &[],
         }
     }
@@ -120,7 +120,7 @@ impl Leadership {
         *self = if absent_logs.is_empty() {
             Leadership::Led(last_leader)
         } else {
-            Leadership::Retained {
+            Leadership::SoftDeleted {
                 last_leader,
                 absent_logs,
             }

@@ -57,16 +57,18 @@ pub(super) fn leave(
                 // Even a replica that fell out of sync may have more, so all become candidates: for
                 // the longest-log election in flush mode `page`, and for an operator's otherwise.
                 match mode {
-                    FlushMode::Page => record.replicas.set_all_last_known(),
-                    FlushMode::Ack => record.replicas.set_last_known(&[]),
+                    FlushMode::PageCache => record.replicas.set_all_last_known(),
+                    FlushMode::Fsync => record.replicas.set_last_known(&[]),
                 }
-                record.replicas.set_standing(broker_id, Standing::Refilling);
+                record
+                    .replicas
+                    .set_standing(broker_id, Standing::Rereplicating);
             }
         }
         Departure::DiskFailed(mode) => {
             record.leadership.forget_report(broker_id);
             // In flush mode `ack`, the acknowledged records are on the disk and may come back.
-            if !(is_only_copy && mode == FlushMode::Ack) {
+            if !(is_only_copy && mode == FlushMode::Fsync) {
                 distrust(record, broker_id, cx);
             }
         }
@@ -75,7 +77,9 @@ pub(super) fn leave(
         // member.
         Departure::Missing { compares_logs } if is_only_copy => {
             if compares_logs && record.is_complete_on(broker_id) {
-                record.replicas.set_standing(broker_id, Standing::Refilling);
+                record
+                    .replicas
+                    .set_standing(broker_id, Standing::Rereplicating);
                 record.replicas.set_last_known(&[]);
                 record
                     .leadership
@@ -97,7 +101,7 @@ pub(super) fn leave(
         // It also leaves the last known ELR, because any other replica may have more data.
         Departure::Missing { .. } | Departure::Replaced => {
             record.replicas.update(broker_id, |replica| {
-                replica.standing = Standing::Refilling;
+                replica.standing = Standing::Rereplicating;
                 replica.is_last_known = false;
             });
         }

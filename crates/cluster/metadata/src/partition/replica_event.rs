@@ -180,15 +180,19 @@ fn on_comparison(
     cx: Context<'_>,
 ) -> Option<()> {
     let electable = cx.electable.for_partition(record);
-    let Some(challenge) = record.challenge().cloned() else {
+    let Some(log_comparison) = record.log_comparison().cloned() else {
         comparison::begin(record, reporter, leader_log);
         return comparison::is_pending(record, &electable).then_some(());
     };
-    if reporter != challenge.leader {
+    if reporter != log_comparison.leader {
         return None;
     }
-    if comparison::is_pending(record, &electable) && leader_log == challenge.leader_log {
-        lead_alone(record, challenge.challenger, cx.rules.min_isr_of(record));
+    if comparison::is_pending(record, &electable) && leader_log == log_comparison.leader_log {
+        lead_alone(
+            record,
+            log_comparison.candidate,
+            cx.rules.min_isr_of(record),
+        );
     } else {
         comparison::end(record);
         elect(record, cx);

@@ -17,7 +17,7 @@ pub(super) enum Standing {
     Behind,
     /// It has lost its log or durable records, and has not been in the ISR since (guarantee
     /// `safe-rolling-restart`).
-    Refilling,
+    Rereplicating,
 }
 
 impl Standing {
@@ -25,7 +25,7 @@ impl Standing {
     pub(super) fn is_complete(self) -> bool {
         match self {
             Standing::InSync | Standing::Eligible => true,
-            Standing::Behind | Standing::Refilling => false,
+            Standing::Behind | Standing::Rereplicating => false,
         }
     }
 }
@@ -65,8 +65,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn end_refill(&mut self) {
-        if self.standing == Standing::Refilling {
+    pub(super) fn end_rereplication(&mut self) {
+        if self.standing == Standing::Rereplicating {
             self.standing = Standing::Behind;
         }
     }

@@ -48,7 +48,7 @@ pub(crate) struct FoundLog<'a> {
 
 impl FoundLog<'_> {
     fn has_lost_records(&self, registration: &Registration) -> bool {
-        let lost_its_tail = |unset| (self.flush_mode)(unset) == FlushMode::Page;
+        let lost_its_tail = |unset| (self.flush_mode)(unset) == FlushMode::PageCache;
         self.is_damaged || registration.power_cut.is_some_and(lost_its_tail)
     }
 }
@@ -93,14 +93,18 @@ pub(super) fn on_restart(
             Some(_) | None => registration.directory_epoch.recorded.is_none(),
         };
         if is_other_disk || log.is_damaged {
-            record.replicas.set_standing(broker_id, Standing::Refilling);
+            record
+                .replicas
+                .set_standing(broker_id, Standing::Rereplicating);
         }
         return;
     }
     if record.awaits_all_logs() {
         // The replica stays a candidate: its report will show what it has.
         if is_replaced {
-            record.replicas.set_standing(broker_id, Standing::Refilling);
+            record
+                .replicas
+                .set_standing(broker_id, Standing::Rereplicating);
         }
         if is_replaced || log.is_damaged {
             lose_recovered_replica(record, broker_id);
@@ -130,7 +134,7 @@ pub(super) fn on_restart(
 /// Stops relying on a deleted topic's log that a restarted broker may have lost records of
 /// (guarantee `leader-completeness`). If the broker runs on another directory, they may come back
 /// (guarantee `leader-completeness`).
-pub(super) fn on_restart_while_retained(
+pub(super) fn on_restart_while_soft_deleted(
     record: &mut PartitionRecord,
     restart: &Restart<'_>,
     log: FoundLog<'_>,
@@ -189,7 +193,7 @@ pub(super) fn doubt_restore(record: &mut PartitionRecord) {
         && !std::mem::replace(&mut source.may_have_ended, true)
     {
         // From now on, a refilling replica is one that may have lost newer records than the point's.
-        record.replicas.update_known(Replica::end_refill);
+        record.replicas.update_known(Replica::end_rereplication);
     }
 }
 
@@ -197,7 +201,7 @@ pub(super) fn doubt_restore(record: &mut PartitionRecord) {
 /// lead, or an operator must elect if every replica has lost its log (guarantee
 /// `safe-quorum-recovery`). Returns `None` while a replica that has kept its log can still report.
 pub(super) fn end_doubted_restore(record: &mut PartitionRecord, broker_id: BrokerId) -> Option<()> {
-    let lost = record.refilling().to_vec();
+    let lost = record.rereplicating().to_vec();
     if lost.contains(&broker_id) && lost.len() < record.replicas().len() {
         return None;
     }

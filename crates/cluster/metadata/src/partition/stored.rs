@@ -15,7 +15,7 @@ use super::inherited::Inherited;
 use super::leadership::{AbsentLog, Leadership, ReportedLog, Vacancy};
 use super::replicas::{Replicas, Standing};
 use super::{PartitionRecord as State, Placement};
-use crate::{Challenge, DiskFault, MissedMarker, MissedOutage, Promotion, RestoreSource};
+use crate::{DiskFault, LogComparison, MissedMarker, MissedOutage, Promotion, RestoreSource};
 
 /// The stored form of a [`crate::PartitionRecord`], whose methods describe the fields. Tests use it
 /// to write down a state. Lists of members are in the order of `replicas`.
@@ -30,7 +30,8 @@ pub struct PartitionRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub absent_logs: Vec<AbsentLog>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub refilling: BTreeSet<BrokerId>,
+    #[serde(rename = "refilling")]
+    pub rereplicating: BTreeSet<BrokerId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered_isr: Vec<BrokerId>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -71,7 +72,8 @@ pub struct PartitionRecord {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub uncompared: BTreeMap<BrokerId, MissedOutage>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub challenge: Option<Box<Challenge>>,
+    #[serde(rename = "challenge")]
+    pub log_comparison: Option<Box<LogComparison>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_found_unwritten: bool,
 }
@@ -95,7 +97,7 @@ impl From<&State> for PartitionRecord {
             last_known_elr: state.last_known_elr().to_vec(),
             reported_logs: state.reported_logs().to_vec(),
             absent_logs: state.absent_logs().to_vec(),
-            refilling: state.refilling().iter().copied().collect(),
+            rereplicating: state.rereplicating().iter().copied().collect(),
             recovered_isr: state.recovered_isr().to_vec(),
             disk_faults: faults.collect(),
             adding_replicas: state.adding_replicas.clone(),
@@ -121,7 +123,7 @@ impl From<&State> for PartitionRecord {
             leader_was_stale: state.leader_was_stale(),
             was_found_unwritten: state.was_found_unwritten(),
             uncompared: outages.collect(),
-            challenge: state.challenge().cloned().map(Box::new),
+            log_comparison: state.log_comparison().cloned().map(Box::new),
         }
     }
 }
@@ -169,8 +171,8 @@ impl PartitionRecord {
     fn replica_states(&self) -> Replicas {
         let mut replicas = Replicas::default();
         replicas.assign(self.replicas.clone());
-        for &id in &self.refilling {
-            replicas.set_standing(id, Standing::Refilling);
+        for &id in &self.rereplicating {
+            replicas.set_standing(id, Standing::Rereplicating);
         }
         for &id in &self.elr {
             replicas.set_standing(id, Standing::Eligible);
@@ -200,7 +202,7 @@ impl PartitionRecord {
                 recovered_isr: self.recovered_isr.clone(),
                 leader_was_stale: self.leader_was_stale,
                 was_found_unwritten: self.was_found_unwritten,
-                challenge: self.challenge.as_deref().cloned(),
+                log_comparison: self.log_comparison.as_deref().cloned(),
             })),
         };
         leadership.update_absent_logs(|logs| logs.clone_from(&self.absent_logs));

@@ -9,7 +9,7 @@ use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
 use super::{Action, Beat, FenceReason, Limits, SETTLE_LIMIT};
-use crate::{BrokerRecord, Demotion, detector::Vitals};
+use crate::{BrokerRecord, Demotion, detector::Probes};
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -36,8 +36,8 @@ pub(super) struct Session {
     pub(super) is_fencing_doubtful: bool,
     pub(super) beat: Option<Beat>,
     /// `None` until a heartbeat has reported them.
-    pub(super) vitals: Option<Vitals>,
-    /// Whether any probe in `vitals` is slow enough to matter to the detector.
+    pub(super) probes: Option<Probes>,
+    /// Whether any probe in `probes` is slow enough to matter to the detector.
     pub(super) has_slow_probe: bool,
     /// As committed.
     pub(super) demotions: Vec<Demotion>,
@@ -74,7 +74,7 @@ impl Session {
             is_listening: false,
             is_fencing_doubtful: false,
             beat: None,
-            vitals: None,
+            probes: None,
             has_slow_probe: false,
             demotions: Vec::new(),
             verdict: None,
@@ -100,7 +100,7 @@ impl Session {
             self.verdict = None;
         }
         if record.fenced {
-            self.vitals = None;
+            self.probes = None;
             self.has_slow_probe = false;
         }
         let healthy = record.directory_ids.iter();
@@ -209,17 +209,17 @@ impl Session {
 
     /// Returns whether the broker has reported on its link to `peer`.
     pub(super) fn pings(&self, peer: BrokerId) -> bool {
-        self.vitals
+        self.probes
             .as_ref()
-            .is_some_and(|vitals| vitals.links.contains_key(&peer))
+            .is_some_and(|probes| probes.links.contains_key(&peer))
     }
 
     /// Returns whether the broker has reported a probe of `peer` that is unanswered after `limit`.
     pub(super) fn has_waited_for(&self, peer: BrokerId, limit: Duration) -> bool {
         let link = self
-            .vitals
+            .probes
             .as_ref()
-            .and_then(|vitals| vitals.links.get(&peer));
+            .and_then(|probes| probes.links.get(&peer));
         link.is_some_and(|link| Duration::from_millis(link.waiting_ms) >= limit)
     }
 

@@ -41,7 +41,7 @@ fn broker(id: i32, epoch: i64, fenced: bool) -> BrokerRecord {
         demotions: Vec::new(),
         flags: Default::default(),
         former_directory_ids: Vec::new(),
-        default_flush_mode: ottla_types::FlushMode::Ack,
+        default_flush_mode: ottla_types::FlushMode::Fsync,
         directory_epoch: Default::default(),
     }
 }
@@ -483,11 +483,11 @@ fn a_slow_probe_or_a_silent_broker_needs_attention_before_the_periodic_check() {
     let mut formed = image([broker(1, 5, false), broker(2, 6, false)]);
     formed.cluster_id = Some("c".to_owned());
     sessions.sync(&formed, 10, now);
-    let mut vitals = Vitals::default();
-    sessions.report(BrokerId(1), epoch(5), vitals.clone());
+    let mut probes = Probes::default();
+    sessions.report(BrokerId(1), epoch(5), probes.clone());
     assert!(!sessions.needs_attention(now));
     assert!(sessions.needs_attention(now + ms(1_300)));
-    vitals.shards.waiting_ms = 100;
-    sessions.report(BrokerId(1), epoch(5), vitals);
+    probes.shards.waiting_ms = 100;
+    sessions.report(BrokerId(1), epoch(5), probes);
     assert!(sessions.needs_attention(now));
 }

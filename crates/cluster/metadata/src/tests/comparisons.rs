@@ -70,7 +70,7 @@ fn a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
 }
 
 #[test]
-fn a_refilled_replica_is_no_witness() {
+fn a_rereplicated_replica_is_no_witness() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
     restart_without(&mut world, 2, id);

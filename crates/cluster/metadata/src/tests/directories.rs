@@ -107,7 +107,7 @@ fn an_absent_log_is_forgotten_once_the_partition_has_had_a_leader() {
 fn a_directory_that_returns_without_some_records_is_not_elected() {
     let changes: [fn(&mut Registration, PartitionId); 3] = [
         |registration, id| _ = registration.damaged.insert(id),
-        |registration, _| registration.power_cut = Some(FlushMode::Page),
+        |registration, _| registration.power_cut = Some(FlushMode::PageCache),
         |registration, _| registration.directory_epoch.recorded = Some(BrokerEpoch::ZERO),
     ];
     for change in changes {
@@ -138,7 +138,7 @@ fn without_a_leader_only_a_broker_that_lost_its_directory_waits() {
     assert_eq!(backlog(&world, 3).unwrap().fetching, [id]);
     world.set_isr(id, &[1, 3]).unwrap();
     assert_eq!(backlog(&world, 3), None);
-    assert!(world.record(id).refilling().is_empty());
+    assert!(world.record(id).rereplicating().is_empty());
 }
 
 #[test]

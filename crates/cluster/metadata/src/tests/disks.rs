@@ -183,7 +183,7 @@ fn all_lost_power() -> (World, ottla_types::PartitionId) {
         world.fence(broker);
     }
     for broker in 1..=3 {
-        world.restart_after_power_cut(broker, FlushMode::Ack);
+        world.restart_after_power_cut(broker, FlushMode::Fsync);
     }
     assert_eq!(world.record(id).last_known_elr(), ids(&[2, 3]));
     (world, id)
@@ -203,7 +203,7 @@ fn all_lost_power_at_once() -> (World, ottla_types::PartitionId) {
 fn a_replica_that_restarts_before_the_leader_is_fenced_stays_a_candidate() {
     let (mut world, id) = all_lost_power_at_once();
     for broker in [2, 3, 1] {
-        world.restart_after_power_cut(broker, FlushMode::Ack);
+        world.restart_after_power_cut(broker, FlushMode::Fsync);
     }
     assert_eq!(world.record(id).last_known_elr(), ids(&[1, 2, 3]));
     // The previous leader lost more records than its followers.
@@ -229,12 +229,12 @@ fn a_replica_that_left_a_leaderless_partition_stays_a_candidate() {
         }
         world.live.clear();
         for broker in [3, 2] {
-            world.restart_after_power_cut(broker, FlushMode::Ack);
+            world.restart_after_power_cut(broker, FlushMode::Fsync);
             world.report_log(broker, id, 0, 10);
             let leader = world.record(id).leader();
             assert_ne!(leader, Some(BrokerId(broker)), "1 may have more");
         }
-        world.restart_after_power_cut(1, FlushMode::Ack);
+        world.restart_after_power_cut(1, FlushMode::Fsync);
         world.report_log(1, id, 0, 40);
         world.report_log(2, id, 0, 10);
         world.report_log(3, id, 0, 10);
@@ -245,11 +245,11 @@ fn a_replica_that_left_a_leaderless_partition_stays_a_candidate() {
 #[test]
 fn an_isr_change_clears_the_last_known_elr() {
     let (mut world, id) = all_lost_power_at_once();
-    world.restart_after_power_cut(2, FlushMode::Ack);
+    world.restart_after_power_cut(2, FlushMode::Fsync);
     assert_eq!(world.record(id).last_known_elr(), ids(&[2]));
     // The leader had only lost its heartbeat stream.
     world.live.insert(BrokerId(1));
-    world.restart_after_power_cut(3, FlushMode::Ack);
+    world.restart_after_power_cut(3, FlushMode::Fsync);
     // The last known ELR is kept until the leader proves that it is alive by changing the ISR.
     assert_eq!(world.record(id).last_known_elr(), ids(&[2, 3]));
     world.set_isr(id, &[1, 2]).unwrap();
@@ -338,9 +338,9 @@ fn with_mixed_flush_modes_all_candidates_report_their_logs() {
     let id = world.create_on(1, &[1, 2, 3]);
     world.live.clear();
     for (broker, mode) in [
-        (3, FlushMode::Ack),
-        (2, FlushMode::Page),
-        (1, FlushMode::Page),
+        (3, FlushMode::Fsync),
+        (2, FlushMode::PageCache),
+        (1, FlushMode::PageCache),
     ] {
         let registration = crate::Registration {
             power_cut: Some(mode),
@@ -367,7 +367,7 @@ fn with_mixed_flush_modes_all_candidates_report_their_logs() {
 fn a_restart_discards_a_log_report_and_the_election_waits_for_the_longest_log() {
     let (mut world, id) = all_lost_power();
     world.report_log(2, id, 1, 50);
-    world.restart_after_power_cut(2, FlushMode::Ack);
+    world.restart_after_power_cut(2, FlushMode::Fsync);
     assert!(world.record(id).reported_logs().is_empty());
     world.report_log(3, id, 1, 40);
     assert_eq!(

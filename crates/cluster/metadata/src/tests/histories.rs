@@ -199,7 +199,7 @@ pub(super) fn run(steps: &[Step]) -> World {
         let lost = matches!(
             step,
             Step::Restart {
-                how: RestartKind::Unclean | RestartKind::PowerCut(FlushMode::Page),
+                how: RestartKind::Unclean | RestartKind::PowerCut(FlushMode::PageCache),
                 ..
             }
         );
@@ -213,7 +213,7 @@ pub(super) fn run(steps: &[Step]) -> World {
                 if before
                     .image()
                     .broker(*broker_id)
-                    .is_some_and(|broker| broker.default_flush_mode == FlushMode::Page) =>
+                    .is_some_and(|broker| broker.default_flush_mode == FlushMode::PageCache) =>
             {
                 Some(*broker_id)
             }

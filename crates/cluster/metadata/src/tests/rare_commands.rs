@@ -29,9 +29,9 @@ pub(super) fn rare_commands() -> Vec<World> {
     ];
     let cluster = (ConfigResource::ClusterDefault, "10");
     let broker = (ConfigResource::Broker(BrokerId(1)), "1");
-    worlds.push(power_cut(FlushMode::Ack, &[]));
-    worlds.push(power_cut(FlushMode::Page, &[]));
-    worlds.push(power_cut(FlushMode::Ack, &[cluster, broker]));
+    worlds.push(power_cut(FlushMode::Fsync, &[]));
+    worlds.push(power_cut(FlushMode::PageCache, &[]));
+    worlds.push(power_cut(FlushMode::Fsync, &[cluster, broker]));
     worlds
 }
 
@@ -348,7 +348,7 @@ fn single_commands() -> World {
         producer_epoch: ProducerEpoch::ZERO,
         commit: true,
         coordinator_epoch: LeaderEpoch::ZERO,
-        leader_epoch: world.folded.retained_topics[&topic_id(3)].partitions[&id.partition]
+        leader_epoch: world.folded.soft_deleted_topics[&topic_id(3)].partitions[&id.partition]
             .leader_epoch(),
     };
     world.apply(Command::RecordMissedMarkers(vec![(id, marker)]));

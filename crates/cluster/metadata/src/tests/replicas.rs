@@ -21,7 +21,7 @@ fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
         (ids(&[1]), ids(&[2]))
     );
     world.fence(1);
-    world.restart_after_power_cut(1, FlushMode::Ack);
+    world.restart_after_power_cut(1, FlushMode::Fsync);
     let record = world.record(id);
     assert_eq!(
         (
@@ -76,7 +76,7 @@ fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
         world.fence(broker);
     }
     for broker in 1..=3 {
-        world.restart_after_power_cut(broker, FlushMode::Ack);
+        world.restart_after_power_cut(broker, FlushMode::Fsync);
     }
     let record = world.record(id);
     assert!(record.leader().is_some() && !record.recovering());
@@ -90,7 +90,7 @@ fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
         world.fence(broker);
     }
     for broker in 1..=3 {
-        world.restart_after_power_cut(broker, FlushMode::Page);
+        world.restart_after_power_cut(broker, FlushMode::PageCache);
     }
     let record = world.record(id);
     assert_eq!(

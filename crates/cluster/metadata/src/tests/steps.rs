@@ -122,8 +122,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let how = prop_oneof![
         6 => Just(RestartKind::Clean),
         2 => Just(RestartKind::Unclean),
-        1 => Just(RestartKind::PowerCut(FlushMode::Page)),
-        1 => Just(RestartKind::PowerCut(FlushMode::Ack)),
+        1 => Just(RestartKind::PowerCut(FlushMode::PageCache)),
+        1 => Just(RestartKind::PowerCut(FlushMode::Fsync)),
         3 => Just(RestartKind::NewDisk),
         3 => Just(RestartKind::FirstDisk),
     ];

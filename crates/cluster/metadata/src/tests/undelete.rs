@@ -21,7 +21,7 @@ pub(super) fn delete(world: &mut World, number: u128) -> Deletion {
         delay,
     }];
     world.apply(Command::DeleteTopics { topics });
-    world.folded.retained_topics[&topic_id(number)].deletion
+    world.folded.soft_deleted_topics[&topic_id(number)].deletion
 }
 
 fn checks(world: &World, brokers: &[i32]) -> Vec<IntactLogs> {
@@ -77,7 +77,7 @@ fn a_log_that_may_have_lost_records_is_not_undeleted() {
     let faults: [fn(&mut World); 3] = [
         |world| world.restart_unclean(1),
         |world| world.restart_damaged(1, part(1, 0)),
-        |world| world.restart_after_power_cut(1, FlushMode::Page),
+        |world| world.restart_after_power_cut(1, FlushMode::PageCache),
     ];
     for fault in faults {
         let mut world = World::with_brokers(1);
@@ -97,7 +97,7 @@ fn a_check_counts_only_in_its_broker_epoch() {
     world.create_on(1, &[1]);
     let deletion = delete(&mut world, 1);
     let stale = Command::UndeleteTopic(deletion, checks(&world, &[1]));
-    world.restart_after_power_cut(1, FlushMode::Ack);
+    world.restart_after_power_cut(1, FlushMode::Fsync);
     assert!(matches!(world.apply(stale), Outcome::Refused(_)));
     assert_eq!(undelete(&mut world, deletion, &[1]), Outcome::Done);
 }
@@ -165,7 +165,7 @@ fn only_a_producers_first_marker_after_the_deletion_is_kept() {
     assert_eq!(
         world
             .folded
-            .retained_partition(id)
+            .soft_deleted_partition(id)
             .unwrap()
             .inherited()
             .missed_markers,
@@ -180,9 +180,9 @@ fn the_oldest_deletions_of_the_busiest_principal_are_purged_to_bound_the_image()
         world.create_on(number, &[1]);
         delete(&mut world, number);
     }
-    assert_eq!(world.folded.retained_topics.len(), 1_000);
+    assert_eq!(world.folded.soft_deleted_topics.len(), 1_000);
     assert!(world.folded.deleted_topics.contains(&topic_id(1)));
-    assert!(world.folded.retained_topics.contains_key(&topic_id(0)));
+    assert!(world.folded.soft_deleted_topics.contains_key(&topic_id(0)));
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
     let mut state = world.state.clone();
     let mut bytes = 0;
     for producer in 0..=100 {
-        assert_eq!(state.image().retained_topics.len(), 1);
+        assert_eq!(state.image().soft_deleted_topics.len(), 1);
         let marker = MissedMarker {
             producer_id: ottla_types::ProducerId(producer),
             producer_epoch: ottla_types::ProducerEpoch::saturating(0),
@@ -213,7 +213,7 @@ fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() 
                 .len();
     }
     assert!(
-        state.image().retained_topics.is_empty() && bytes < 2 << 20,
+        state.image().soft_deleted_topics.is_empty() && bytes < 2 << 20,
         "{bytes}"
     );
 }

@@ -110,7 +110,7 @@ impl World {
             missing: BTreeSet::new(),
             unwritten: BTreeSet::new(),
             power_cut: None,
-            default_flush_mode: FlushMode::Ack,
+            default_flush_mode: FlushMode::Fsync,
             directory_epoch: Default::default(),
             directory_epochs: Vec::new(),
             offline_directories: Vec::new(),

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::{
     Reason,
     layout::{Layout, scatter},
-    leveling::{level, narrows},
+    load_balancing::{level, narrows},
 };
 
 /// A difference in bytes per second up to this is never worth a change of leaders.

@@ -46,7 +46,7 @@ fn registration(broker_id: BrokerId, address: &str) -> Registration {
         missing: BTreeSet::new(),
         unwritten: BTreeSet::new(),
         power_cut: None,
-        default_flush_mode: ottla_types::FlushMode::Ack,
+        default_flush_mode: ottla_types::FlushMode::Fsync,
         directory_epoch: Default::default(),
         directory_epochs: Vec::new(),
         offline_directories: Vec::new(),
@@ -74,7 +74,7 @@ impl Broker {
 
     fn beat(&self, metadata_index: u64, ready: bool, want_shutdown: bool) -> Heartbeat {
         Heartbeat {
-            vitals: None,
+            probes: None,
             broker_id: self.id.get(),
             broker_epoch: self.epoch.get(),
             incarnation: convert::uuid_bytes(self.incarnation),

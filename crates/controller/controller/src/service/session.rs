@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use ottla_metadata::{detector::Vitals, sessions::Beat};
+use ottla_metadata::{detector::Probes, sessions::Beat};
 use ottla_rpc::{
     controller::{Heartbeat, HeartbeatAccepted, HeartbeatReply, heartbeat_reply},
     convert,
@@ -128,8 +128,8 @@ impl ControllerService {
                         return;
                     }
                 };
-                if let Some(Ok(vitals)) = heartbeat.vitals.map(Vitals::try_from) {
-                    self.sessions.report(active, own.id, own.epoch, vitals);
+                if let Some(Ok(probes)) = heartbeat.probes.map(Probes::try_from) {
+                    self.sessions.report(active, own.id, own.epoch, probes);
                 }
                 self.sessions.beat(active, own.id, own.epoch, beat);
                 if let Some(reading) = heartbeat.clock {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use ottla_access::{Operation, Resource};
 use ottla_broker::{BrokerState, LogDirInfo};
 use ottla_gateway::{RequestContext, translate::Rejection};
-use ottla_metadata::{Impairment, detector::Reading};
+use ottla_metadata::{Degradation, detector::Reading};
 use ottla_types::BrokerId;
 use ottla_wire::messages::{
     DescribeHealthRequest, DescribeHealthResponse,
     describe_health_response::{
-        BrokerFlag, BrokerImpairment, ImpairedDirectory, MeasuredLink, UncheckedLogin,
+        BrokerDegradation, BrokerFlag, DegradedDirectory, MeasuredLink, UncheckedLogin,
     },
 };
 
@@ -85,9 +85,9 @@ async fn describe_state(
     // An impaired disk is reported as such, and not as a full one.
     let is_marked_full = image.broker(id).is_some_and(|own| own.is_full());
     let no_space = dirs.iter().any(|dir| !dir.failed && dir.full)
-        || (is_marked_full && !dirs.iter().any(LogDirInfo::is_impaired));
-    let impairment = |Impairment { kind, evidence }| {
-        let row = BrokerImpairment::default().with_kind(kind.name().into());
+        || (is_marked_full && !dirs.iter().any(LogDirInfo::is_degraded));
+    let degradation = |Degradation { kind, evidence }| {
+        let row = BrokerDegradation::default().with_kind(kind.name().into());
         row.with_evidence(evidence.into())
     };
     let flags = image.brokers.values().flat_map(|record| {
@@ -114,9 +114,9 @@ async fn describe_state(
         .with_bucket_problems(bucket_problems.into_iter().map(Into::into).collect())
         .with_mirror_problems(super::mirrors::problems(cx))
         .with_flags(flags.collect())
-        .with_directories(dirs.iter().filter_map(impaired).collect())
+        .with_directories(dirs.iter().filter_map(degraded).collect())
         .with_no_space(no_space)
-        .with_impairments(broker.impairments().into_iter().map(impairment).collect())
+        .with_degradations(broker.degradations().into_iter().map(degradation).collect())
         .with_saturations(
             broker
                 .saturations()
@@ -179,7 +179,7 @@ fn link(cx: &RequestContext, from: BrokerId, to: BrokerId, reading: Reading) -> 
         .with_waiting_ms(reading.waiting_ms.cast_signed())
 }
 
-fn impaired(dir: &LogDirInfo) -> Option<ImpairedDirectory> {
+fn degraded(dir: &LogDirInfo) -> Option<DegradedDirectory> {
     let conditions = [
         (dir.failed, "failed"),
         (dir.stalled, "stalled"),
@@ -187,7 +187,7 @@ fn impaired(dir: &LogDirInfo) -> Option<ImpairedDirectory> {
         (dir.demoted, "demoted"),
     ];
     let (_, condition) = conditions.into_iter().find(|(applies, _)| *applies)?;
-    let row = ImpairedDirectory::default()
+    let row = DegradedDirectory::default()
         .with_path(dir.path.display().to_string().into())
         .with_condition(condition.to_owned().into());
     Some(row)

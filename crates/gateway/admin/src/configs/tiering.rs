@@ -60,7 +60,7 @@ pub(crate) fn check(
 fn obstacle(image: &Image, server: &ServerConfig, topic: &str) -> Option<&'static str> {
     if image
         .restored
-        .is_some_and(|restored| restored.era.is_none())
+        .is_some_and(|restored| restored.owner_epoch.is_none())
     {
         Some("this cluster is a restore drill, which only reads the bucket")
     } else if !server

@@ -8,7 +8,7 @@ use ottla_gateway::{
     RequestContext,
     translate::{Rejection, denial, reject},
 };
-use ottla_metadata::{Command, Deletion, IntactLogs, RetainedTopic};
+use ottla_metadata::{Command, Deletion, IntactLogs, SoftDeletedTopic};
 use ottla_mirror::OWNER_PREFIX;
 use ottla_types::{BrokerEpoch, BrokerId, PartitionIndex, TopicId};
 use ottla_wire::{
@@ -29,11 +29,11 @@ pub(crate) async fn list(
     cx: &RequestContext,
     _: ListDeletedTopicsRequest,
 ) -> Result<ListDeletedTopicsResponse, Rejection> {
-    let is_visible = |topic: &&RetainedTopic| {
+    let is_visible = |topic: &&SoftDeletedTopic| {
         let resource = Resource::topic(&topic.name);
         cx.allows(Operation::Describe, resource) || cx.allows_item(resource)
     };
-    let row = |topic: &RetainedTopic| {
+    let row = |topic: &SoftDeletedTopic| {
         let deleted_at = topic.delay.deleted_at.0;
         DeletedTopic::default()
             .with_topic_id(topic.deletion.topic_id.uuid())
@@ -44,7 +44,7 @@ pub(crate) async fn list(
             .with_purge_at_ms(deleted_at.saturating_add_unsigned(topic.delay.delay_ms))
     };
     let image = cx.image();
-    let topics = image.retained_topics.values().map(AsRef::as_ref);
+    let topics = image.soft_deleted_topics.values().map(AsRef::as_ref);
     Ok(ListDeletedTopicsResponse::default()
         .with_topics(topics.filter(is_visible).map(row).collect()))
 }
@@ -62,7 +62,7 @@ async fn authorize(
     cx.broker().wait_for_image(index, deadline).await;
     let image = cx.image();
     let deletion = TopicId::new(topic_id).map(|topic_id| Deletion { index, topic_id });
-    let Some(topic) = deletion.and_then(|deletion| image.retained(deletion)) else {
+    let Some(topic) = deletion.and_then(|deletion| image.soft_deleted(deletion)) else {
         return reject(
             ErrorCode::UnknownTopicId,
             "the deleted topic was purged or is already undeleted",
@@ -106,7 +106,7 @@ pub(crate) async fn undelete(
     let deadline = cx.controller_deadline(request.timeout_ms);
     let deletion = authorize(cx, request.topic_id, request.index, deadline).await?;
     let image = cx.image();
-    let topic = image.retained(deletion);
+    let topic = image.soft_deleted(deletion);
     let exists = |index: &_| topic.is_some_and(|topic| topic.partitions.contains_key(index));
     let checked = request.logs.into_iter().take(image.brokers.len());
     let logs = checked.map(|logs| IntactLogs {

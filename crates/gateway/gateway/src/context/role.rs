@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use ottla_broker::{BrokerHandle, ControllerError, ControllerLink, QuorumDescription};
+use ottla_broker::{BrokerHandle, ControllerError, QuorumDescription, UnregisteredClient};
 use ottla_coordinator_runtime::{
     groups::GroupsHandle, share::ShareHandle, transactions::TransactionsHandle,
 };
@@ -16,7 +16,7 @@ use crate::budgets::in_slot;
 
 pub(crate) enum Role {
     Broker(BrokerParts),
-    Controller(Arc<ControllerLink>),
+    Controller(Arc<UnregisteredClient>),
 }
 
 pub(crate) struct BrokerParts {
@@ -95,7 +95,9 @@ impl RequestContext {
         let call = async {
             match &self.shared.role {
                 Role::Broker(parts) => parts.broker.execute(command, deadline).await,
-                Role::Controller(link) => link.execute(command, deadline).await,
+                Role::Controller(controller_client) => {
+                    controller_client.execute(command, deadline).await
+                }
             }
         };
         self.call_controller(deadline, call).await
@@ -129,7 +131,9 @@ impl RequestContext {
     ) -> Result<QuorumDescription, ControllerError> {
         match &self.shared.role {
             Role::Broker(parts) => parts.broker.describe_quorum(deadline).await,
-            Role::Controller(link) => link.describe_quorum(deadline).await,
+            Role::Controller(controller_client) => {
+                controller_client.describe_quorum(deadline).await
+            }
         }
     }
 

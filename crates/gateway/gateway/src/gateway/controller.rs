@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use ottla_broker::ControllerLink;
+use ottla_broker::UnregisteredClient;
 use ottla_security::{ListenerSecurity, Principal, Stream};
 use ottla_wire::Api;
 
@@ -52,7 +52,7 @@ pub struct ControllerGateway {
 
 impl ControllerGateway {
     pub fn start(
-        link: Arc<ControllerLink>,
+        controller_client: Arc<UnregisteredClient>,
         admin: Box<dyn Administration>,
         mut config: GatewayConfig,
         security: Arc<ListenerSecurity>,
@@ -61,7 +61,7 @@ impl ControllerGateway {
         network.socket_request_max_bytes = network.socket_request_max_bytes.min(REQUEST_BYTES_MAX);
         network.queued_max_request_bytes = Some(8 * REQUEST_BYTES_MAX);
         network.connection_limits.max_connections = CONNECTIONS_MAX;
-        let role = Role::Controller(link);
+        let role = Role::Controller(controller_client);
         let name = security.name().to_owned();
         ControllerGateway {
             gateway: Gateway::new(role, admin, config, vec![name], CancellationToken::new()),

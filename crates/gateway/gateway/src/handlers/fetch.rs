@@ -111,11 +111,11 @@ fn gone_in_session(cx: &RequestContext, topic: &TopicKey) -> Option<ErrorCode> {
         return None;
     };
     let id = ottla_types::TopicId::new(*id)?;
-    let retained = image.retained_topics.get(&id);
-    if retained.is_some_and(|topic| cx.topic_by_name(&image, &topic.name).is_ok()) {
+    let soft_deleted = image.soft_deleted_topics.get(&id);
+    if soft_deleted.is_some_and(|topic| cx.topic_by_name(&image, &topic.name).is_ok()) {
         return Some(ErrorCode::InconsistentTopicId);
     }
-    (retained.is_some() || image.deleted_topics.contains(&id))
+    (soft_deleted.is_some() || image.deleted_topics.contains(&id))
         .then_some(ErrorCode::UnknownTopicOrPartition)
 }
 

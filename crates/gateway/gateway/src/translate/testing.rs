@@ -33,7 +33,7 @@ pub fn image_of_brokers(count: i32, fenced: &[i32]) -> Image {
             demotions: Vec::new(),
             flags: Default::default(),
             former_directory_ids: Vec::new(),
-            default_flush_mode: ottla_types::FlushMode::Ack,
+            default_flush_mode: ottla_types::FlushMode::Fsync,
             directory_epoch: Default::default(),
         };
         image.brokers.insert(BrokerId(id), Arc::new(broker));

@@ -50,7 +50,7 @@ pub(super) fn health(
     family(
         "ottla_log_dir_impaired",
         "1 while the log directory is full, stalled or demoted.",
-        |dir| Some(dir.is_impaired().into()),
+        |dir| Some(dir.is_degraded().into()),
     )?;
     let state: u64 = match state {
         BrokerState::Starting => 1,
@@ -90,7 +90,7 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Partition directories neither assigned to this broker nor known to be deleted (guarantee no-unrequested-deletion).";
         gauge "ottla_broker_possible_loss_strays" = stats.possible_losses,
             "Strays with records that a leader lacked and that may have been acknowledged (guarantee safe-truncation).";
-        gauge "ottla_broker_retained_bytes" = stats.retained_bytes,
+        gauge "ottla_broker_retained_bytes" = stats.soft_deleted_bytes,
             "Size of this broker's logs of deleted topics that can still be undeleted (guarantee complete-undelete).";
         gauge "kafka_server_replicamanager_leadercount" = stats.leader_count,
             "Partitions led by this broker.";
@@ -107,7 +107,7 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
         gauge "ottla_broker_metadata_lag_entries" = stats.metadata_lag,
             "Metadata log entries applied by the controller but not yet by this broker.";
         counter "kafka_server_brokermetadatametrics_metadataloaderror_total"
-            = stats.link.metadata_errors,
+            = stats.controller_client.metadata_errors,
             "Failures of the metadata stream from the controller.";
         gauge "ottla_broker_fenced" = u64::from(stats.fenced),
             "1 while this broker is fenced or not registered.";
@@ -131,7 +131,7 @@ fn replication(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt:
             "Follower subscriptions that were rejected or had a diverging log.";
         counter "ottla_broker_replica_frames_dropped_total" = counters.replica_frames_dropped,
             "Replication frames dropped as stale, duplicate or out of order.";
-        counter "ottla_broker_registrations_total" = stats.link.registrations,
+        counter "ottla_broker_registrations_total" = stats.controller_client.registrations,
             "Times this broker registered.";
     }
 }
@@ -223,7 +223,7 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
             "Bytes written by the log cleaner.";
         counter "ottla_cleaner_removed_records_total" = counters.cleaner_removed_records,
             "Records removed by completed compaction passes.";
-        counter "ottla_cleaner_refills_total" = counters.cleaner_refills,
+        counter "ottla_cleaner_refills_total" = counters.cleaner_rereplications,
             "Compacted replicas that were discarded and copied again from their leader.";
         gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
             = stats.cleaner.uncleanable_partitions,

@@ -278,7 +278,7 @@ fn quantile(buckets: &[u64], rank: f64) -> f64 {
         if remaining <= count as f64 {
             return lower + (upper - lower) * remaining / count.max(1) as f64;
         }
-        remaining = remaining - count as f64;
+        remaining -= count as f64;
         lower = upper;
     }
     lower

@@ -56,8 +56,8 @@ fn page(api: &'static str) -> String {
             exporter: Some(Default::default()),
         }),
         health: Some((BrokerState::Running, vec![log_dir])),
-        vitals: VitalsMetrics {
-            impairments: Some(Vec::new()),
+        probes: ProbeMetrics {
+            degradations: Some(Vec::new()),
             ..Default::default()
         },
         started_at_seconds: 1.0,

@@ -68,7 +68,7 @@ impl ottla_console::Node for ConsoleNode {
         let age = remote.backup_age();
         Some(BucketState {
             problems: status.problems,
-            is_drill: status.is_drill,
+            is_read_only_restore: status.is_read_only_restore,
             has_backup: status.backup.is_some(),
             backup_age_ms: age.and_then(|age| age.as_millis().try_into().ok()),
         })

@@ -10,7 +10,7 @@ use tokio::{sync::mpsc, time::sleep};
 use tracing::warn;
 
 use ottla_admin::Loggers;
-use ottla_broker::ControllerLink;
+use ottla_broker::UnregisteredClient;
 use ottla_controller::ControllerHandle;
 use ottla_gateway::ControllerGateway;
 use ottla_security::{Principal, Stream};
@@ -32,13 +32,13 @@ impl Node {
     ) {
         let server = &self.config;
         let connector = self.peers.connectors.controller.clone();
-        let link = Arc::new(ControllerLink::new(
+        let controller_client = Arc::new(UnregisteredClient::new(
             server.node_id,
             wiring::controllers(server),
             connector,
         ));
         let mut gateway = ControllerGateway::start(
-            Arc::clone(&link),
+            Arc::clone(&controller_client),
             Box::new(self.state.admin(loggers)),
             self.gateway_config(),
             self.state.security.listener(&server.listeners.controller.0),
@@ -65,10 +65,10 @@ impl Node {
                     continue;
                 }
                 has_warned = false;
-                let published = link.metadata.load().index;
+                let published = controller_client.metadata.load().index;
                 let newer = controller
                     .with_image(|image| (image.index != published).then(|| image.clone()));
-                link.metadata.publish(newer, drop);
+                controller_client.metadata.publish(newer, drop);
                 if let Some((stream, principal)) = connection {
                     gateway.serve(stream, principal);
                 }

@@ -18,7 +18,7 @@ use ottla_coordinator_runtime::{
 };
 use ottla_events::Events;
 use ottla_gateway::{GatewayMetrics, telemetry::Clients};
-use ottla_metadata::{CatchUp, Image, Impairment};
+use ottla_metadata::{CatchUp, Degradation, Image};
 use ottla_mirror::Mirrors;
 use ottla_monitor::Monitor;
 use ottla_registry::Registry;
@@ -29,8 +29,8 @@ use ottla_types::{Level, PartitionId};
 use super::{backlog, contact::QuorumContact};
 use crate::{
     metrics::{
-        ClientMetrics, ClusterMetricsError, MirrorMetrics, NamedMetrics, NodeMetrics, Recent,
-        RemoteMetrics, VitalsMetrics,
+        ClientMetrics, ClusterMetricsError, MirrorMetrics, NamedMetrics, NodeMetrics, ProbeMetrics,
+        Recent, RemoteMetrics,
     },
     routes::NodeStatus,
     security::{NodeSecurity, hides_names},
@@ -186,7 +186,7 @@ impl NodeState {
             BrokerState::Running => match (stale, broker.image().broker(broker.broker_id())) {
                 (Some(stale), _) => format!("broker's metadata is stale: {stale}"),
                 (None, Some(own)) if !own.fenced => self
-                    .broker_impairment()
+                    .broker_degradation()
                     .unwrap_or_else(|| "broker's disk has stalled".to_owned()),
                 (None, _) => "broker is fenced".to_owned(),
             },
@@ -197,8 +197,8 @@ impl NodeState {
     }
 
     /// Describes the worst hang or demotion of a serving broker. Its partitions are short of a replica.
-    fn broker_impairment(&self) -> Option<String> {
-        let Impairment { kind, evidence } = self.broker()?.impairments().into_iter().next()?;
+    fn broker_degradation(&self) -> Option<String> {
+        let Degradation { kind, evidence } = self.broker()?.degradations().into_iter().next()?;
         Some(if self.hides_names {
             format!("broker is impaired ({kind}): see `ottla cluster health`")
         } else {
@@ -307,7 +307,7 @@ impl NodeStatus for NodeState {
                 )
             }),
             health: broker.map(|broker| (broker.state(), broker.log_dirs())),
-            vitals: VitalsMetrics::read(broker, self.controller.get()),
+            probes: ProbeMetrics::read(broker, self.controller.get()),
             started_at_seconds: self.started_at_seconds,
             certificate_expiries: self.security.certificate_expiries(),
             registry: registry.map(Registry::metrics),
@@ -341,7 +341,7 @@ impl NodeStatus for NodeState {
             controller.not_ready_reason().map(str::to_owned)
         };
         self.not_serving_reason()
-            .or_else(|| self.broker_impairment())
+            .or_else(|| self.broker_degradation())
             .or_else(|| self.broker_backlog())
             .or_else(|| self.restore_obstacle())
             .or_else(controller)

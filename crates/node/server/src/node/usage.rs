@@ -147,7 +147,7 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
         if let Some(space) = dir.total_bytes.zip(dir.usable_bytes) {
             (entry.total_bytes, entry.usable_bytes) = space;
         }
-        entry.is_open |= !(dir.cordoned || dir.is_impaired());
+        entry.is_open |= !(dir.cordoned || dir.is_degraded());
     }
     found.into_values().collect()
 }

@@ -91,7 +91,7 @@ impl<'a> Report<'a> {
         let key = (sent.acks, sent.is_idempotent(), sent.is_transactional);
         let (first_ms, count) = self.producers.entry(key).or_insert((sent.sent_ms, 0));
         *first_ms = sent.sent_ms.min(*first_ms);
-        *count = *count + sent.count;
+        *count += sent.count;
     }
 
     pub(super) fn latency(&mut self, during: Range<RunMs>) {

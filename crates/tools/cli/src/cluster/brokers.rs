@@ -148,10 +148,10 @@ struct ReplicaOnDisk {
 pub(crate) async fn log_dirs(session: &Session, arguments: &LogDirsArguments) -> Outcome {
     let mut dirs = Vec::new();
     for broker in select_brokers(session, &arguments.brokers).await? {
-        let mut impaired = session.admin.impaired_dirs(broker).await?;
+        let mut degraded = session.admin.degraded_dirs(broker).await?;
         for dir in session.admin.describe_log_dirs(broker).await? {
             let mut row = dir_row(broker, dir, arguments);
-            row.error = row.error.or(impaired.remove(&row.path));
+            row.error = row.error.or(degraded.remove(&row.path));
             dirs.push(row);
         }
     }

@@ -105,7 +105,7 @@ fn show(health: &Health, node: Option<BrokerId>, obstacles: &[Problem]) -> Outco
         let line = format!("{problem}{}", details(problem));
         text += &format!("  {}\n", one_line(&line));
     }
-    for (id, dirs) in &health.impaired_dirs {
+    for (id, dirs) in &health.degraded_dirs {
         for (path, condition) in dirs {
             let line = format!("log directory {path} of broker {id}: {condition}");
             text += &format!("  {}\n", one_line(&line));
@@ -211,14 +211,17 @@ fn to_json(health: &Health, problems: &[Problem], node: Option<BrokerId>) -> Val
         }))
     };
     let nodes = node_ids(health).into_iter().map(|id| {
-        let own = health.impairments.iter().filter(|found| found.broker == id);
+        let own = health
+            .degradations
+            .iter()
+            .filter(|found| found.broker == id);
         let own = own.map(|found| json!({"kind": found.kind.name(), "evidence": found.evidence}));
         json!({
             "id": id.get(),
             "broker": health.brokers.get(&id).copied().map(NodeStatus::label),
             "flags": health.flags.get(&id).cloned().unwrap_or_default(),
             "impairments": Vec::from_iter(own),
-            "impaired_dirs": health.impaired_dirs.get(&id),
+            "impaired_dirs": health.degraded_dirs.get(&id),
             "bucket_problems": health.bucket_problems.get(&id).cloned().unwrap_or_default(),
             "controller": health.controllers.get(&id).copied().map(NodeStatus::label),
         })

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_client::{BrokerId, Health, ImpairmentKind, NodeStatus, Problem, QuorumDescription};
+use ottla_client::{BrokerId, DegradationKind, Health, NodeStatus, Problem, QuorumDescription};
 use ottla_metadata::{BrokerRecord, DiskFault};
 
 use super::replicas::Status;
@@ -98,12 +98,12 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
         ),
         (
             broker.demotion().is_some(),
-            NodeStatus::Impaired(ImpairmentKind::Demoted),
+            NodeStatus::Degraded(DegradationKind::Demoted),
         ),
         // The marks of a demoted disk are those of a full one, so it comes first.
         (
             broker.has_demoted_disk(),
-            NodeStatus::Impaired(ImpairmentKind::DemotedDisk),
+            NodeStatus::Degraded(DegradationKind::DemotedDisk),
         ),
         (
             broker.no_space || full_disks.contains(&broker.broker_id),
@@ -116,7 +116,7 @@ pub(super) fn broker_status(cx: &Context, broker: &BrokerRecord) -> NodeStatus {
     let reported = cx
         .self_reports
         .get()
-        .and_then(|all| all.worst_impairment(broker.broker_id));
+        .and_then(|all| all.worst_degradation(broker.broker_id));
     reported.map_or(found, |reported| reported.min(found))
 }
 

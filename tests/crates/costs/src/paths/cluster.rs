@@ -17,7 +17,7 @@ use ottla_broker::{
     BrokerConfig, BrokerHandle,
     driven::{Downlink, DrivenBroker, DrivenClock, ToSend, Uplink},
 };
-use ottla_link::SessionState;
+use ottla_controller_client::SessionState;
 use ottla_metadata::{ClusterState, Command, CreateTopic, Outcome};
 use ottla_types::{BrokerId, Level, Levels, MonotonicMs, TopicId};
 
@@ -90,7 +90,7 @@ impl Cluster {
     fn add_broker(&mut self, broker_id: BrokerId) -> Result<()> {
         let mut broker = DrivenBroker::open(self.config(broker_id), Arc::clone(&self.clock), 1)?;
         broker.recover()?;
-        let registration = broker.link().pending_registration();
+        let registration = broker.controller_client().pending_registration();
         let registration = registration.context("a registration")?;
         let incarnation = registration.incarnation;
         let outcome = self.commit(&Command::RegisterBroker(registration))?;
@@ -98,12 +98,14 @@ impl Cluster {
             bail!("register a broker: {outcome:?}");
         };
         broker.on_registered(incarnation, broker_epoch);
-        broker.link().on_heartbeat_accepted(SessionState {
-            connected: true,
-            unfenced: true,
-            may_shut_down: false,
-            term: 1,
-        });
+        broker
+            .controller_client()
+            .on_heartbeat_accepted(SessionState {
+                connected: true,
+                unfenced: true,
+                may_shut_down: false,
+                term: 1,
+            });
         self.brokers.push(broker);
         self.commit(&Command::UnfenceBroker {
             broker_id,
@@ -134,7 +136,9 @@ impl Cluster {
         let index = self.state.image().index + 1;
         let applied = self.state.apply(index, command, &BTreeSet::from(BROKERS));
         for broker in &self.brokers {
-            broker.link().replace_image(self.state.image().clone());
+            broker
+                .controller_client()
+                .replace_image(self.state.image().clone());
         }
         self.run_background_tasks()?;
         Ok(applied.outcome)

@@ -14,7 +14,7 @@ use super::Iteration;
 pub(super) fn replicate() -> Result<Iteration> {
     let now = MonotonicMs(1_000);
     let settings = Settings {
-        flush_mode: FlushMode::Page,
+        flush_mode: FlushMode::PageCache,
         min_insync_replicas: 2,
         replica_lag_time_ms_max: 10_000,
     };

@@ -24,7 +24,7 @@ const PLACEMENTS: [Placement; 8] = [
     assigned(true, false),
     assigned(false, true),
     assigned(true, true),
-    Placement::Retained,
+    Placement::SoftDeleted,
     Placement::Deleted,
     Placement::Reassigned(LeaderEpoch::ZERO),
     Placement::Unknown,
@@ -44,7 +44,7 @@ enum Directory {
     InPlace,
     /// In place, with a log that is newer than the deletion that the metadata shows.
     Newer,
-    Retained,
+    SoftDeleted,
     Stray,
 }
 
@@ -88,7 +88,7 @@ impl Broker {
         unopened.on_open_failed(id(), (), Retry::NextTick);
         let found = [
             (Slots::default(), Directory::Absent),
-            (Slots::default(), Directory::Retained),
+            (Slots::default(), Directory::SoftDeleted),
             (hosted.clone(), Directory::InPlace),
             (hosted, Directory::Newer),
             (unopened, Directory::InPlace),
@@ -116,10 +116,10 @@ impl Broker {
     fn close_if_unassigned(&mut self) {
         if !self.is_assigned() && self.slots.on_unassigned(id()).is_some() {
             let remains = match (self.directory, self.placement) {
-                (Directory::Newer, Placement::Retained | Placement::Deleted) => {
+                (Directory::Newer, Placement::SoftDeleted | Placement::Deleted) => {
                     Remains::OutlivedDeletion
                 }
-                (_, Placement::Retained) => Remains::Retained,
+                (_, Placement::SoftDeleted) => Remains::SoftDeleted,
                 _ => Remains::Ordinary,
             };
             if remains != Remains::OutlivedDeletion {
@@ -168,7 +168,7 @@ impl Broker {
                 )?;
                 Directory::Absent
             }
-            Removal::Retain => Directory::Retained,
+            Removal::Retain => Directory::SoftDeleted,
             Removal::KeepAsStray => Directory::Stray,
             Removal::Cancel => self.directory,
         };
@@ -284,7 +284,7 @@ impl Model for Broker {
                     "an assigned replica is never opened",
                 )
             }
-            Placement::Retained
+            Placement::SoftDeleted
             | Placement::Deleted
             | Placement::Reassigned(_)
             | Placement::Unknown => {

@@ -50,7 +50,7 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) fn all() -> Vec<Broker> {
         let settings = Settings {
-            flush_mode: FlushMode::Ack,
+            flush_mode: FlushMode::Fsync,
             min_insync_replicas: 1,
             replica_lag_time_ms_max: 1_000,
         };

@@ -60,7 +60,7 @@ impl World {
                 moves,
             )?;
         }
-        if bounds.mode == FlushMode::Ack && !self.node(from, at).has_flushed() {
+        if bounds.mode == FlushMode::Fsync && !self.node(from, at).has_flushed() {
             self.single_move(*from, Move::Flush(at), Step::Flush, (at, 0), moves)?;
             if from.delayed_count < bounds.late {
                 let late = Late::ToBroker(at, self.node(from, at).flushed_later());
@@ -84,9 +84,9 @@ impl World {
         let unflushed = node.log.len() - node.durable;
         let power_cuts = (0..=unflushed).map(|kept| Loss::Unflushed { kept });
         let other = match self.rules.bounds.mode {
-            FlushMode::Ack => Loss::Disk,
+            FlushMode::Fsync => Loss::Disk,
             // In flush mode `page`, a power failure that keeps no records already covers disk loss.
-            FlushMode::Page => Loss::Nothing,
+            FlushMode::PageCache => Loss::Nothing,
         };
         for loss in power_cuts.chain([other]) {
             self.single_move(next, Move::Stop(at, loss), Step::Stop(loss), (at, 0), moves)?;
@@ -187,7 +187,7 @@ impl World {
             let transition = Move::Subscribe { follower, leader };
             return self.exchange_move(from, transition, Step::Subscribe, up, moves);
         }
-        let reports = sender.has_flushed() || bounds.mode == FlushMode::Page;
+        let reports = sender.has_flushed() || bounds.mode == FlushMode::PageCache;
         if from.delayed_count < bounds.late {
             let report = sender.report().filter(|_| reports);
             let frame = receiver.frame(sender.id, sender.log.len());

@@ -21,14 +21,15 @@ impl Checker<'_> {
 
         let metrics = broker.handle().metrics();
         let passes = metrics.cleaner_passes.get();
-        let refills = metrics.cleaner_refills.get();
+        let rereplications = metrics.cleaner_rereplications.get();
         let before = compaction
             .counted
-            .insert((node, at.incarnation), [passes, refills])
+            .insert((node, at.incarnation), [passes, rereplications])
             .unwrap_or_default();
         (before[0]..passes).for_each(|_| self.trace.reach("a compaction pass completed"));
-        (before[1]..refills).for_each(|_| self.trace.reach("a compacted replica was refilled"));
-        before[1] < refills
+        (before[1]..rereplications)
+            .for_each(|_| self.trace.reach("a compacted replica was refilled"));
+        before[1] < rereplications
     }
 
     /// Checks a compacted replica that has changed.

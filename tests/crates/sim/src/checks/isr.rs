@@ -64,7 +64,7 @@ impl Checker<'_> {
             let own = at
                 .broker
                 .as_ref()
-                .and_then(|broker| broker.link().broker_epoch());
+                .and_then(|broker| broker.controller_client().broker_epoch());
             if own.is_none()
                 || own != registered
                 || at.incarnation != seen.incarnation

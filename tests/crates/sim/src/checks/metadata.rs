@@ -49,7 +49,7 @@ impl Checker<'_> {
             .named(id, record.leader_epoch().get(), record.leader(), &mut found);
         self.found(found);
         let was_recovering = old
-            .or(before.retained_partition(id))
+            .or(before.soft_deleted_partition(id))
             .is_some_and(|old| old.recovering());
         if record.recovering()
             && !was_recovering
@@ -84,16 +84,17 @@ impl Checker<'_> {
         }
         for broker in old.replicas() {
             if old.is_offline_on(*broker) && !record.is_offline_on(*broker) {
-                self.trace.reach(if record.refilling().contains(broker) {
-                    "an offline replica was rebuilt"
-                } else {
-                    "an offline replica was found"
-                });
+                self.trace
+                    .reach(if record.rereplicating().contains(broker) {
+                        "an offline replica was rebuilt"
+                    } else {
+                        "an offline replica was found"
+                    });
             }
         }
         if old
-            .challenge()
-            .is_some_and(|challenge| record.leader() == Some(challenge.challenger))
+            .log_comparison()
+            .is_some_and(|log_comparison| record.leader() == Some(log_comparison.candidate))
         {
             self.trace.reach("a challenger was elected");
         }

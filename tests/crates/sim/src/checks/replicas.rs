@@ -16,7 +16,7 @@ impl Checker<'_> {
         if self.params.mix.has_recovery() {
             return self.note_offsets(node);
         }
-        let has_refilled = self.count_cleaning(node);
+        let has_rereplicated = self.count_cleaning(node);
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
@@ -79,7 +79,7 @@ impl Checker<'_> {
                 let message = format!("broker {} {} cannot be read", node + 1, replica.id);
                 self.violated("full-disk-tolerance", message);
             }
-            self.compare(node, replica.id, &before, &seen, has_refilled);
+            self.compare(node, replica.id, &before, &seen, has_rereplicated);
             self.check_local_start(node, replica.id, &seen);
             self.note_retention(replica.id, &seen);
             self.fold_transactions(&replica);
@@ -136,7 +136,7 @@ impl Checker<'_> {
         id: PartitionId,
         before: &ReplicaState,
         after: &ReplicaState,
-        has_refilled: bool,
+        has_rereplicated: bool,
     ) {
         self.trace.mix(&[
             5,
@@ -149,7 +149,7 @@ impl Checker<'_> {
         if before.incarnation == after.incarnation && after.log_end < before.log_end {
             self.trace.reach("a log was truncated");
             self.log_changes.push(LogChange::Truncated);
-            self.check_truncation(node, id, before, after, has_refilled);
+            self.check_truncation(node, id, before, after, has_rereplicated);
         }
         if after.segments > before.segments {
             self.log_changes.push(LogChange::Rolled);

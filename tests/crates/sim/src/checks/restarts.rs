@@ -56,7 +56,7 @@ impl Checker<'_> {
             } else if had_corruption
                 || committed <= self.clients.promises.deleted(id)
                 || committed <= self.checks.remote.confirmed(id)
-                || self.may_refill(node, id, before)
+                || self.may_rereplicate(node, id, before)
             {
                 // The interrupted step may have reset the log: for corruption, DeleteRecords, local
                 // retention or a refill.

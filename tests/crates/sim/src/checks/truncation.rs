@@ -15,7 +15,7 @@ impl Checker<'_> {
         id: PartitionId,
         before: &ReplicaState,
         after: &ReplicaState,
-        has_refilled: bool,
+        has_rereplicated: bool,
     ) {
         if before.log_start == before.log_end {
             // An empty log was reset, so no records were lost. `isr-completeness` still applies if
@@ -24,7 +24,7 @@ impl Checker<'_> {
         } else if after.log_end < before.high_watermark && self.is_corrupt(node, id) {
             self.trace.reach("a corrupt replica was reset");
         } else if after.log_end < before.high_watermark
-            && !(has_refilled && self.may_refill(node, id, before))
+            && !(has_rereplicated && self.may_rereplicate(node, id, before))
             && !(self.had_unclean_election(id)
                 && self
                     .checks
@@ -50,7 +50,12 @@ impl Checker<'_> {
 
     /// Returns whether a replica may discard its log because it has missed tombstones. An eligible
     /// leader replica (ELR) may not.
-    pub(super) fn may_refill(&self, node: usize, id: PartitionId, seen: &ReplicaState) -> bool {
+    pub(super) fn may_rereplicate(
+        &self,
+        node: usize,
+        id: PartitionId,
+        seen: &ReplicaState,
+    ) -> bool {
         let record = self.controllers.image().partition(id);
         let broker = self.nodes[node].id;
         let is_eligible = record
@@ -58,7 +63,7 @@ impl Checker<'_> {
         let compaction = self.checks.compaction.as_ref();
         !is_eligible
             && compaction
-                .is_some_and(|compaction| compaction.originals.may_refill(id, seen.log_end))
+                .is_some_and(|compaction| compaction.originals.may_rereplicate(id, seen.log_end))
     }
 
     /// Checks that followers report a stale leader only after a log was rewound. Any other report

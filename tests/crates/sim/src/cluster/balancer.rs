@@ -95,7 +95,7 @@ impl World {
         let (closed, open): (Vec<_>, Vec<_>) = dirs.iter().partition(|dir| dir.full || dir.stalled);
         Some(Usage {
             broker_id: at.id,
-            broker_epoch: broker.link().broker_epoch()?,
+            broker_epoch: broker.controller_client().broker_epoch()?,
             total_bytes: dirs.iter().filter_map(|dir| dir.total_bytes).sum(),
             usable_bytes: dirs.iter().filter_map(|dir| dir.usable_bytes).sum(),
             closed_bytes: closed.iter().filter_map(|dir| dir.usable_bytes).sum(),
@@ -111,7 +111,11 @@ impl World {
 
     /// Responds to a broker's calls of the balancer, or fails them if it cannot reach one.
     pub(crate) fn answer_size_queries(&mut self, node: usize) {
-        let queries = self.nodes[node].link.commands.size_queries.iter();
+        let queries = self.nodes[node]
+            .controller_client
+            .commands
+            .size_queries
+            .iter();
         for query in queries.flat_map(mpsc::Receiver::try_iter) {
             if self.controllers.active.is_some()
                 && self

@@ -10,7 +10,7 @@ use std::{
 
 use uuid::Uuid;
 
-use ottla_link::SessionState;
+use ottla_controller_client::SessionState;
 use ottla_metadata::{
     Command, Outcome,
     balancer::Balancer,
@@ -76,7 +76,7 @@ impl World {
             .log
             .push((index, Arc::new(applied.records)));
         self.update_survivor();
-        self.track_retained(&before);
+        self.track_soft_deleted(&before);
         if !self.params.mix.has_recovery() {
             self.checker().check_remote_logs();
             let changed = Vec::from_iter(
@@ -103,7 +103,9 @@ impl World {
     fn metadata_soon(&mut self, node: usize) {
         let delay = self.delay(Place::Controllers, Place::Broker(node)) + self.rng.below(2 * MS);
         let at = &mut self.nodes[node];
-        if at.broker.is_none() || std::mem::replace(&mut at.link.metadata_scheduled, true) {
+        if at.broker.is_none()
+            || std::mem::replace(&mut at.controller_client.metadata_scheduled, true)
+        {
             return;
         }
         let incarnation = at.incarnation;
@@ -120,7 +122,7 @@ impl World {
 
     /// Delivers metadata to a broker, sometimes holding back the newest entries.
     pub(crate) fn metadata_arrives(&mut self, node: usize) {
-        self.nodes[node].link.metadata_scheduled = false;
+        self.nodes[node].controller_client.metadata_scheduled = false;
         let can_send = !self.is_controller_stopped()
             && !self.net.withholds(
                 (Place::Controllers, Place::Broker(node)),
@@ -148,7 +150,7 @@ impl World {
         if can_send {
             if known == 0 || purged || known + 100 < index {
                 let image = self.controllers.image().clone();
-                broker.link().replace_image(image.clone());
+                broker.controller_client().replace_image(image.clone());
                 if known > 0 && known < index {
                     self.trace
                         .reach("a broker caught up from a metadata snapshot");
@@ -157,7 +159,7 @@ impl World {
                 let from = self.controllers.log.partition_point(|(at, _)| *at <= known);
                 for (at, records) in &self.controllers.log[from..] {
                     if *at <= up_to {
-                        broker.link().apply_records(*at, records);
+                        broker.controller_client().apply_records(*at, records);
                     }
                 }
             }
@@ -174,7 +176,7 @@ impl World {
             let pause = if can_send { 0 } else { 30 * MS };
             let at = self.now + pause + self.rng.between(1, 5) * MS;
             let incarnation = self.nodes[node].incarnation;
-            self.nodes[node].link.metadata_scheduled = true;
+            self.nodes[node].controller_client.metadata_scheduled = true;
             let kind = NodeEvent::Metadata;
             self.queue.put(
                 at,
@@ -287,7 +289,7 @@ impl World {
         let Heartbeat {
             epoch,
             beat,
-            vitals,
+            probes,
             clock,
         } = heartbeat;
         let id = self.nodes[from].id;
@@ -309,7 +311,7 @@ impl World {
         if !sessions.has_stream(id) {
             sessions.opened(id, epoch, wanted, now);
         }
-        sessions.report(id, epoch, vitals);
+        sessions.report(id, epoch, probes);
         sessions.beat(id, epoch, beat, now);
         let may_shut_down = sessions.may_shut_down(id, epoch, leads, index);
         let at = MonotonicMs(self.now / MS);

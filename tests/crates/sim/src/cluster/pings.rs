@@ -35,7 +35,7 @@ impl World {
         for ping in broker.take_pings() {
             let callee = self.nodes.iter().position(|node| node.id == ping.peer);
             let broker = self.nodes[caller].broker.as_ref();
-            let epoch = broker.and_then(|broker| broker.link().broker_epoch());
+            let epoch = broker.and_then(|broker| broker.controller_client().broker_epoch());
             if let (Some(callee), Some(epoch)) = (callee, epoch) {
                 let probe = Probe {
                     ping,

@@ -178,7 +178,7 @@ impl World {
         let takes = self.rng.between(1, 300) * MS;
         self.node_later(node, takes, NodeEvent::Recover);
         self.node_later(node, MS, NodeEvent::Poll);
-        self.nodes[node].link.metadata_scheduled = true;
+        self.nodes[node].controller_client.metadata_scheduled = true;
         self.node_later(node, 2 * MS, NodeEvent::Metadata);
     }
 

@@ -127,7 +127,7 @@ impl World {
             let own = node
                 .broker
                 .as_ref()
-                .and_then(|broker| broker.link().broker_epoch());
+                .and_then(|broker| broker.controller_client().broker_epoch());
             if full && node.degraded && own.is_some() && own == registered {
                 node.degraded = degraded;
                 // A log that was deleted or moved is never repaired, and may not have been opened yet.

@@ -64,7 +64,7 @@ impl World {
             && self.nodes.iter().any(|node| {
                 node.broker
                     .as_ref()
-                    .is_none_or(|broker| broker.link().broker_epoch().is_none())
+                    .is_none_or(|broker| broker.controller_client().broker_epoch().is_none())
             })
     }
 

@@ -54,7 +54,7 @@ impl World {
             && knows_setup
             && older.level() == image.level()
             && older.deleted_topics == image.deleted_topics
-            && older.retained_topics == image.retained_topics
+            && older.soft_deleted_topics == image.soft_deleted_topics
             && older.decommissioned == image.decommissioned
     }
 

@@ -20,7 +20,7 @@ impl World {
         }
         self.faults.backup = Some(Backup {
             node,
-            epoch: at.broker.as_ref()?.link().broker_epoch()?,
+            epoch: at.broker.as_ref()?.controller_client().broker_epoch()?,
             disks: at.disks.iter().map(|disk| disk.snapshot(rng)).collect(),
         });
         if kind == FaultKind::RestoreBackup {

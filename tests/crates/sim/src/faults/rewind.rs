@@ -155,7 +155,7 @@ impl World {
         let is_on_new_disks = |record: &PartitionRecord| {
             was_recovered
                 && image.restored.is_some()
-                && record.refilling().len() == record.replicas().len()
+                && record.rereplicating().len() == record.replicas().len()
         };
         if is_up {
             let waiting = image

@@ -89,7 +89,7 @@ pub(crate) struct Groups {
     deleted: BTreeSet<TopicId>,
     /// A deleted topic that may return. Its offsets are hidden, but must be kept (guarantee
     /// `complete-undelete`).
-    pub(crate) retained: Option<TopicId>,
+    pub(crate) soft_deleted: Option<TopicId>,
 }
 
 impl Groups {

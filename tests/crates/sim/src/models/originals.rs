@@ -150,7 +150,7 @@ impl Originals {
 
     /// Returns whether a replica ending at `log_end` may have missed a tombstone and need to copy
     /// the log again.
-    pub(crate) fn may_refill(&self, id: PartitionId, log_end: i64) -> bool {
+    pub(crate) fn may_rereplicate(&self, id: PartitionId, log_end: i64) -> bool {
         self.highest
             .get(&id)
             .is_some_and(|highest| highest.purged > log_end || highest.lost_replacements)

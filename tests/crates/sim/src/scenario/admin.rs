@@ -70,7 +70,7 @@ impl Cluster {
     /// Undeletes a topic from the logs that the running brokers have.
     #[track_caller]
     pub fn undelete_topic(&mut self, id: PartitionId) -> Outcome {
-        let deletion = self.image().retained_topics[&id.topic_id].deletion;
+        let deletion = self.image().soft_deleted_topics[&id.topic_id].deletion;
         let mut logs = Vec::new();
         for broker in Vec::from_iter(self.world.nodes.iter().map(|node| node.id.get())) {
             if let Some(handle) = self.running(broker) {

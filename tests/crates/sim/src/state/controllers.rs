@@ -82,10 +82,10 @@ impl Controllers {
     /// Returns the name of a partition's topic, unless that topic was purged.
     pub(crate) fn topic_name(&self, id: PartitionId) -> Option<String> {
         let image = self.image();
-        let retained = || Some(image.retained_topics.get(&id.topic_id)?.name.as_str());
+        let soft_deleted = || Some(image.soft_deleted_topics.get(&id.topic_id)?.name.as_str());
         image
             .topic_name(id.topic_id)
-            .or_else(retained)
+            .or_else(soft_deleted)
             .map(str::to_owned)
     }
 

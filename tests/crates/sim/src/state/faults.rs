@@ -61,9 +61,9 @@ impl CorruptBatch {
     fn swap(&self, disks: &[Disk], old: &[u8], new: &[u8]) -> bool {
         // The corruption stays while the topic is deleted, and comes back with it.
         let suffix = format!(".{}-retained/", self.id.topic_id.uuid().simple());
-        let retained = PathBuf::from(self.path.to_string_lossy().replacen('/', &suffix, 1));
+        let soft_deleted = PathBuf::from(self.path.to_string_lossy().replacen('/', &suffix, 1));
         disks.iter().any(|disk| {
-            [&self.path, &retained].iter().any(|path| {
+            [&self.path, &soft_deleted].iter().any(|path| {
                 disk.files
                     .swap(&disk.path.join(path), self.position, old, new)
             })

@@ -214,7 +214,7 @@ fn a_copy_of_a_running_broker_is_rejected() {
 }
 
 #[test]
-fn a_replica_whose_files_were_removed_is_refilled() {
+fn a_replica_whose_files_were_removed_is_rereplicated() {
     for variant in 0..6 {
         Scenario::default().run(|cluster| {
             write_segments(cluster, cluster.partition());

@@ -261,6 +261,6 @@ fn a_log_that_was_removed_while_a_restore_is_in_doubt_does_not_pass_for_a_comple
         cluster.start(1);
         cluster.run_for(2 * SECOND);
         assert!(cluster.record(id).restore_may_have_ended());
-        assert_eq!(cluster.record(id).refilling(), [BrokerId(1)]);
+        assert_eq!(cluster.record(id).rereplicating(), [BrokerId(1)]);
     });
 }

@@ -1,6 +1,6 @@
 //! Tests of large topics whose metadata changes while their directories are created or removed.
 
-use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, RetainedTopic};
+use ottla_metadata::{DeleteDelay, Deletion, PartitionRecord, Record, SoftDeletedTopic};
 use ottla_storage::{Parked, testing::Faults};
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex, WallClockMs};
 
@@ -35,7 +35,7 @@ fn purge(number: u128) -> [Record; 1] {
 
 fn retain(number: u128, name: &str) -> [Record; 1] {
     let topic_id = id(number, 0).topic_id;
-    [Record::RetainTopic(RetainedTopic {
+    [Record::SoftDeleteTopic(SoftDeletedTopic {
         deletion: Deletion { index: 1, topic_id },
         name: name.to_owned(),
         delay: DeleteDelay {
@@ -183,7 +183,7 @@ fn a_clean_shutdown_completes_the_jobs_that_have_not_begun() {
     let files = rig.files.clone();
     disk.flush_pool.run_inline();
     rig.shard.end(End::Close(tokio::sync::oneshot::channel().0));
-    assert!((0..MANY).all(|at| disk.log_dir.is_retained_intact(id(1, at))));
+    assert!((0..MANY).all(|at| disk.log_dir.is_soft_deleted_intact(id(1, at))));
     assert_eq!(disk.log_dir.list_partitions().unwrap().len(), ALL);
     let syncs = files.syncs();
     std::iter::from_fn(|| disk.directory_pool.take()).for_each(|job| job());
@@ -210,7 +210,9 @@ fn a_purge_leaves_a_log_alone_while_it_is_restored() {
     }
     rig.announce(&purge(1));
     for at in 0..MANY {
-        let disposed = disk.log_dir.delete_parked(&[Parked::Retained(id(1, at))]);
+        let disposed = disk
+            .log_dir
+            .delete_parked(&[Parked::SoftDeleted(id(1, at))]);
         disposed.unwrap();
     }
     rig.files.set_faults(Faults::default());
@@ -230,7 +232,7 @@ fn a_topic_that_is_deleted_before_its_directories_exist_can_be_undeleted() {
     rig.settle();
     rig.tick(1);
     let log_dir = &rig.parts.disks[0].log_dir;
-    assert!((0..MANY).all(|at| log_dir.is_retained_intact(id(1, at))));
+    assert!((0..MANY).all(|at| log_dir.is_soft_deleted_intact(id(1, at))));
     assert_eq!(hosted(&rig, 3), ALL);
 }
 

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use ottla_metadata::{
     BrokerRecord, ClusterState, Command, Demotion, Image, Outcome, Record, balancer,
-    detector::Vitals,
+    detector::Probes,
 };
 use ottla_rpc::controller::{
     Applied, BalancerReply, BalancerRequest, CheckLoginsRequest, DescribeQuorumReply,
@@ -199,14 +199,14 @@ impl FakeController {
         let Some(settings) = self.image().detector_settings(Duration::from_millis(2_500)) else {
             return;
         };
-        let vitals = Vitals::try_from(beat.vitals.clone().unwrap_or_default()).unwrap();
-        let has_several = vitals.disks.len() > 1;
-        let disks = vitals.disks.iter().map(|disk| {
+        let probes = Probes::try_from(beat.probes.clone().unwrap_or_default()).unwrap();
+        let has_several = probes.disks.len() > 1;
+        let disks = probes.disks.iter().map(|disk| {
             let directory = has_several.then_some(disk.directory_id);
             (directory, DemotionCause::HungDisk, disk.reading)
         });
         let hung = disks
-            .chain([(None, DemotionCause::Blocked, vitals.shards)])
+            .chain([(None, DemotionCause::Blocked, probes.shards)])
             .filter(|(.., reading)| reading.waiting_ms >= settings.disks.hang_ms);
         let mut demotions = Vec::from_iter(hung.map(|(directory, cause, _)| Demotion {
             directory,

@@ -16,10 +16,10 @@ fn demote(f: &mut Fixture, brokers: &[BrokerId], isr: &[BrokerId]) -> Vec<Effect
 fn slowness_never_takes_the_isr_below_two_or_below_min_isr() {
     let all = [ME, B2, B3];
     for (min_insync_replicas, left) in [(1, Some(vec![ME, B3])), (3, None)] {
-        let mut f = Fixture::new(FlushMode::Ack, &all);
+        let mut f = Fixture::new(FlushMode::Fsync, &all);
         f.leader.on_settings(Settings {
             min_insync_replicas,
-            ..settings(FlushMode::Ack)
+            ..settings(FlushMode::Fsync)
         });
         f.log(5, 5);
         f.report(report(B2, 1, 1));
@@ -30,7 +30,7 @@ fn slowness_never_takes_the_isr_below_two_or_below_min_isr() {
 
 #[test]
 fn a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B3]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B3]);
     demote(&mut f, &[B2], &[ME, B3]);
     assert_eq!(proposed(&f.report(report(B2, 0, 0))), None);
     f.log(5, 5);
@@ -43,7 +43,7 @@ fn a_demoted_follower_neither_joins_nor_delays_until_it_is_needed() {
 
 #[test]
 fn a_returning_follower_replaces_a_demoted_one() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     assert_eq!(proposed(&demote(&mut f, &[B2], &[ME, B2])), None);
     assert_eq!(proposed(&f.report(report(B3, 0, 0))), Some(vec![ME, B3]));
 }
@@ -69,11 +69,11 @@ fn a_needed_follower_joins_although_it_never_comes_close() {
         (Fitness::Demoted, &[ME, B3], None),
         (Fitness::DemotedButNeeded, &[ME, B3], Some(vec![ME, B2, B3])),
     ] {
-        let mut f = Fixture::new(FlushMode::Ack, isr);
+        let mut f = Fixture::new(FlushMode::Fsync, isr);
         f.leader.on_settings(Settings {
             min_insync_replicas: 1,
             replica_lag_time_ms_max: 10_000,
-            ..settings(FlushMode::Ack)
+            ..settings(FlushMode::Fsync)
         });
         let mut assignment = assignment(2, isr);
         for (broker, registered) in &mut assignment.registered {

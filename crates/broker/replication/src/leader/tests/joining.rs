@@ -3,7 +3,7 @@
 use super::*;
 
 fn nearly_caught_up() -> Fixture {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     f.log(10, 10);
     f.report(report(B2, 10, 10));
     f.log(20, 20);
@@ -49,7 +49,7 @@ fn a_throttled_follower_does_not_delay_the_high_watermark() {
 
 #[test]
 fn a_replica_that_was_just_added_does_not_delay_the_high_watermark() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     let mut before = assignment(2, &[ME, B2]);
     before.replicas.pop();
     f.run(|leader, now, effects| leader.on_assignment(now, &before, effects));
@@ -67,9 +67,9 @@ fn a_replica_that_was_just_added_does_not_delay_the_high_watermark() {
 
 #[test]
 fn a_follower_behind_an_earlier_epoch_does_not_delay_the_high_watermark() {
-    let mut f = Fixture::new(FlushMode::Ack, &[ME, B2]);
+    let mut f = Fixture::new(FlushMode::Fsync, &[ME, B2]);
     let now = MonotonicMs(f.now);
-    let settings = settings(FlushMode::Ack);
+    let settings = settings(FlushMode::Fsync);
     let assignment = assignment(1, &[ME, B2]);
     f.leader = Leader::new(now, ME, &assignment, settings, marks(30, 30), o(30));
     f.report(report(B3, 5, 5));

@@ -18,13 +18,13 @@ pub(in crate::log_dir) struct Marks {
     pub(in crate::log_dir) log_start_offset: Offset,
     pub(in crate::log_dir) recovery_point: Option<Offset>,
     /// For a retained log, its final state and the total size of its segments in bytes.
-    pub(in crate::log_dir) retained: Option<(FinalState, u64)>,
+    pub(in crate::log_dir) soft_deleted: Option<(FinalState, u64)>,
 }
 
 impl Marks {
     pub(in crate::log_dir) fn encode(&self) -> Vec<u8> {
         let point = self.recovery_point.map_or(-1, Offset::get);
-        let retained = self.retained.map(|(state, size_bytes)| {
+        let soft_deleted = self.soft_deleted.map(|(state, size_bytes)| {
             format!(
                 " {} {} {size_bytes}",
                 state.high_watermark, state.keep_ms_max
@@ -32,7 +32,7 @@ impl Marks {
         });
         let topic = &self.topic;
         let start = self.log_start_offset;
-        let rest = retained.unwrap_or_default();
+        let rest = soft_deleted.unwrap_or_default();
         STRAY.seal(format!("{topic} {start} {point}{rest}").as_bytes())
     }
 
@@ -42,11 +42,13 @@ impl Marks {
             topic: words.next()?.to_owned(),
             log_start_offset: Offset::new(words.next()?.parse().ok()?)?,
             recovery_point: Offset::new(words.next()?.parse().ok()?),
-            retained: Marks::decode_retained(words),
+            soft_deleted: Marks::decode_soft_deleted(words),
         })
     }
 
-    fn decode_retained<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<(FinalState, u64)> {
+    fn decode_soft_deleted<'a>(
+        mut words: impl Iterator<Item = &'a str>,
+    ) -> Option<(FinalState, u64)> {
         let state = FinalState {
             high_watermark: Offset::new(words.next()?.parse().ok()?)?,
             keep_ms_max: words.next()?.parse().ok()?,
@@ -68,7 +70,7 @@ impl LogDir {
                 .copied()
                 .unwrap_or_default(),
             recovery_point: checkpoints.recovery_points.get(&key).copied(),
-            retained: None,
+            soft_deleted: None,
         }
     }
 
@@ -107,7 +109,7 @@ mod tests {
             topic: "t".to_owned(),
             log_start_offset: Offset::saturating(1),
             recovery_point: Offset::new(2),
-            retained: Some((state, 5)),
+            soft_deleted: Some((state, 5)),
         };
         ottla_golden::check_bytes(ottla_types::Level::V1, MARKS, &marks.encode());
     }

@@ -58,7 +58,7 @@ fn a_copy_with_gaps_survives_a_power_loss_after_every_batch() {
 }
 
 #[test]
-fn a_follower_that_missed_a_removed_tombstone_must_refill() {
+fn a_follower_that_missed_a_removed_tombstone_must_rereplicate() {
     let purged = purged();
     let uncompacted = uncompacted();
     // With either first leader, the follower receives the value whose tombstone was purged.

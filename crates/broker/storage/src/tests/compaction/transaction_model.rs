@@ -29,7 +29,7 @@ struct World {
     is_compacted: bool,
     /// Without tombstones, only a removed marker can force a refill.
     has_tombstones: bool,
-    refills: usize,
+    rereplications: usize,
 }
 
 impl World {
@@ -120,7 +120,7 @@ impl World {
                 follower.log.append_as_follower(&[batch], NOW).unwrap();
             } else {
                 follower.log.truncate_fully_and_start_at(start).unwrap();
-                self.refills += 1;
+                self.rereplications += 1;
             }
         }
     }
@@ -257,7 +257,7 @@ impl World {
 fn consumers_see_exactly_the_committed_records() {
     // A seed takes as long as many cases of a property test, whose default is 256.
     let seeds = std::env::var("PROPTEST_CASES").map_or(256, |count| count.parse().unwrap()) / 4;
-    let mut refills = 0;
+    let mut rereplications = 0;
     for seed in 0..seeds {
         let mut world = World {
             random: Seeded(seed),
@@ -267,11 +267,11 @@ fn consumers_see_exactly_the_committed_records() {
             time_ms: 0,
             is_compacted: seed % 4 != 0,
             has_tombstones: seed % 2 == 0,
-            refills: 0,
+            rereplications: 0,
         };
         let run = std::panic::AssertUnwindSafe(|| (0..400).for_each(|_| world.step()));
         assert!(std::panic::catch_unwind(run).is_ok(), "seed {seed}");
-        refills += world.refills;
+        rereplications += world.rereplications;
     }
-    assert!(refills > 0);
+    assert!(rereplications > 0);
 }

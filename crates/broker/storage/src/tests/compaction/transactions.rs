@@ -202,7 +202,7 @@ fn purge_markers(rig: &mut TestLog) {
 }
 
 #[test]
-fn a_follower_that_missed_a_removed_marker_must_refill() {
+fn a_follower_that_missed_a_removed_marker_must_rereplicate() {
     let mut leader = committed_then_aborted();
     let batches = leader.contents();
     purge_markers(&mut leader);

@@ -3,15 +3,15 @@
 use ottla_types::{BrokerId, LinkState};
 use ottla_wire::messages::{DescribeHealthResponse, describe_health_response::MeasuredLink};
 
-use crate::health::{Health, Impairment, Link, LinkKind, NodeStatus, UncheckedLogin};
+use crate::health::{Degradation, Health, Link, LinkKind, NodeStatus, UncheckedLogin};
 use crate::metadata::TopicPartition;
 
 /// Adds a broker's impairments, its failing replicas and logins, and its possible losses.
 pub(super) fn add_own(health: &mut Health, broker: BrokerId, own: &DescribeHealthResponse) {
-    for row in &own.impairments {
+    for row in &own.degradations {
         let evidence = row.evidence.to_string();
         match row.kind.parse() {
-            Ok(kind) => health.impairments.push(Impairment {
+            Ok(kind) => health.degradations.push(Degradation {
                 broker,
                 kind,
                 evidence,

@@ -22,11 +22,11 @@ fn hear(sessions: &mut Sessions, id: i32, unanswering: &[i32], now: Instant) {
     let recent = None;
     let waiting_ms = 1_300;
     let link = |peer: &i32| (BrokerId(*peer), Reading { recent, waiting_ms });
-    let vitals = Vitals {
+    let probes = Probes {
         links: unanswering.iter().map(link).collect(),
-        ..Vitals::default()
+        ..Probes::default()
     };
-    sessions.report(BrokerId(id), epoch(5), vitals);
+    sessions.report(BrokerId(id), epoch(5), probes);
     sessions.beat(BrokerId(id), epoch(5), beat(10, true, false), now);
 }
 
@@ -74,11 +74,11 @@ fn so_does_one_that_has_lost_two_brokers_which_others_reach() {
         hear(&mut sessions, id, &[], later);
     }
     assert_eq!(sessions.resignation(later), None, "nobody vouches for them");
-    let vitals = Vitals {
+    let probes = Probes {
         links: [2, 3].map(|id| (BrokerId(id), Reading::default())).into(),
-        ..Vitals::default()
+        ..Probes::default()
     };
-    sessions.report(BrokerId(4), epoch(5), vitals);
+    sessions.report(BrokerId(4), epoch(5), probes);
     assert!(sessions.resignation(later).unwrap().ends_with("2, 3"));
 }
 

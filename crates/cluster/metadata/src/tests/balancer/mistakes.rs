@@ -49,7 +49,7 @@ fn a_move_that_cannot_be_cancelled_gets_another_target_or_is_blocked() {
 }
 
 #[test]
-fn repair_does_not_wait_for_leveling() {
+fn repair_does_not_wait_for_load_balancing() {
     let mut site = Site::new(3, 24);
     site.configure("moves.max", "2");
     site.world.start(4);

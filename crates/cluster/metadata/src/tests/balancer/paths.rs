@@ -97,7 +97,7 @@ fn a_copy_that_does_not_grow_is_blocked_until_it_does() {
 }
 
 #[test]
-fn a_demoted_broker_keeps_its_replicas_and_leveling_waits() {
+fn a_demoted_broker_keeps_its_replicas_and_load_balancing_waits() {
     for directory in [None, Some(Uuid::max())] {
         let mut site = Site::new(3, 12);
         site.world.start(4);

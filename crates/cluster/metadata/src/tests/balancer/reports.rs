@@ -27,7 +27,7 @@ fn the_coming_repair_of_a_broker_that_is_down_is_announced() {
 }
 
 #[test]
-fn the_delay_of_leveling_shows_its_end_and_only_for_the_cluster() {
+fn the_delay_of_load_balancing_shows_its_end_and_only_for_the_cluster() {
     let mut site = Site::new(3, 8);
     site.world.start(4);
     assert!(

@@ -16,7 +16,7 @@ fn create_owned(site: &mut Site, number: u128, count: i32, replicas: &[i32]) {
 }
 
 #[test]
-fn moves_without_a_leader_delay_neither_repair_nor_the_leveling_of_leaders() {
+fn moves_without_a_leader_delay_neither_repair_nor_the_load_balancing_of_leaders() {
     let mut site = Site::new(4, 12);
     site.configure("moves.max", "1");
     site.world.create_on(2, &[4]);

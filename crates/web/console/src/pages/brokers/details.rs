@@ -9,7 +9,7 @@ use axum::{
 };
 
 use ottla_access::{Operation, Resource};
-use ottla_client::{BrokerId, Impairment, Link, LinkState, LogDir, TopicPartition};
+use ottla_client::{BrokerId, Degradation, Link, LinkState, LogDir, TopicPartition};
 use ottla_metadata::{Image, PartitionRecord};
 
 use super::{Broker, Reports, find, is_out_of_sync};
@@ -37,7 +37,7 @@ struct Details<'a> {
     charts: Vec<Chart>,
     /// Empty if the broker did not describe them.
     dirs: Vec<LogDir>,
-    impairments: Vec<&'a Impairment>,
+    degradations: Vec<&'a Degradation>,
     /// To and from the other brokers.
     links: Vec<&'a Link>,
     rows: Vec<Replica<'a>>,
@@ -106,10 +106,10 @@ pub(in crate::pages) async fn show(
     let broker = reports.summarize(&cx, &image).remove(&id);
     let samples = reports.throughput.value.get(&id.get());
     let reported = cx.self_reports.get().into_iter();
-    let impairments = reported.clone().flat_map(|all| &all.impairments);
+    let degradations = reported.clone().flat_map(|all| &all.degradations);
     let links = reported.flat_map(|all| &all.links);
     render(&Details {
-        impairments: impairments.filter(|found| found.broker == id).collect(),
+        degradations: degradations.filter(|found| found.broker == id).collect(),
         links: links
             .filter(|link| link.from == id || link.to == id)
             .collect(),

@@ -46,7 +46,8 @@ impl Groups {
     }
 
     fn is_hidden(&self, stored: &Stored) -> bool {
-        self.is_deleted(stored) || (self.retained.is_some() && stored.topic == self.retained)
+        self.is_deleted(stored)
+            || (self.soft_deleted.is_some() && stored.topic == self.soft_deleted)
     }
 
     fn is_deleted(&self, stored: &Stored) -> bool {

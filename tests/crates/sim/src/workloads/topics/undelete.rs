@@ -47,10 +47,10 @@ impl World {
         let deletion = self
             .controllers
             .image()
-            .retained_topics
+            .soft_deleted_topics
             .get(&topic_id)?
             .deletion;
-        self.groups.promises.retained = Some(topic_id);
+        self.groups.promises.soft_deleted = Some(topic_id);
         self.topics.is_undeleting = true;
         let wait = lasts >> rng.below(8);
         self.spawn(Place::Clients, move |sim| undelete(sim, deletion, wait));
@@ -58,9 +58,9 @@ impl World {
     }
 
     /// Tells the checks of the markers that deleted topics have missed, and of their purges.
-    pub(crate) fn track_retained(&mut self, before: &Image) {
+    pub(crate) fn track_soft_deleted(&mut self, before: &Image) {
         for &id in &self.transactions.output {
-            if let Some(record) = self.controllers.image().retained_partition(id)
+            if let Some(record) = self.controllers.image().soft_deleted_partition(id)
                 && !record.inherited().missed_markers.is_empty()
             {
                 self.trace.reach("a deleted partition missed a marker");
@@ -70,7 +70,7 @@ impl World {
                     .insert(id, record.inherited().missed_markers.clone());
             }
         }
-        for topic_id in before.retained_topics.keys() {
+        for topic_id in before.soft_deleted_topics.keys() {
             if self.controllers.image().deleted_topics.contains(topic_id) {
                 self.groups.promises.topic_deleted(*topic_id);
             }
@@ -80,7 +80,7 @@ impl World {
     /// Returns whether a partition was deleted before any electable replica had created its log. An undelete
     /// cannot tell that from a loss.
     fn never_had_log(&self, deletion: Deletion, logs: &[IntactLogs]) -> bool {
-        let topic = self.controllers.image().retained(deletion);
+        let topic = self.controllers.image().soft_deleted(deletion);
         let topic_id = deletion.topic_id;
         let mut partitions = topic.iter().flat_map(|topic| topic.partitions.iter());
         partitions.any(|(&partition, record)| {
@@ -114,7 +114,7 @@ impl World {
             }
             // A broker that misses a later purge of this topic keeps its logs.
             self.checks.losses.may_have_strays = true;
-        } else if self.controllers.image().retained(deletion).is_none() {
+        } else if self.controllers.image().soft_deleted(deletion).is_none() {
             self.trace.reach("a purge overtook an undelete");
             self.topics.next = Some(self.now);
         } else {
@@ -155,7 +155,7 @@ async fn undelete(sim: Sim, deletion: Deletion, wait: Micros) {
     }
     sim.with(|world| {
         world.topics.is_undeleting = false;
-        world.groups.promises.retained = None;
+        world.groups.promises.soft_deleted = None;
     })
     .await;
 }

@@ -49,7 +49,7 @@ pub(crate) async fn watch_load(shared: Arc<Shared>) {
             .links
             .lock()
             .values()
-            .all(|link| is_fast(link.read(now)));
+            .all(|controller_client| is_fast(controller_client.read(now)));
         let mut load = NodeLoad {
             network_bytes: network_baseline.sample(network.sample(now, traffic), are_fast),
             ..NodeLoad::default()

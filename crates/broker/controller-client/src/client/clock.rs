@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ottla_metadata::clock::Medians;
 use ottla_types::{ClockReading, ClusterTime};
 
-use super::Link;
+use super::ControllerClient;
 
-impl Link {
+impl ControllerClient {
     /// Returns the time for timestamps and for deleting data. It takes no lock.
     #[inline]
     pub fn time(&self) -> ClusterTime {

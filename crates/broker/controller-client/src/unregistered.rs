@@ -7,26 +7,26 @@ use ottla_rpc::Connector;
 use ottla_types::BrokerId;
 
 use crate::{
-    api::{Connectors, ControllerError, LinkConfig, QuorumDescription},
+    api::{Connectors, ControllerClientConfig, ControllerError, QuorumDescription},
     cache::MetadataCache,
     controllers::Controllers,
 };
 
 /// Calls the active controller as a broker does, but has no registration or subscription.
-pub struct ControllerLink {
+pub struct UnregisteredClient {
     controllers: Controllers,
     /// The owner publishes its controller's metadata here while requests may be running.
     pub metadata: MetadataCache,
 }
 
-impl ControllerLink {
-    /// `controllers` are as in [`LinkConfig::controllers`].
+impl UnregisteredClient {
+    /// `controllers` are as in [`ControllerClientConfig::controllers`].
     pub fn new(
         node_id: BrokerId,
         controllers: Vec<(Option<BrokerId>, String)>,
         connector: Connector,
-    ) -> ControllerLink {
-        let config = LinkConfig {
+    ) -> UnregisteredClient {
+        let config = ControllerClientConfig {
             broker_id: node_id,
             cluster_id: None,
             controllers,
@@ -39,17 +39,17 @@ impl ControllerLink {
             events: ottla_events::Events::default(),
         };
         let metadata = MetadataCache::default();
-        ControllerLink {
+        UnregisteredClient {
             controllers: Controllers::new(config, metadata.clone()),
             metadata,
         }
     }
 
-    /// Like [`crate::Link::execute`].
+    /// Like [`crate::ControllerClient::execute`].
     ///
     /// # Errors
-    /// As for [`crate::Link::execute`]. After [`ControllerError::TimedOut`], the command may have been
-    /// applied.
+    /// As for [`crate::ControllerClient::execute`]. After [`ControllerError::TimedOut`], the
+    /// command may have been applied.
     pub async fn execute(
         &self,
         command: Command,
@@ -58,7 +58,7 @@ impl ControllerLink {
         self.controllers.execute(command, deadline).await
     }
 
-    /// Like [`crate::Link::describe_quorum`].
+    /// Like [`crate::ControllerClient::describe_quorum`].
     ///
     /// # Errors
     /// No active controller responded before the deadline.

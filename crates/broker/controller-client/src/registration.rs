@@ -207,7 +207,7 @@ pub(crate) mod tests {
             missing: BTreeSet::new(),
             unwritten: BTreeSet::new(),
             power_cut: None,
-            default_flush_mode: FlushMode::Ack,
+            default_flush_mode: FlushMode::Fsync,
             directory_epoch: Default::default(),
             directory_epochs: Vec::new(),
             offline_directories: Vec::new(),

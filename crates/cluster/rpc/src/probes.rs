@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::detector::{DiskLoad, DiskReading, NodeLoad, Reading, Recent, Vitals, Work};
+use ottla_metadata::detector::{DiskLoad, DiskReading, NodeLoad, Probes, Reading, Recent, Work};
 use ottla_types::BrokerId;
 
 use crate::{
-    controller::{self as proto, reading, vitals},
+    controller::{self as proto, probes, reading},
     convert::{self, Malformed},
 };
 
-impl From<Vitals> for proto::Vitals {
-    fn from(measured: Vitals) -> Self {
-        let disk = |disk: DiskReading| vitals::Disk {
+impl From<Probes> for proto::Probes {
+    fn from(measured: Probes) -> Self {
+        let disk = |disk: DiskReading| probes::Disk {
             directory_id: convert::uuid_bytes(disk.directory_id),
             path: disk.path,
             reading: Some(disk.reading.into()),
             transferred_bytes: Some(disk.load.bytes.into()),
             operations: Some(disk.load.operations.into()),
         };
-        proto::Vitals {
+        proto::Probes {
             disks: measured.disks.into_iter().map(disk).collect(),
             shards: Some(measured.shards.into()),
             links: measured.links.into_iter().map(link).collect(),
@@ -30,18 +30,18 @@ impl From<Vitals> for proto::Vitals {
     }
 }
 
-impl TryFrom<proto::Vitals> for Vitals {
+impl TryFrom<proto::Probes> for Probes {
     type Error = Malformed;
 
-    fn try_from(message: proto::Vitals) -> Result<Self, Malformed> {
-        let mut measured = Vitals {
+    fn try_from(message: proto::Probes) -> Result<Self, Malformed> {
+        let mut measured = Probes {
             shards: convert::required(message.shards, "shards")?.into(),
             load: NodeLoad {
                 network_bytes: work(message.network_bytes),
                 cpu_ms_per_s: message.cpu_ms_per_s,
                 runnable_ms_per_s: message.runnable_ms_per_s,
             },
-            ..Vitals::default()
+            ..Probes::default()
         };
         for disk in message.disks {
             measured.disks.push(DiskReading {
@@ -74,14 +74,14 @@ impl TryFrom<proto::VoterLinks> for BTreeMap<BrokerId, Reading> {
     }
 }
 
-fn link((peer, reading): (BrokerId, Reading)) -> vitals::Link {
-    vitals::Link {
+fn link((peer, reading): (BrokerId, Reading)) -> probes::Link {
+    probes::Link {
         broker_id: peer.get(),
         reading: Some(reading.into()),
     }
 }
 
-fn readings(links: Vec<vitals::Link>) -> Result<BTreeMap<BrokerId, Reading>, Malformed> {
+fn readings(links: Vec<probes::Link>) -> Result<BTreeMap<BrokerId, Reading>, Malformed> {
     let mut readings = BTreeMap::new();
     for link in links {
         let peer = convert::required(BrokerId::new(link.broker_id), "broker_id")?;
@@ -112,9 +112,9 @@ impl From<proto::Reading> for Reading {
     }
 }
 
-impl From<Work> for vitals::Work {
+impl From<Work> for probes::Work {
     fn from(work: Work) -> Self {
-        vitals::Work {
+        probes::Work {
             per_s: work.per_s,
             baseline_per_s: work.baseline_per_s,
         }
@@ -122,7 +122,7 @@ impl From<Work> for vitals::Work {
 }
 
 /// A broker of 0.3.0 reports none.
-fn work(message: Option<vitals::Work>) -> Work {
+fn work(message: Option<probes::Work>) -> Work {
     message.map_or_else(Work::default, |work| Work {
         per_s: work.per_s,
         baseline_per_s: work.baseline_per_s,

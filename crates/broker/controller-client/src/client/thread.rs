@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use ottla_metadata::{Command, Outcome, balancer};
 use ottla_types::MonotonicMs;
 
-use super::{Link, session, subscription};
+use super::{ControllerClient, session, subscription};
 use crate::api::{ControllerError, QuorumDescription};
 
 /// The response to a call through a [`Transport`].
@@ -20,14 +20,14 @@ pub type PendingCall<T> = BoxFuture<'static, Result<T, ControllerError>>;
 
 /// Carries a broker's calls to the active controller in place of gRPC, for the simulator.
 pub trait Transport: Send + Sync {
-    /// Serves [`Link::execute`].
+    /// Serves [`ControllerClient::execute`].
     fn execute(&self, command: Command, deadline: Instant) -> PendingCall<(u64, Outcome)>;
 
-    /// Serves [`Link::call_balancer`].
+    /// Serves [`ControllerClient::call_balancer`].
     fn call_balancer(&self, request: &balancer::Request) -> PendingCall<balancer::Status>;
 }
 
-impl Link {
+impl ControllerClient {
     /// Routes calls through `transport`. The simulator calls this instead of `start`.
     pub fn set_transport(&self, transport: impl Transport + 'static) {
         self.inner.transport.get_or_init(|| Box::new(transport));
@@ -42,16 +42,16 @@ impl Link {
             .enable_all()
             .build()?;
         self.inner.runtime.get_or_init(|| runtime.handle().clone());
-        let link = self.clone();
+        let client = self.clone();
         let thread = std::thread::Builder::new().name("metadata-link".to_owned());
         thread.spawn(move || {
             runtime.block_on(async move {
                 tokio::select! {
                     () = shutdown.cancelled() => {}
-                    () = session::run(&link) => {}
-                    () = subscription::run(&link) => {}
-                    () = link.run_outbox() => {}
-                    () = link.inner.controllers.resolve_all() => {}
+                    () = session::run(&client) => {}
+                    () = subscription::run(&client) => {}
+                    () = client.run_outbox() => {}
+                    () = client.inner.controllers.resolve_all() => {}
                 }
             });
             // Cancels the calls in flight; their callers get `ControllerError::Unavailable`.

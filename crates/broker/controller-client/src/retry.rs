@@ -333,7 +333,7 @@ mod tests {
             demotions: Vec::new(),
             flags: Default::default(),
             former_directory_ids: Vec::new(),
-            default_flush_mode: FlushMode::Ack,
+            default_flush_mode: FlushMode::Fsync,
             directory_epoch: Default::default(),
         }));
         assert_eq!(retried(&before).interpret(rejected(), &gone), Outcome::Done);

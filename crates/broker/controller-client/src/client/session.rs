@@ -25,7 +25,7 @@ use ottla_rpc::{
 };
 use ottla_types::BrokerEpoch;
 
-use super::Link;
+use super::ControllerClient;
 use crate::{
     api::SessionState,
     controllers::{CallError, Target, reconnect_forever},
@@ -48,63 +48,63 @@ const CONTROLLER_CATCH_UP: Duration = Duration::from_secs(1);
 /// `unique-node-identity`).
 const DUPLICATE_REJECTIONS_MAX: u32 = 4;
 
-pub(super) async fn run(link: &Link) {
+pub(super) async fn run(client: &ControllerClient) {
     let mut stale_since = None;
     reconnect_forever(async || {
         let mut duplicate_rejections = 0;
-        while link.broker_epoch().is_none() {
-            register(link, &mut duplicate_rejections).await;
+        while client.broker_epoch().is_none() {
+            register(client, &mut duplicate_rejections).await;
         }
-        let Some(target) = link.inner.controllers.target() else {
+        let Some(target) = client.inner.controllers.target() else {
             return false;
         };
         let accepted = tokio::select! {
-            accepted = send_heartbeats(link, target.clone(), &mut stale_since) => accepted,
-            (id, address) = find_successor(link, &target.1) => {
+            accepted = send_heartbeats(client, target.clone(), &mut stale_since) => accepted,
+            (id, address) = find_successor(client, &target.1) => {
                 info!(silent = target.1, active = address, "another controller has taken over");
-                link.inner.controllers.set_active(id, &address);
+                client.inner.controllers.set_active(id, &address);
                 true
             }
         };
-        link.on_session_closed();
+        client.on_session_closed();
         // Follow a hint without backing off: a new controller's elections wait for this broker.
-        let active = link.inner.controllers.active().borrow().clone();
+        let active = client.inner.controllers.active().borrow().clone();
         accepted || active.is_some_and(|(_, address)| address != target.1)
     })
     .await;
 }
 
 /// Makes one attempt to register, or waits until the broker requests a registration.
-async fn register(link: &Link, duplicate_rejections: &mut u32) {
-    let Some(registration) = link.pending_registration() else {
-        return link.inner.heartbeat_due.notified().await;
+async fn register(client: &ControllerClient, duplicate_rejections: &mut u32) {
+    let Some(registration) = client.pending_registration() else {
+        return client.inner.heartbeat_due.notified().await;
     };
     let incarnation = registration.incarnation;
     let recorded = registration.directory_epoch.recorded;
     let command = Command::RegisterBroker(registration);
     let deadline = Instant::now() + REGISTER_TIMEOUT;
-    if link.metadata().load().level() < command.since() {
+    if client.metadata().load().level() < command.since() {
         // Only current metadata shows whether the cluster lacks the level.
         let is_current = async {
             let is_formed = |image: &Image| image.cluster_id.is_some();
-            link.metadata().until(is_formed).await;
-            link.barrier(deadline).await
+            client.metadata().until(is_formed).await;
+            client.barrier(deadline).await
         };
         if !matches!(timeout_at(deadline, is_current).await, Ok(Ok(()))) {
             return sleep(REGISTER_BACKOFF).await;
         }
     }
-    match link.inner.controllers.execute(command, deadline).await {
+    match client.inner.controllers.execute(command, deadline).await {
         Ok((_, Outcome::Registered { broker_epoch })) => {
-            let Some(persisted) = link.inner.host.persist_epoch(broker_epoch).await else {
+            let Some(persisted) = client.inner.host.persist_epoch(broker_epoch).await else {
                 return sleep(REGISTER_BACKOFF).await;
             };
-            if link.on_registered(incarnation, broker_epoch, persisted) {
+            if client.on_registered(incarnation, broker_epoch, persisted) {
                 info!(%broker_epoch, "registered");
             }
         }
         Ok((_, Outcome::Refused(CommandError::RegisteredSince { present }))) => {
-            link.on_registration_conflict(incarnation, present);
+            client.on_registration_conflict(incarnation, present);
         }
         Ok((_, Outcome::Refused(CommandError::DuplicateBroker(id)))) => {
             warn!(%id, "waiting until the process that is registered under this id is fenced");
@@ -116,17 +116,23 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
                 warn!(%reason, "another live process is registered under this id");
                 return sleep(REGISTER_BACKOFF).await;
             }
-            if recorded == Some(broker_epoch) && link.stats().registrations == 0 {
-                mark_as_copy(link).await;
+            if recorded == Some(broker_epoch) && client.stats().registrations == 0 {
+                mark_as_copy(client).await;
             }
             error!(%reason, "registration rejected");
-            link.inner.rejection.send_replace(Some(reason.to_string()));
+            client
+                .inner
+                .rejection
+                .send_replace(Some(reason.to_string()));
             // Another attempt could succeed while the other broker restarts.
             std::future::pending().await
         }
         Ok((_, Outcome::Refused(reason))) => {
             error!(%reason, "registration rejected");
-            link.inner.rejection.send_replace(Some(reason.to_string()));
+            client
+                .inner
+                .rejection
+                .send_replace(Some(reason.to_string()));
             sleep(REGISTER_TIMEOUT).await;
         }
         Ok((_, outcome)) => {
@@ -140,25 +146,25 @@ async fn register(link: &Link, duplicate_rejections: &mut u32) {
 /// Makes a snapshot of a running broker's directory recognizable as an older copy (guarantee
 /// `stale-disks-detected`). It would otherwise pass for the original if it were started again while
 /// that broker is down.
-async fn mark_as_copy(link: &Link) {
-    if let Some(Err(error)) = link.inner.host.persist_epoch(BrokerEpoch::ZERO).await {
+async fn mark_as_copy(client: &ControllerClient) {
+    if let Some(Err(error)) = client.inner.host.persist_epoch(BrokerEpoch::ZERO).await {
         warn!(%error, "mark the log directory as a copy");
     }
 }
 
 /// Waits until the controller at `address` is silent and another is active.
-async fn find_successor(link: &Link, address: &str) -> Target {
-    let controllers = &link.inner.controllers;
+async fn find_successor(client: &ControllerClient, address: &str) -> Target {
+    let controllers = &client.inner.controllers;
     let started = Instant::now();
     let overdue_at = || {
-        let accepted_at = link.inner.accepted_at.lock().unwrap_or(started);
-        accepted_at.max(started) + link.heartbeat_interval() + REPLY_DELAY_MAX
+        let accepted_at = client.inner.accepted_at.lock().unwrap_or(started);
+        accepted_at.max(started) + client.heartbeat_interval() + REPLY_DELAY_MAX
     };
     // Each voter is polled on its own, so that one that hangs does not delay the others.
     let poll = async |voter: Target| {
         while overdue_at() <= Instant::now() {
             let term = controllers.active_term(&voter.1, OPEN_TIMEOUT).await;
-            let session = *link.inner.session.borrow();
+            let session = *client.inner.session.borrow();
             // Without a stream, this broker may be waiting for a voter that was never active.
             if term > Some(session.term) || (term == Some(session.term) && !session.connected) {
                 return Some(voter);
@@ -182,18 +188,22 @@ async fn find_successor(link: &Link, address: &str) -> Target {
 
 /// Runs one heartbeat stream until it ends. Returns whether any heartbeat was accepted.
 async fn send_heartbeats(
-    link: &Link,
+    client: &ControllerClient,
     (id, address): Target,
     stale_since: &mut Option<Instant>,
 ) -> bool {
-    let controllers = &link.inner.controllers;
-    let config = &link.inner.config;
-    let Some((epoch, incarnation)) = link.inner.registration.current() else {
+    let controllers = &client.inner.controllers;
+    let config = &client.inner.config;
+    let Some((epoch, incarnation)) = client.inner.registration.current() else {
         return false;
     };
     let (sender, receiver) = mpsc::channel(16);
-    let send = || sender.try_send(heartbeat(link, epoch, incarnation)).is_ok();
-    let mut indexes = link.metadata().changes();
+    let send = || {
+        sender
+            .try_send(heartbeat(client, epoch, incarnation))
+            .is_ok()
+    };
+    let mut indexes = client.metadata().changes();
     let opening = controllers.open(&address, OPEN_TIMEOUT, |mut client| async move {
         send();
         client.session(ReceiverStream::new(receiver)).await
@@ -206,7 +216,7 @@ async fn send_heartbeats(
             return false;
         }
     };
-    let period = link.heartbeat_interval();
+    let period = client.heartbeat_interval();
     let mut interval = tokio::time::interval_at(Instant::now() + period, period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut index_moved = false;
@@ -216,7 +226,7 @@ async fn send_heartbeats(
     while replied_at.elapsed() <= Duration::from_millis(config.session_timeout_ms) {
         let due = tokio::select! {
             _ = interval.tick() => true,
-            () = link.inner.heartbeat_due.notified() => true,
+            () = client.inner.heartbeat_due.notified() => true,
             // Report a new metadata index early: unfencing, controlled shutdowns and admin
             // responses all wait for it on the controller.
             Ok(()) = indexes.changed(), if !index_moved => {
@@ -234,9 +244,9 @@ async fn send_heartbeats(
                 if replied_at.elapsed() <= Duration::from_millis(config.session_timeout_ms)
                     && let Some(medians) = reply.as_ref().and_then(clock_medians)
                 {
-                    link.on_clock_medians(medians);
+                    client.on_clock_medians(medians);
                 }
-                if !on_reply(link, &address, epoch, reply, stale_since) {
+                if !on_reply(client, &address, epoch, reply, stale_since) {
                     return accepted;
                 }
                 controllers.set_active(id, &address);
@@ -244,7 +254,7 @@ async fn send_heartbeats(
                 false
             }
         };
-        if link.broker_epoch() != Some(epoch) {
+        if client.broker_epoch() != Some(epoch) {
             return accepted;
         }
         if due && !send() {
@@ -256,11 +266,11 @@ async fn send_heartbeats(
     accepted
 }
 
-fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
-    let status = link.heartbeat();
+fn heartbeat(client: &ControllerClient, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
+    let status = client.heartbeat();
     let offline = status.offline_directories.into_iter();
     Heartbeat {
-        broker_id: link.inner.config.broker_id.get(),
+        broker_id: client.inner.config.broker_id.get(),
         broker_epoch: epoch.get(),
         incarnation: convert::uuid_bytes(incarnation),
         metadata_index: status.metadata_index,
@@ -268,8 +278,8 @@ fn heartbeat(link: &Link, epoch: BrokerEpoch, incarnation: Uuid) -> Heartbeat {
         want_shutdown: status.want_shutdown,
         offline_directories: offline.map(convert::uuid_bytes).collect(),
         no_space: status.no_space,
-        vitals: Some(link.vitals().into()),
-        clock: Some(link.clock_reading().into()),
+        probes: Some(client.probes().into()),
+        clock: Some(client.clock_reading().into()),
     }
 }
 
@@ -286,18 +296,18 @@ fn clock_medians(reply: &HeartbeatReply) -> Option<Medians> {
 
 /// Handles a heartbeat reply or the end of the stream. Returns whether the heartbeat was accepted.
 fn on_reply(
-    link: &Link,
+    client: &ControllerClient,
     address: &str,
     epoch: BrokerEpoch,
     reply: Option<HeartbeatReply>,
     stale_since: &mut Option<Instant>,
 ) -> bool {
-    let controllers = &link.inner.controllers;
+    let controllers = &client.inner.controllers;
     match reply.and_then(|reply| reply.result) {
         Some(heartbeat_reply::Result::Accepted(accepted)) => {
             *stale_since = None;
-            *link.inner.accepted_at.lock() = Some(Instant::now());
-            link.on_heartbeat_accepted(SessionState {
+            *client.inner.accepted_at.lock() = Some(Instant::now());
+            client.on_heartbeat_accepted(SessionState {
                 connected: true,
                 unfenced: !accepted.fenced,
                 may_shut_down: accepted.may_shut_down,
@@ -308,15 +318,15 @@ fn on_reply(
         Some(heartbeat_reply::Result::Stale(reason)) => {
             // If the local image has the registration, a newly elected controller may not have
             // applied it yet. Give that controller time before registering again.
-            let image = link.metadata().load();
-            let own = image.broker(link.inner.config.broker_id);
+            let image = client.metadata().load();
+            let own = image.broker(client.inner.config.broker_id);
             let stale_for = stale_since.get_or_insert_with(Instant::now).elapsed();
             if own.is_some_and(|own| own.epoch == epoch) && stale_for < CONTROLLER_CATCH_UP {
                 debug!(address, reason, "the controller is behind");
                 return false;
             }
             *stale_since = None;
-            if link.on_registration_stale(epoch) {
+            if client.on_registration_stale(epoch) {
                 warn!(reason, "registration is stale");
             }
         }

@@ -39,8 +39,9 @@ pub struct Comparison {
 /// A follower's claim to the leadership, which waits for the last leader's [`Comparison`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Challenge {
-    pub challenger: BrokerId,
+pub struct LogComparison {
+    #[serde(rename = "challenger")]
+    pub candidate: BrokerId,
     pub leader: BrokerId,
     /// The leader's log as the challenger saw it.
     pub leader_log: ComparedLog,

@@ -14,7 +14,7 @@ use ottla_rpc::{
 };
 use ottla_types::BrokerId;
 
-use super::Link;
+use super::ControllerClient;
 use crate::controllers::{CallError, reconnect_forever};
 
 /// The least timeout for the first response of a controller.
@@ -37,30 +37,30 @@ enum UpdateError {
     Task(#[from] tokio::task::JoinError),
 }
 
-pub(super) async fn run(link: &Link) {
+pub(super) async fn run(client: &ControllerClient) {
     reconnect_forever(async || {
-        let updated = subscribe(link).await;
-        link.inner.is_subscribed.store(false, Ordering::Relaxed);
-        link.inner.stats.lock().metadata_errors += 1;
+        let updated = subscribe(client).await;
+        client.inner.is_subscribed.store(false, Ordering::Relaxed);
+        client.inner.stats.lock().metadata_errors += 1;
         updated
     })
     .await;
 }
 
 /// Runs one metadata stream until it ends. Returns whether it delivered any update.
-async fn subscribe(link: &Link) -> bool {
-    let controllers = &link.inner.controllers;
+async fn subscribe(client: &ControllerClient) -> bool {
+    let controllers = &client.inner.controllers;
     let Some((id, address)) = controllers.target() else {
         return false;
     };
-    let image = link.metadata().load_full();
-    let formation = link.inner.registration.formation(&image);
+    let image = client.metadata().load_full();
+    let formation = client.inner.registration.formation(&image);
     let from_index = image.index;
     let position = image.history.position(image.index);
     drop(image);
     let request = SubscribeRequest {
         cluster_id: controllers.cluster_id(),
-        broker_id: link.inner.config.broker_id.get(),
+        broker_id: client.inner.config.broker_id.get(),
         from_index,
         formation_id: formation.map(convert::uuid_bytes).unwrap_or_default(),
         activation: position
@@ -76,7 +76,7 @@ async fn subscribe(link: &Link) -> bool {
         Err(CallError::Status(status)) => {
             if status.code() == Code::DataLoss {
                 let reason = status.message().to_owned();
-                link.inner.rejection.send_replace(Some(reason));
+                client.inner.rejection.send_replace(Some(reason));
             }
             return false;
         }
@@ -103,12 +103,12 @@ async fn subscribe(link: &Link) -> bool {
             controllers.rotate(&address);
             return updated;
         };
-        if let Err(reason) = apply_without_blocking(link, update).await {
+        if let Err(reason) = apply_without_blocking(client, update).await {
             warn!(%address, %reason, "metadata update rejected");
             return updated;
         }
         controllers.set_active(id, &address);
-        link.inner.is_subscribed.store(true, Ordering::Relaxed);
+        client.inner.is_subscribed.store(true, Ordering::Relaxed);
         updated = true;
     }
 }
@@ -116,46 +116,49 @@ async fn subscribe(link: &Link) -> bool {
 /// Keeps the work off the thread that sends the heartbeats. Even a small update takes time in
 /// proportion to the image, and a tenant can cause many in a row (guarantee
 /// `majority-stays-writable`).
-async fn apply_without_blocking(link: &Link, update: MetadataUpdate) -> Result<(), UpdateError> {
-    let link = link.clone();
-    let applying = tokio::task::spawn_blocking(move || apply(&link, &update));
+async fn apply_without_blocking(
+    client: &ControllerClient,
+    update: MetadataUpdate,
+) -> Result<(), UpdateError> {
+    let client = client.clone();
+    let applying = tokio::task::spawn_blocking(move || apply(&client, &update));
     applying.await?
 }
 
 /// Decodes and checks one metadata update, and applies it to the image.
-fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), UpdateError> {
+fn apply(client: &ControllerClient, update: &MetadataUpdate) -> Result<(), UpdateError> {
     let records: Vec<Record> = match &update.records[..] {
         [] => Vec::new(),
         bytes => Record::decode_all(bytes).map_err(UpdateError::Records)?,
     };
     for record in &records {
         if let Record::Cluster { cluster_id, .. } = record {
-            check_cluster_id(link, cluster_id)?;
+            check_cluster_id(client, cluster_id)?;
         }
     }
     if let Some(bytes) = &update.image {
         let image = Image::decode_from_controller(bytes).map_err(UpdateError::Image)?;
         if let Some(cluster_id) = &image.cluster_id {
-            check_cluster_id(link, cluster_id)?;
+            check_cluster_id(client, cluster_id)?;
         }
-        let seen = &link.metadata().load().quorum.recoveries;
+        let seen = &client.metadata().load().quorum.recoveries;
         if !image.quorum.recoveries.starts_with(seen) {
             return Err(UpdateError::OtherRecovery);
         }
         let index = image.index;
         let topics = image.topics.len();
-        if !link.replace_image(image) {
+        if !client.replace_image(image) {
             return Err(UpdateError::OlderImage { index });
         }
         info!(index, topics, "metadata image");
     }
-    let before = link.metadata().load_full();
+    let before = client.metadata().load_full();
     if update.index > before.index {
-        link.note_silent_leaders(&before, &records, &update.fence_causes);
+        client.note_silent_leaders(&before, &records, &update.fence_causes);
     }
-    link.apply_records(update.index, &records);
+    client.apply_records(update.index, &records);
     if update.index > before.index && !records.is_empty() {
-        link.inner.config.events.record_update(&Update {
+        client.inner.config.events.record_update(&Update {
             before: &before,
             index: update.index,
             records: &records,
@@ -171,20 +174,21 @@ fn apply(link: &Link, update: &MetadataUpdate) -> Result<(), UpdateError> {
             },
         });
     }
-    link.inner
+    client
+        .inner
         .applied_index
         .store(update.applied_index, Ordering::Relaxed);
     Ok(())
 }
 
-fn check_cluster_id(link: &Link, theirs: &str) -> Result<(), UpdateError> {
-    match &link.inner.config.cluster_id {
+fn check_cluster_id(client: &ControllerClient, theirs: &str) -> Result<(), UpdateError> {
+    match &client.inner.config.cluster_id {
         Some(ours) if ours != theirs => {
             let error = UpdateError::OtherCluster {
                 theirs: theirs.to_owned(),
                 ours: ours.clone(),
             };
-            link.inner.rejection.send_replace(Some(error.to_string()));
+            client.inner.rejection.send_replace(Some(error.to_string()));
             Err(error)
         }
         Some(_) | None => Ok(()),
@@ -203,7 +207,7 @@ mod tests {
     use ottla_types::{BrokerEpoch, PartitionId};
 
     use super::*;
-    use crate::{Host, LinkConfig, registration::tests::registration};
+    use crate::{ControllerClientConfig, Host, registration::tests::registration};
 
     /// The index and `changed.all` flag of every image that the link delivered.
     type Delivered = Arc<Mutex<Vec<(u64, bool)>>>;
@@ -219,7 +223,7 @@ mod tests {
             Default::default()
         }
 
-        fn vitals(&self) -> ottla_metadata::detector::Vitals {
+        fn probes(&self) -> ottla_metadata::detector::Probes {
             Default::default()
         }
 
@@ -232,8 +236,8 @@ mod tests {
     }
 
     /// Returns a link that is registered with broker epoch 5.
-    fn link(cluster_id: Option<&str>) -> (Link, Delivered) {
-        let config = LinkConfig {
+    fn client(cluster_id: Option<&str>) -> (ControllerClient, Delivered) {
+        let config = ControllerClientConfig {
             broker_id: BrokerId(1),
             cluster_id: cluster_id.map(str::to_owned),
             controllers: Vec::new(),
@@ -243,10 +247,10 @@ mod tests {
             events: Default::default(),
         };
         let delivered = Delivered::default();
-        let link = Link::new(config, delivered.clone());
-        link.register(registration(1, false));
-        link.on_registered(uuid::Uuid::from_u128(1), BrokerEpoch::saturating(5), Ok(()));
-        (link, delivered)
+        let client = ControllerClient::new(config, delivered.clone());
+        client.register(registration(1, false));
+        client.on_registered(uuid::Uuid::from_u128(1), BrokerEpoch::saturating(5), Ok(()));
+        (client, delivered)
     }
 
     fn image(index: u64, cluster: &str) -> Image {
@@ -279,28 +283,28 @@ mod tests {
 
     #[test]
     fn metadata_never_goes_back_whichever_controller_it_comes_from() {
-        let (link, delivered) = link(None);
-        link.open_feed();
-        apply(&link, &snapshot(7)).unwrap();
-        assert!(apply(&link, &snapshot(6)).is_err());
-        apply(&link, &snapshot(8)).unwrap();
-        apply(&link, &records(6)).unwrap();
-        assert_eq!(**link.metadata().load(), image(8, "sent"));
-        apply(&link, &records(9)).unwrap();
-        assert_eq!(**link.metadata().load(), image(9, "renamed"));
+        let (client, delivered) = client(None);
+        client.open_feed();
+        apply(&client, &snapshot(7)).unwrap();
+        assert!(apply(&client, &snapshot(6)).is_err());
+        apply(&client, &snapshot(8)).unwrap();
+        apply(&client, &records(6)).unwrap();
+        assert_eq!(**client.metadata().load(), image(8, "sent"));
+        apply(&client, &records(9)).unwrap();
+        assert_eq!(**client.metadata().load(), image(9, "renamed"));
         assert_eq!(*delivered.lock(), [(7, true), (8, true), (9, false)]);
     }
 
     #[test]
     fn images_are_withheld_until_recovery_and_registration() {
         for recovered_at in [4, 6] {
-            let (link, delivered) = link(None);
-            link.apply_records(recovered_at, &[]);
-            assert!(delivered.lock().is_empty() && !link.is_fed());
-            link.open_feed();
-            link.apply_records(6, &[]);
+            let (client, delivered) = client(None);
+            client.apply_records(recovered_at, &[]);
+            assert!(delivered.lock().is_empty() && !client.is_fed());
+            client.open_feed();
+            client.apply_records(6, &[]);
             assert_eq!(*delivered.lock(), [(6, true)]);
-            assert!(link.is_fed());
+            assert!(client.is_fed());
         }
     }
 
@@ -316,18 +320,18 @@ mod tests {
                 ..snapshot(index)
             }
         };
-        let (link, _) = link(None);
-        apply(&link, &recovered(7)).unwrap();
-        assert!(apply(&link, &recovered(8)).is_err() && apply(&link, &snapshot(9)).is_err());
+        let (client, _) = client(None);
+        apply(&client, &recovered(7)).unwrap();
+        assert!(apply(&client, &recovered(8)).is_err() && apply(&client, &snapshot(9)).is_err());
     }
 
     #[test]
     fn metadata_of_another_cluster_is_rejected() {
         for update in [snapshot(7), records(7)] {
-            let (link, _) = link(Some("ours"));
-            assert!(apply(&link, &update).is_err());
-            assert_eq!(link.metadata().load().index, 0);
-            assert!(link.rejection().borrow().is_some());
+            let (client, _) = client(Some("ours"));
+            assert!(apply(&client, &update).is_err());
+            assert_eq!(client.metadata().load().index, 0);
+            assert!(client.rejection().borrow().is_some());
         }
     }
 }

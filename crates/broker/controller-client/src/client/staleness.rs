@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::atomic::Ordering, time::Duration};
 
-use super::Link;
+use super::ControllerClient;
 
 /// Why a node's metadata may be out of date, and since when (guarantee `accurate-health`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,9 +24,10 @@ impl fmt::Display for Staleness {
     }
 }
 
-impl Link {
+impl ControllerClient {
     /// Returns `None` while an active controller accepts the heartbeats and streams its metadata.
-    /// A controller that hangs is noticed after the session timeout; [`Link::barrier`] is exact.
+    /// A controller that hangs is noticed after the session timeout; [`ControllerClient::barrier`]
+    /// is exact.
     pub fn staleness(&self) -> Option<Staleness> {
         let session = *self.inner.session.borrow();
         // The simulator has no streams, and must not depend on the system's clock.
@@ -59,7 +60,7 @@ impl Link {
             .send_modify(|state| state.connected = false);
     }
 
-    /// Restarts the age of [`Link::staleness`], if the metadata is current.
+    /// Restarts the age of [`ControllerClient::staleness`], if the metadata is current.
     pub(super) fn note_if_current(&self) {
         if self.staleness().is_none() {
             *self.inner.current_at.lock() = self.inner.host.clocks().0;

@@ -3,11 +3,11 @@
 //! The detector demotes only in comparison with other brokers. A hang is reported here regardless,
 //! so also on a single broker, and if all brokers have it.
 
-use ottla_types::{ImpairmentKind, LinkState, SaturatedResource};
+use ottla_types::{DegradationKind, LinkState, SaturatedResource};
 
 use crate::{
     Demotion,
-    detector::{DetectorSettings, DiskLoad, NodeLoad, Reading, Vitals},
+    detector::{DetectorSettings, DiskLoad, NodeLoad, Probes, Reading},
 };
 
 /// A ping is late once it has taken this much longer than twice the usual time.
@@ -15,8 +15,8 @@ const LATE_MS: u64 = 250;
 
 /// One thing that keeps a running broker from doing its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Impairment {
-    pub kind: ImpairmentKind,
+pub struct Degradation {
+    pub kind: DegradationKind,
     /// What was measured, as a lowercase clause that names the disk or the link.
     pub evidence: String,
 }
@@ -29,7 +29,7 @@ pub struct Saturation {
     pub evidence: String,
 }
 
-impl Vitals {
+impl Probes {
     /// Returns the resources that are both slow and in heavy use.
     pub fn saturations(&self, settings: DetectorSettings) -> Vec<Saturation> {
         let mut found = Vec::new();
@@ -67,30 +67,30 @@ impl Vitals {
     }
 
     /// Returns what is wrong with the broker that has these vitals and demotions, worst first.
-    pub fn impairments(&self, demotions: &[Demotion], session_ms: u64) -> Vec<Impairment> {
+    pub fn degradations(&self, demotions: &[Demotion], session_ms: u64) -> Vec<Degradation> {
         let mut found = Vec::new();
-        let mut add = |kind, evidence| found.push(Impairment { kind, evidence });
+        let mut add = |kind, evidence| found.push(Degradation { kind, evidence });
         for disk in &self.disks {
             let path = &disk.path;
             let waiting_ms = disk.reading.waiting_ms;
             if waiting_ms >= session_ms {
                 let evidence = format!("a sync of {path} has not ended after {waiting_ms} ms");
-                add(ImpairmentKind::StalledDisk, evidence);
+                add(DegradationKind::StalledDisk, evidence);
             }
         }
         let waiting_ms = self.shards.waiting_ms;
         if waiting_ms >= session_ms {
             let evidence = format!("a shard has handled nothing for {waiting_ms} ms");
-            add(ImpairmentKind::Blocked, evidence);
+            add(DegradationKind::Blocked, evidence);
         }
         for demotion in demotions {
             let kind = match demotion.directory {
-                None => ImpairmentKind::Demoted,
-                Some(_) => ImpairmentKind::DemotedDisk,
+                None => DegradationKind::Demoted,
+                Some(_) => DegradationKind::DemotedDisk,
             };
             add(kind, demotion.evidence.clone());
         }
-        found.sort_by_key(|impairment| impairment.kind);
+        found.sort_by_key(|degradation| degradation.kind);
         found
     }
 }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_hang_needs_no_demotion() {
-        let vitals = |waiting_ms| Vitals {
+        let probes = |waiting_ms| Probes {
             disks: vec![DiskReading {
                 directory_id: Uuid::max(),
                 path: "/data".to_owned(),
@@ -145,13 +145,13 @@ mod tests {
                 load: DiskLoad::default(),
             }],
             shards: reading(Some(0), waiting_ms),
-            ..Vitals::default()
+            ..Probes::default()
         };
-        assert_eq!(vitals(2_499).impairments(&[], 2_500), []);
-        let found = vitals(2_500).impairments(&[], 2_500);
+        assert_eq!(probes(2_499).degradations(&[], 2_500), []);
+        let found = probes(2_500).degradations(&[], 2_500);
         assert_eq!(
-            Vec::from_iter(found.iter().map(|impairment| impairment.kind)),
-            [ImpairmentKind::StalledDisk, ImpairmentKind::Blocked]
+            Vec::from_iter(found.iter().map(|degradation| degradation.kind)),
+            [DegradationKind::StalledDisk, DegradationKind::Blocked]
         );
         assert!(found[0].evidence.contains("/data"));
     }

@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
         let now = shared.clock.now();
         if local
             .keys()
-            .any(|id| !image.retained_topics.contains_key(id))
+            .any(|id| !image.soft_deleted_topics.contains_key(id))
         {
             let _purging = disk.purging.lock().await;
             let log_dir = Arc::clone(&disk.log_dir);
@@ -77,10 +77,10 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
             if image.deleted_topics.contains(&deletion.topic_id) {
                 info!(%topic, topic_id = %deletion.topic_id, "a deleted topic was purged");
             }
-            image.retained(*deletion).is_some()
+            image.soft_deleted(*deletion).is_some()
         });
         let mut due = Vec::new();
-        for (topic_id, topic) in &image.retained_topics {
+        for (topic_id, topic) in &image.soft_deleted_topics {
             let seen = first_seen.entry(topic.deletion);
             let since = seen.or_insert_with(|| (now, topic.name.clone())).0;
             let keep_ms_max = local
@@ -112,7 +112,7 @@ pub(crate) async fn run(shared: Arc<Shared>, disk: Arc<Disk>) {
 
 fn local_logs(log_dir: &LogDir) -> BTreeMap<TopicId, LocalLogs> {
     let mut topics = BTreeMap::new();
-    log_dir.with_retained(|logs| {
+    log_dir.with_soft_deleted(|logs| {
         for (id, log) in logs {
             let topic = topics.entry(id.topic_id).or_insert(LocalLogs {
                 size_bytes: 0,
@@ -177,18 +177,18 @@ async fn measure(disk: &Disk) -> Measurement {
 
 /// Chooses the topic whose purge frees the most space on this broker.
 fn largest(image: &Image, local: &BTreeMap<TopicId, LocalLogs>) -> Option<Deletion> {
-    let retained = local
+    let soft_deleted = local
         .iter()
-        .filter_map(|(id, logs)| Some((image.retained_topics.get(id)?, logs)));
+        .filter_map(|(id, logs)| Some((image.soft_deleted_topics.get(id)?, logs)));
     let (topic, logs) =
-        retained.min_by_key(|(topic, logs)| (Reverse(logs.size_bytes), topic.deletion))?;
+        soft_deleted.min_by_key(|(topic, logs)| (Reverse(logs.size_bytes), topic.deletion))?;
     warn!(topic = %topic.name, bytes = logs.size_bytes, "purging a deleted topic early: the disk is nearly full");
     Some(topic.deletion)
 }
 
 /// Disposes of the retained logs that no undelete can use any more.
 fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), LogDirError> {
-    let ids: Vec<PartitionId> = log_dir.with_retained(|logs| logs.keys().copied().collect());
+    let ids: Vec<PartitionId> = log_dir.with_soft_deleted(|logs| logs.keys().copied().collect());
     let image = shared.image.load_full();
     for id in ids {
         let is_elsewhere = shared
@@ -197,8 +197,8 @@ fn remove_ended(disk: usize, log_dir: &LogDir, shared: &Shared) -> Result<(), Lo
             .is_some_and(|handle| handle.disk() != disk);
         match disposal(&image, id, shared.config.broker_id, is_elsewhere) {
             None | Some(Disposal::Retain(_)) => {}
-            Some(Disposal::Delete) => log_dir.delete_parked(&[Parked::Retained(id)])?,
-            Some(Disposal::KeepAsStray) => log_dir.keep_retained_as_stray(id)?,
+            Some(Disposal::Delete) => log_dir.delete_parked(&[Parked::SoftDeleted(id)])?,
+            Some(Disposal::KeepAsStray) => log_dir.keep_soft_deleted_as_stray(id)?,
         }
     }
     let removed = log_dir.purge_deleted()?;
@@ -223,7 +223,7 @@ fn disposal(
     if is_assigned && is_elsewhere {
         // It was undeleted without this disk. A later undelete must not find this outdated log.
         Some(Disposal::KeepAsStray)
-    } else if is_assigned || image.retained_topics.contains_key(&id.topic_id) {
+    } else if is_assigned || image.soft_deleted_topics.contains_key(&id.topic_id) {
         None
     } else if image.deleted_topics.contains(&id.topic_id)
         || image.last_removal(id, broker_id).is_some()
@@ -243,7 +243,7 @@ impl BrokerHandle {
         self.wait_for_image(deletion.index, deadline).await;
         let image = self.image();
         let topic_id = deletion.topic_id;
-        let topic = image.retained(deletion)?;
+        let topic = image.soft_deleted(deletion)?;
         let indexes = topic.partitions.keys();
         let ids: Vec<_> = indexes
             .map(|&partition| PartitionId {
@@ -271,8 +271,9 @@ impl BrokerHandle {
                     }
                     // Nothing shows which of two retained logs is the current one.
                     for id in &ids {
-                        let holders = log_dirs()
-                            .filter(|log_dir| log_dir.with_retained(|logs| logs.contains_key(id)));
+                        let holders = log_dirs().filter(|log_dir| {
+                            log_dir.with_soft_deleted(|logs| logs.contains_key(id))
+                        });
                         if holders.count() > 1 {
                             intact.remove(&id.partition);
                         }
@@ -305,7 +306,7 @@ fn check_logs(
     for &id in ids {
         let is_pending = || log_dir.has_partition(topic, id).unwrap_or(true);
         let was_pending = is_pending();
-        if log_dir.is_retained_intact(id) {
+        if log_dir.is_soft_deleted_intact(id) {
             intact.insert(id.partition);
         } else if was_pending || is_pending() {
             return None;

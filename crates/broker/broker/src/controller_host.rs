@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 
-use ottla_link::{EpochNotRecorded, Host, Link, LinkConfig};
-use ottla_metadata::{Changed, Image, detector::Vitals};
+use ottla_controller_client::{ControllerClient, ControllerClientConfig, EpochNotRecorded, Host};
+use ottla_metadata::{Changed, Image, detector::Probes};
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_types::{BrokerEpoch, BrokerId, Level, MonotonicMs, PartitionId, WallClockMs};
 
@@ -20,15 +20,15 @@ use crate::{
 };
 
 /// Creates the broker's controller link without starting it.
-pub(crate) fn new_link(
+pub(crate) fn new_controller_client(
     config: &BrokerConfig,
     settings: &Arc<ArcSwap<Settings>>,
     clock: &Clock,
     router: &Arc<Router>,
     disks: &Arc<Disks>,
     gauges: &Arc<Gauges>,
-) -> Link {
-    let link_config = LinkConfig {
+) -> ControllerClient {
+    let controller_client_config = ControllerClientConfig {
         broker_id: config.broker_id,
         cluster_id: config.server.cluster_id.clone(),
         controllers: config.controllers.clone(),
@@ -37,7 +37,7 @@ pub(crate) fn new_link(
         connectors: config.connectors.clone(),
         events: config.events.clone(),
     };
-    let host = LinkHost {
+    let host = ControllerHost {
         broker_id: config.broker_id,
         settings: Arc::clone(settings),
         clock: clock.clone(),
@@ -45,12 +45,12 @@ pub(crate) fn new_link(
         disks: Arc::downgrade(disks),
         gauges: Arc::clone(gauges),
     };
-    Link::new(link_config, host)
+    ControllerClient::new(controller_client_config, host)
 }
 
 /// The link's view of the broker. Disk references are weak, so that a link that outlives the broker
 /// does not keep the log directory locked.
-struct LinkHost {
+struct ControllerHost {
     broker_id: BrokerId,
     settings: Arc<ArcSwap<Settings>>,
     clock: Clock,
@@ -59,7 +59,7 @@ struct LinkHost {
     gauges: Arc<Gauges>,
 }
 
-impl LinkHost {
+impl ControllerHost {
     /// Records a newly finalized level in the log directories. After a failure, the next image retries.
     fn raise_level(&self, level: Level) {
         let Some(disks) = self.disks.upgrade() else {
@@ -79,7 +79,7 @@ impl LinkHost {
     }
 }
 
-impl Host for LinkHost {
+impl Host for ControllerHost {
     fn on_image(&self, image: Arc<Image>, mut changed: Changed) {
         self.raise_level(image.level());
         if image
@@ -109,7 +109,7 @@ impl Host for LinkHost {
         (self.clock.now(), self.clock.wall())
     }
 
-    fn vitals(&self) -> Vitals {
+    fn probes(&self) -> Probes {
         let disks = self.disks.upgrade().unwrap_or_default();
         self.gauges.read(&disks, self.clock.now())
     }

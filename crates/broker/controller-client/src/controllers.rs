@@ -31,7 +31,7 @@ use ottla_tasks::Backoff;
 use ottla_types::BrokerId;
 
 use crate::{
-    api::{ControllerError, LinkConfig, QuorumDescription, QuorumReplica},
+    api::{ControllerClientConfig, ControllerError, QuorumDescription, QuorumReplica},
     cache::MetadataCache,
     retry::RetriedCommand,
 };
@@ -54,7 +54,7 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 pub(crate) type Target = (Option<BrokerId>, String);
 
 pub(crate) struct Controllers {
-    config: LinkConfig,
+    config: ControllerClientConfig,
     metadata: MetadataCache,
     channels: Mutex<HashMap<String, Channel>>,
     active: watch::Sender<Option<Target>>,
@@ -88,7 +88,7 @@ enum Attempt {
 }
 
 impl Controllers {
-    pub(crate) fn new(config: LinkConfig, metadata: MetadataCache) -> Controllers {
+    pub(crate) fn new(config: ControllerClientConfig, metadata: MetadataCache) -> Controllers {
         Controllers {
             config,
             metadata,
@@ -563,7 +563,7 @@ mod tests {
 
     #[test]
     fn a_call_is_superseded_by_another_active_controller_but_not_by_a_hint() {
-        let config = LinkConfig {
+        let config = ControllerClientConfig {
             broker_id: BrokerId(1),
             cluster_id: None,
             controllers: Vec::new(),

@@ -11,7 +11,7 @@ use ottla_metadata::{Image, Record, TopicImage};
 use ottla_rpc::controller::FenceCause;
 use ottla_types::{BrokerId, TopicId};
 
-use super::Link;
+use super::ControllerClient;
 
 /// A broker that led partitions when it was fenced for its silence.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl SilentLeader {
     }
 }
 
-impl Link {
+impl ControllerClient {
     /// Changes once for each new silent leader, just before the image does, so that the writes
     /// which the fencing completes can already see it. An earlier one may be back.
     pub fn silent_leaders(&self) -> watch::Receiver<Arc<Vec<SilentLeader>>> {

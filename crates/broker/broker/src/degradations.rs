@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
-use ottla_metadata::{Impairment, PartitionRecord, Saturation, detector::Reading};
+use ottla_metadata::{Degradation, PartitionRecord, Saturation, detector::Reading};
 use ottla_types::{BrokerId, PartitionId};
 
 use crate::{handle::BrokerHandle, replica_errors::ReplicaError};
@@ -56,13 +56,13 @@ impl BrokerHandle {
     }
 
     /// Returns this broker's hangs and demotions, worst first.
-    pub fn impairments(&self) -> Vec<Impairment> {
+    pub fn degradations(&self) -> Vec<Degradation> {
         let image = self.image();
         let own = image.broker(self.broker_id());
         let own = own.filter(|own| Some(own.epoch) == self.broker_epoch());
         let session_ms = self.shared.config.server.cluster.broker_session_timeout_ms;
-        self.vitals()
-            .impairments(own.map_or(&[], |own| &own.demotions), session_ms)
+        self.probes()
+            .degradations(own.map_or(&[], |own| &own.demotions), session_ms)
     }
 
     /// Returns the resources that this broker's own load makes slow. A demotion overrules that.
@@ -71,8 +71,8 @@ impl BrokerHandle {
         let settings = self
             .image()
             .detector_settings(Duration::from_millis(session_ms));
-        let settings = settings.filter(|_| self.impairments().is_empty());
-        settings.map_or_else(Vec::new, |settings| self.vitals().saturations(settings))
+        let settings = settings.filter(|_| self.degradations().is_empty());
+        settings.map_or_else(Vec::new, |settings| self.probes().saturations(settings))
     }
 
     /// Returns the index of the last image in which this broker or one of its disks was demoted, or zero.
@@ -84,7 +84,7 @@ impl BrokerHandle {
     pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
         let image = self.image();
         let own = self.broker_id();
-        let measured = self.vitals().links;
+        let measured = self.probes().links;
         let serves = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.in_service());
         if !serves(&own) {
             return BTreeMap::new();

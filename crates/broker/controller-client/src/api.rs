@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use ottla_metadata::{
     BrokerRecord, Changed, ControllerAddress, Image,
-    detector::{Reading, Vitals},
+    detector::{Probes, Reading},
 };
 use ottla_replication::{IsrProposal, IsrResponse};
 use ottla_rpc::Connector;
@@ -14,7 +14,7 @@ use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId, WallClockMs};
 
 /// The identity, addresses and timeouts with which a broker connects to the controllers.
 #[derive(Clone, Debug)]
-pub struct LinkConfig {
+pub struct ControllerClientConfig {
     /// The broker's `node.id`.
     pub broker_id: BrokerId,
     /// The cluster id from the configuration or the log directory, if either has one.
@@ -70,7 +70,7 @@ pub trait Host: Send + Sync + 'static {
     fn clocks(&self) -> (MonotonicMs, WallClockMs);
 
     /// Reads the gauges of the broker's disks, shards and links.
-    fn vitals(&self) -> Vitals;
+    fn probes(&self) -> Probes;
 
     /// Persists a new broker epoch in the log directory (guarantee `stale-disks-detected`).
     /// Resolves to `None` if the broker is shutting down.
@@ -102,7 +102,7 @@ pub struct SessionState {
 
 /// Counters of the controller link since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LinkStats {
+pub struct ControllerClientStats {
     pub registrations: u64,
     /// The number of metadata streams that broke or could not be opened.
     pub metadata_errors: u64,

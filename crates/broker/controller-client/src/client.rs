@@ -26,13 +26,13 @@ use tokio::{
 use uuid::Uuid;
 
 use ottla_metadata::{
-    Changed, Command, Image, Outcome, Record, Registration, clock::NodeClock, detector::Vitals,
+    Changed, Command, Image, Outcome, Record, Registration, clock::NodeClock, detector::Probes,
     sessions::Beat,
 };
 use ottla_types::{BrokerEpoch, BrokerId, MonotonicMs, PartitionId};
 
 use crate::{
-    api::{EpochNotRecorded, Host, LinkConfig, LinkStats, SessionState},
+    api::{ControllerClientConfig, ControllerClientStats, EpochNotRecorded, Host, SessionState},
     barrier::Barriers,
     cache::MetadataCache,
     controllers::Controllers,
@@ -46,12 +46,12 @@ pub use staleness::Staleness;
 /// A broker's connection to the controller quorum. It registers the broker, sends heartbeats and
 /// reports, and follows the metadata. Clones share one state.
 #[derive(Clone)]
-pub struct Link {
+pub struct ControllerClient {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    config: LinkConfig,
+    config: ControllerClientConfig,
     host: Box<dyn Host>,
     /// The runtime of the link's thread, once that is started.
     runtime: OnceLock<tokio::runtime::Handle>,
@@ -79,7 +79,7 @@ struct Inner {
     silent_leaders: watch::Sender<Arc<Vec<SilentLeader>>>,
     outbox: Mutex<Outbox>,
     outbox_changed: Notify,
-    stats: Mutex<LinkStats>,
+    stats: Mutex<ControllerClientStats>,
 }
 
 /// The gate that withholds metadata from the partitions until they may act on it.
@@ -99,9 +99,10 @@ struct Status {
     no_space: bool,
 }
 
-impl Link {
-    /// Creates an unregistered link with an empty image. It does no I/O before [`Link::start`].
-    pub fn new(config: LinkConfig, host: impl Host) -> Link {
+impl ControllerClient {
+    /// Creates an unregistered link with an empty image. It does no I/O before
+    /// [`ControllerClient::start`].
+    pub fn new(config: ControllerClientConfig, host: impl Host) -> ControllerClient {
         let metadata = MetadataCache::default();
         let (now, wall) = host.clocks();
         let inner = Arc::new(Inner {
@@ -128,19 +129,19 @@ impl Link {
             outbox_changed: Notify::new(),
             stats: Mutex::default(),
         });
-        Link { inner }
+        ControllerClient { inner }
     }
 
     pub fn active_controller(&self) -> Option<BrokerId> {
         self.inner.controllers.active().borrow().as_ref()?.0
     }
 
-    pub fn stats(&self) -> LinkStats {
+    pub fn stats(&self) -> ControllerClientStats {
         *self.inner.stats.lock()
     }
 }
 
-impl Link {
+impl ControllerClient {
     /// Ends the current registration, if any, and requests this one.
     pub fn register(&self, registration: Registration) {
         self.inner.registration.replace(registration);
@@ -234,7 +235,7 @@ impl Link {
 }
 
 /// Methods for the heartbeat session. A status change triggers an immediate heartbeat.
-impl Link {
+impl ControllerClient {
     /// Reports that the broker has recovered its logs and may be unfenced.
     pub fn set_ready(&self) {
         self.update_status(|status| status.ready = true);
@@ -274,8 +275,8 @@ impl Link {
 
     /// Returns the measurements that go with each heartbeat.
     #[must_use]
-    pub fn vitals(&self) -> Vitals {
-        self.inner.host.vitals()
+    pub fn probes(&self) -> Probes {
+        self.inner.host.probes()
     }
 
     fn heartbeat_interval(&self) -> Duration {
@@ -311,7 +312,7 @@ impl Link {
     }
 }
 
-impl Link {
+impl ControllerClient {
     pub fn connectors(&self) -> &crate::api::Connectors {
         &self.inner.config.connectors
     }
@@ -387,7 +388,7 @@ impl Link {
     }
 }
 
-impl Link {
+impl ControllerClient {
     pub fn report(&self, report: Report) {
         self.inner.outbox.lock().push(report);
         self.inner.outbox_changed.notify_one();

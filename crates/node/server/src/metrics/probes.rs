@@ -7,15 +7,15 @@ use prometheus_client::encoding::DescriptorEncoder;
 use ottla_broker::BrokerHandle;
 use ottla_controller::ControllerHandle;
 use ottla_metadata::detector::{DiskReading, Reading};
-use ottla_types::{BrokerId, ImpairmentKind, SaturatedResource};
+use ottla_types::{BrokerId, DegradationKind, SaturatedResource};
 
 use super::encode::gauge_family;
 
 /// A node's readings for one scrape.
 #[derive(Debug, Default)]
-pub(crate) struct VitalsMetrics {
+pub(crate) struct ProbeMetrics {
     /// `None` without a broker.
-    pub(super) impairments: Option<Vec<ImpairmentKind>>,
+    pub(super) degradations: Option<Vec<DegradationKind>>,
     pub(super) saturated: Vec<SaturatedResource>,
     pub(super) disks: Vec<DiskReading>,
     pub(super) links: Vec<LinkReading>,
@@ -28,11 +28,11 @@ pub(super) struct LinkReading {
     reading: Reading,
 }
 
-impl VitalsMetrics {
+impl ProbeMetrics {
     pub(crate) fn read(
         broker: Option<&BrokerHandle>,
         controller: Option<&ControllerHandle>,
-    ) -> VitalsMetrics {
+    ) -> ProbeMetrics {
         let link = |role| {
             move |(peer, reading): (BrokerId, Reading)| LinkReading {
                 role,
@@ -44,19 +44,19 @@ impl VitalsMetrics {
         let of_controller = controller.into_iter().flat_map(ControllerHandle::links);
         let kinds = |broker: &BrokerHandle| {
             broker
-                .impairments()
+                .degradations()
                 .iter()
                 .map(|found| found.kind)
                 .collect()
         };
-        VitalsMetrics {
-            impairments: broker.map(kinds),
+        ProbeMetrics {
+            degradations: broker.map(kinds),
             saturated: broker
                 .into_iter()
                 .flat_map(BrokerHandle::saturations)
                 .map(|found| found.resource)
                 .collect(),
-            disks: broker.map_or_else(Vec::new, |broker| broker.vitals().disks),
+            disks: broker.map_or_else(Vec::new, |broker| broker.probes().disks),
             links: of_broker
                 .map(link("broker"))
                 .chain(of_controller.map(link("controller")))
@@ -66,12 +66,12 @@ impl VitalsMetrics {
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
-        if let Some(found) = &self.impairments {
+        if let Some(found) = &self.degradations {
             gauge_family(
                 encoder,
                 "ottla_broker_impaired",
                 "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
-                ImpairmentKind::ALL
+                DegradationKind::ALL
                     .map(|kind| ([("kind", kind.name())], u64::from(found.contains(&kind)))),
             )?;
             let is_saturated = |resource| u64::from(self.saturated.contains(&resource));

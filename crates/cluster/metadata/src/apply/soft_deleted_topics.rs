@@ -20,20 +20,20 @@ use crate::elections::electable;
 use crate::partition::{Context, Electable, Event, FoundLog, InheritEvent, Restart, Undelete};
 use crate::{
     CommandError, ConfigResource, DeleteDelay, Deletion, IntactLogs, MissedMarker, Outcome,
-    PartitionRecord, Record, RetainedTopic,
+    PartitionRecord, Record, SoftDeletedTopic,
 };
 
-const RETAINED_TOPICS_MAX: usize = 1_000;
-const RETAINED_PARTITIONS_MAX: usize = 50_000;
+const SOFT_DELETED_TOPICS_MAX: usize = 1_000;
+const SOFT_DELETED_PARTITIONS_MAX: usize = 50_000;
 /// Each retained topic of a name costs the transactions on that name a metadata write.
-const RETAINED_PER_NAME_MAX: usize = 8;
+const SOFT_DELETED_PER_NAME_MAX: usize = 8;
 /// A retained topic is purged if one of its partitions, or all together, miss more markers than this.
 const MISSED_MARKERS_MAX: usize = 1_000;
 const MISSED_MARKERS_PER_TOPIC_MAX: usize = 10_000;
 
 impl Draft<'_> {
     /// Deletes a topic, and keeps what an undelete needs.
-    pub(super) fn retain_topic(&mut self, deletion: Deletion, delay: DeleteDelay) {
+    pub(super) fn soft_delete_topic(&mut self, deletion: Deletion, delay: DeleteDelay) {
         if !self.release_copy(deletion.topic_id) {
             let topic_id = deletion.topic_id;
             return self.emit(Record::RemoveTopic { topic_id });
@@ -43,7 +43,7 @@ impl Draft<'_> {
         };
         let name = topic.name.clone();
         let configs = self.image.configs_of(&ConfigResource::Topic(name.clone()));
-        self.emit(Record::RetainTopic(RetainedTopic {
+        self.emit(Record::SoftDeleteTopic(SoftDeletedTopic {
             deletion,
             name: topic.name.clone(),
             delay,
@@ -63,14 +63,14 @@ impl Draft<'_> {
     /// Returns the deletion to purge while the image retains too much: the oldest of the principal
     /// with the largest share, so that one tenant cannot end another's undelete.
     fn deletion_over_limit(&self, name: &str) -> Option<Deletion> {
-        let all = self.image.retained_topics.values();
+        let all = self.image.soft_deleted_topics.values();
         let namesakes = all.clone().filter(|topic| topic.name == name);
-        if namesakes.clone().count() > RETAINED_PER_NAME_MAX {
+        if namesakes.clone().count() > SOFT_DELETED_PER_NAME_MAX {
             return namesakes.map(|topic| topic.deletion).min();
         }
         let partitions: usize = all.clone().map(|topic| topic.partitions.len()).sum();
-        let by_partitions = partitions > RETAINED_PARTITIONS_MAX;
-        if all.len() <= RETAINED_TOPICS_MAX && !by_partitions {
+        let by_partitions = partitions > SOFT_DELETED_PARTITIONS_MAX;
+        if all.len() <= SOFT_DELETED_TOPICS_MAX && !by_partitions {
             return None;
         }
         let mut shares = BTreeMap::<u64, usize>::new();
@@ -88,7 +88,7 @@ impl Draft<'_> {
 
     pub(super) fn purge_topics(&mut self, deletions: &[Deletion]) -> Outcome {
         for &deletion in deletions {
-            if self.image.retained(deletion).is_some() {
+            if self.image.soft_deleted(deletion).is_some() {
                 let topic_id = deletion.topic_id;
                 self.emit(Record::RemoveTopic { topic_id });
             }
@@ -120,7 +120,7 @@ impl Draft<'_> {
         logs: &[IntactLogs],
         electable: &Electable,
     ) -> Result<Vec<Record>, CommandError> {
-        let topic = self.image.retained(deletion);
+        let topic = self.image.soft_deleted(deletion);
         let topic = topic.ok_or(CommandError::UnknownTopicId)?;
         let topic_id = deletion.topic_id;
         let name = topic.name.clone();
@@ -177,7 +177,7 @@ impl Draft<'_> {
     ) -> Outcome {
         let mut totals = BTreeMap::<TopicId, usize>::new();
         for &(id, marker) in markers {
-            let Some(before) = self.image.retained_partition(id).filter(|before| {
+            let Some(before) = self.image.soft_deleted_partition(id).filter(|before| {
                 before.leader_epoch() == marker.leader_epoch
                     && !before.has_missed_marker(marker.producer_id)
             }) else {
@@ -185,7 +185,9 @@ impl Draft<'_> {
             };
             let topic_id = id.topic_id;
             let total = totals.entry(topic_id).or_insert_with(|| {
-                let partitions = self.image.retained_topics[&topic_id].partitions.values();
+                let partitions = self.image.soft_deleted_topics[&topic_id]
+                    .partitions
+                    .values();
                 partitions
                     .map(|state| state.inherited().missed_markers.len())
                     .sum()
@@ -205,9 +207,9 @@ impl Draft<'_> {
     /// Stops relying on the retained logs that a restarted broker may have lost records of
     /// (guarantee `leader-completeness`). If it runs on another directory than its `replaced`
     /// registration, they may come back (guarantee `leader-completeness`).
-    pub(super) fn distrust_retained_logs(&mut self, restart: &Restart<'_>) {
+    pub(super) fn distrust_soft_deleted_logs(&mut self, restart: &Restart<'_>) {
         let registration = restart.registration;
-        for topic in self.image.retained_topics.clone().into_values() {
+        for topic in self.image.soft_deleted_topics.clone().into_values() {
             for (&partition, before) in &topic.partitions {
                 let topic_id = topic.deletion.topic_id;
                 let id = PartitionId {
@@ -226,8 +228,8 @@ impl Draft<'_> {
                         )
                     },
                 };
-                if let Some(state) = before.after(Event::RestartedWhileRetained(restart, log)) {
-                    self.emit(Record::RetainedPartition { id, state });
+                if let Some(state) = before.after(Event::RestartedWhileSoftDeleted(restart, log)) {
+                    self.emit(Record::SoftDeletedPartition { id, state });
                 }
             }
         }

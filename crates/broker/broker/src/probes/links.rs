@@ -69,7 +69,10 @@ fn is_watched(shared: &Shared, image: &Image, peer: Peer) -> bool {
             .is_some_and(|record| record.in_service() && Some(record.epoch) == epoch)
     };
     peer.broker_id != shared.config.broker_id
-        && serves(shared.config.broker_id, shared.link.broker_epoch())
+        && serves(
+            shared.config.broker_id,
+            shared.controller_client.broker_epoch(),
+        )
         && serves(peer.broker_id, Some(peer.epoch))
 }
 

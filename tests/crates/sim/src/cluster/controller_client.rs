@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use uuid::Uuid;
 
-use ottla_link::Subject;
+use ottla_controller_client::Subject;
 use ottla_metadata::{Command, CommandError, Outcome};
 use ottla_types::MonotonicMs;
 
@@ -26,9 +26,9 @@ impl World {
     /// Sends a broker's new controller commands and retries, and expires those past their deadline.
     pub(crate) fn send_commands(&mut self, node: usize) {
         let at = &mut self.nodes[node];
-        let mut pending = std::mem::take(&mut at.link.commands.pending);
+        let mut pending = std::mem::take(&mut at.controller_client.commands.pending);
         pending.extend(
-            at.link
+            at.controller_client
                 .commands
                 .submitted
                 .iter()
@@ -48,7 +48,7 @@ impl World {
                 self.send_to_controller(node, Request::Execute { token, command });
             }
         }
-        self.nodes[node].link.commands.pending = pending;
+        self.nodes[node].controller_client.commands.pending = pending;
     }
 
     pub(crate) fn send_to_controller(&mut self, node: usize, request: Request) {
@@ -72,7 +72,7 @@ impl World {
         let timeout = self.params.session_timeout;
         let is_overdue = |accepted_at: &mut Micros| now > *accepted_at + timeout;
         let has_timed_out = self.nodes[node]
-            .link
+            .controller_client
             .accepted_at
             .take_if(is_overdue)
             .is_some();
@@ -80,23 +80,30 @@ impl World {
             return;
         };
         if has_timed_out {
-            broker.link().on_session_closed();
+            broker.controller_client().on_session_closed();
         }
-        if let Some(registration) = broker.link().pending_registration() {
-            let link = &self.nodes[node].link;
-            let waits = link.registering.is_some_and(|(_, incarnation_id, sent)| {
-                incarnation_id == registration.incarnation && now < sent + REGISTRATION_TIMEOUT
-            });
-            if waits || now < link.not_before {
+        if let Some(registration) = broker.controller_client().pending_registration() {
+            let controller_client = &self.nodes[node].controller_client;
+            let waits = controller_client
+                .registering
+                .is_some_and(|(_, incarnation_id, sent)| {
+                    incarnation_id == registration.incarnation && now < sent + REGISTRATION_TIMEOUT
+                });
+            if waits || now < controller_client.not_before {
                 return;
             }
             // A process that registers again first closes its heartbeat stream.
-            if self.nodes[node].link.last_status.take().is_some() {
+            if self.nodes[node]
+                .controller_client
+                .last_status
+                .take()
+                .is_some()
+            {
                 self.session_broke(node);
             }
             let token = self.new_id();
             let incarnation_id = registration.incarnation;
-            self.nodes[node].link.registering = Some((token, incarnation_id, now));
+            self.nodes[node].controller_client.registering = Some((token, incarnation_id, now));
             let command = Box::new(Command::RegisterBroker(registration));
             self.send_to_controller(node, Request::Execute { token, command });
             return;
@@ -107,14 +114,14 @@ impl World {
     fn heartbeat(&mut self, node: usize) {
         let at = &self.nodes[node];
         let Some(broker) = &at.broker else { return };
-        let Some(epoch) = broker.link().broker_epoch() else {
+        let Some(epoch) = broker.controller_client().broker_epoch() else {
             return;
         };
-        let beat = broker.link().heartbeat();
-        let due = self.now >= at.link.last_beat + HEARTBEAT;
-        let changed = at.link.last_status.as_ref() != Some(&beat);
-        let controller_changed = at.link.term != self.controllers.term
-            && self.now >= at.link.last_beat + 20 * MS
+        let beat = broker.controller_client().heartbeat();
+        let due = self.now >= at.controller_client.last_beat + HEARTBEAT;
+        let changed = at.controller_client.last_status.as_ref() != Some(&beat);
+        let controller_changed = at.controller_client.term != self.controllers.term
+            && self.now >= at.controller_client.last_beat + 20 * MS
             && self
                 .net
                 .is_connected(Place::Broker(node), Place::Controllers);
@@ -124,12 +131,12 @@ impl World {
         let heartbeat = Heartbeat {
             epoch,
             beat: beat.clone(),
-            vitals: broker.link().vitals(),
-            clock: broker.link().clock_reading(),
+            probes: broker.controller_client().probes(),
+            clock: broker.controller_client().clock_reading(),
         };
-        let link = &mut self.nodes[node].link;
-        link.last_beat = self.now;
-        link.last_status = Some(beat);
+        let controller_client = &mut self.nodes[node].controller_client;
+        controller_client.last_beat = self.now;
+        controller_client.last_status = Some(beat);
         self.send_to_controller(node, Request::Beat(Box::new(heartbeat)));
     }
 
@@ -138,11 +145,17 @@ impl World {
         let Some(broker) = &self.nodes[node].broker else {
             return;
         };
-        for (id, command) in broker.link().poll_outbox(MonotonicMs(self.now / MS)) {
+        for (id, command) in broker
+            .controller_client()
+            .poll_outbox(MonotonicMs(self.now / MS))
+        {
             self.checker().check_report(&command);
             let token = self.new_id();
             let command = Box::new(command);
-            let timed_out = self.nodes[node].link.outbox.insert(id.subject, (token, id));
+            let timed_out = self.nodes[node]
+                .controller_client
+                .outbox
+                .insert(id.subject, (token, id));
             if timed_out.is_some() && id.subject == Subject::Isr {
                 self.trace.reach(PROPOSAL_LOST);
             }
@@ -158,10 +171,10 @@ impl World {
         {
             return;
         }
-        let Some(link) = self.nodes[node]
+        let Some(controller_client) = self.nodes[node]
             .broker
             .as_ref()
-            .map(|broker| broker.link().clone())
+            .map(|broker| broker.controller_client().clone())
         else {
             return;
         };
@@ -169,18 +182,19 @@ impl World {
             Response::Executed { token, decided } => self.on_command_response(node, token, decided),
             Response::HeartbeatAccepted(state, medians) => {
                 if let Some(medians) = medians {
-                    link.on_clock_medians(medians);
+                    controller_client.on_clock_medians(medians);
                 }
-                self.nodes[node].link.term = state.term;
-                self.nodes[node].link.accepted_at = Some(self.now);
-                link.on_heartbeat_accepted(state);
+                self.nodes[node].controller_client.term = state.term;
+                self.nodes[node].controller_client.accepted_at = Some(self.now);
+                controller_client.on_heartbeat_accepted(state);
             }
             Response::Stale { epoch } => {
-                link.on_registration_stale(epoch);
+                controller_client.on_registration_stale(epoch);
                 self.trace.reach("a registration was stale");
             }
             Response::NotActive => {
-                self.nodes[node].link.last_beat = self.now.saturating_sub(HEARTBEAT - 30 * MS);
+                self.nodes[node].controller_client.last_beat =
+                    self.now.saturating_sub(HEARTBEAT - 30 * MS);
             }
         }
         self.pump_soon(node);
@@ -188,27 +202,33 @@ impl World {
 
     fn on_command_response(&mut self, node: usize, token: u64, decided: Option<(u64, Outcome)>) {
         let at = &mut self.nodes[node];
-        if let Some((known, incarnation_id, _)) = at.link.registering
+        if let Some((known, incarnation_id, _)) = at.controller_client.registering
             && known == token
         {
-            at.link.registering = None;
-            at.link.not_before = self.now + 20 * MS;
+            at.controller_client.registering = None;
+            at.controller_client.not_before = self.now + 20 * MS;
             self.on_registration_response(node, incarnation_id, decided);
             return;
         }
-        if let Some(&(_, id)) = at.link.outbox.values().find(|(sent, _)| *sent == token)
+        if let Some(&(_, id)) = at
+            .controller_client
+            .outbox
+            .values()
+            .find(|(sent, _)| *sent == token)
             && let Some(broker) = &at.broker
         {
-            at.link.outbox.remove(&id.subject);
+            at.controller_client.outbox.remove(&id.subject);
             if decided.is_none() && id.subject == Subject::Isr {
                 self.trace.reach(PROPOSAL_LOST);
             }
             broker
-                .link()
+                .controller_client()
                 .on_outbox_response(MonotonicMs(self.now / MS), id, decided);
             return;
         }
-        at.link.commands.on_response(self.now, token, decided);
+        at.controller_client
+            .commands
+            .on_response(self.now, token, decided);
     }
 
     fn on_registration_response(
@@ -232,9 +252,9 @@ impl World {
                 self.trace
                     .reach("a registration conflicted with a newer one");
                 broker
-                    .link()
+                    .controller_client()
                     .on_registration_conflict(incarnation_id, present);
-                self.nodes[node].link.not_before = self.now;
+                self.nodes[node].controller_client.not_before = self.now;
             }
             Some((_, Outcome::Refused(CommandError::PolicyViolation(_)))) => {
                 self.replace_decommissioned(node)
@@ -245,7 +265,7 @@ impl World {
                 self.trace.line(self.now, || {
                     format!("broker {id} not registered: {outcome:?}")
                 });
-                self.nodes[node].link.not_before = self.now + 250 * MS;
+                self.nodes[node].controller_client.not_before = self.now + 250 * MS;
             }
             None => {}
         }

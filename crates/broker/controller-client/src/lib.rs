@@ -1,8 +1,8 @@
 //! The link from a broker to the controller quorum: registration, heartbeats, metadata, commands.
 //!
-//! [`Link`] holds the state and does no I/O until [`Link::start`] spawns its thread. The simulator
-//! never starts it and carries its messages instead. The link reaches the rest of the broker only
-//! through [`Host`].
+//! [`ControllerClient`] holds the state and does no I/O until [`ControllerClient::start`] spawns
+//! its thread. The simulator never starts it and carries its messages instead. The link reaches the
+//! rest of the broker only through [`Host`].
 //!
 //! # Invariants
 //! * The metadata image never moves backwards (guarantee `consistent-metadata`).
@@ -12,22 +12,22 @@
 mod api;
 mod barrier;
 mod cache;
+mod client;
 mod cluster_check;
-mod controller_link;
 mod controllers;
-mod link;
 mod outbox;
 mod registration;
 mod retry;
+mod unregistered;
 
 pub use api::{
-    Connectors, ControllerError, EpochNotRecorded, Host, LinkConfig, LinkStats, QuorumDescription,
-    QuorumReplica, SessionState,
+    Connectors, ControllerClientConfig, ControllerClientStats, ControllerError, EpochNotRecorded,
+    Host, QuorumDescription, QuorumReplica, SessionState,
 };
 pub use cache::MetadataCache;
+pub use client::thread::{PendingCall, Transport};
+pub use client::{ControllerClient, SilentLeader, Staleness};
 pub use cluster_check::{ClusterMismatch, check_cluster};
-pub use controller_link::ControllerLink;
-pub use link::thread::{PendingCall, Transport};
-pub use link::{Link, SilentLeader, Staleness};
 pub use outbox::{Report, RequestId, Subject};
 pub use retry::RetriedCommand;
+pub use unregistered::UnregisteredClient;

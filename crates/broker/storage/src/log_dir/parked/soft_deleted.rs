@@ -8,7 +8,7 @@ use std::path::Path;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionId};
 
-use super::{Parked, ParkedDir, RetainedLog};
+use super::{Parked, ParkedDir, SoftDeletedLog};
 use crate::dir_state::check_partition_read;
 use crate::error::{DiskError, LogError};
 use crate::files::Access;
@@ -22,30 +22,31 @@ impl LogDir {
     /// # Errors
     /// The log directory cannot be listed, or the marks of a retained log cannot be read. The logs
     /// found until then stay loaded.
-    pub fn load_retained(&self) -> Result<(), DiskError> {
+    pub fn load_soft_deleted(&self) -> Result<(), DiskError> {
         let state = &self.state;
         let entries = state.check_read("list", self.path(), state.files.list(self.path()))?;
         for parked in self.parked_among(&entries) {
-            if let Parked::Retained(id) = parked.reason {
+            if let Parked::SoftDeleted(id) = parked.reason {
                 let marks = self.read_marks(&self.path().join(&parked.name))?;
-                let log = RetainedLog::new(&parked.topic, marks.and_then(|marks| marks.retained));
-                self.parking.index.lock().retained.insert(id, log);
+                let log =
+                    SoftDeletedLog::new(&parked.topic, marks.and_then(|marks| marks.soft_deleted));
+                self.parking.index.lock().soft_deleted.insert(id, log);
             }
         }
         Ok(())
     }
 
     /// Calls `read` with the retained logs, without disk access.
-    pub fn with_retained<T>(
+    pub fn with_soft_deleted<T>(
         &self,
-        read: impl FnOnce(&BTreeMap<PartitionId, RetainedLog>) -> T,
+        read: impl FnOnce(&BTreeMap<PartitionId, SoftDeletedLog>) -> T,
     ) -> T {
-        read(&self.parking.index.lock().retained)
+        read(&self.parking.index.lock().soft_deleted)
     }
 
     /// Returns whether the partition has a retained log whose files are as they were at the deletion.
-    pub fn is_retained_intact(&self, id: PartitionId) -> bool {
-        let parked = self.parking.index.lock().find_retained(id);
+    pub fn is_soft_deleted_intact(&self, id: PartitionId) -> bool {
+        let parked = self.parking.index.lock().find_soft_deleted(id);
         parked.is_some_and(|parked| {
             let dir = self.path().join(parked.name);
             let owner = self.topic_id_in(&dir);
@@ -69,13 +70,13 @@ impl LogDir {
     /// # Errors
     /// Another topic has the directory name, another thread is changing the retained log, or the disk
     /// fails. The log must not be opened then.
-    pub fn restore_retained(
+    pub fn restore_soft_deleted(
         &self,
         topic: &str,
         id: PartitionId,
         current: LeaderEpoch,
     ) -> Result<(), LogError> {
-        let claim = self.claim_parked(&[Parked::Retained(id)])?;
+        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
         if claim.has_skipped_busy {
             return Err(DiskError::Busy.into());
         }
@@ -96,9 +97,9 @@ impl LogDir {
     ///
     /// # Errors
     /// The log directory cannot be changed. The call can be repeated.
-    pub fn keep_retained_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
+    pub fn keep_soft_deleted_as_stray(&self, id: PartitionId) -> Result<(), DiskError> {
         self.state.ensure_online()?;
-        let claim = self.claim_parked(&[Parked::Retained(id)])?;
+        let claim = self.claim_parked(&[Parked::SoftDeleted(id)])?;
         claim
             .dirs
             .iter()
@@ -117,7 +118,7 @@ impl LogDir {
 
     /// Parks a partition's directory. After a power loss that undoes the rename, startup finds the
     /// partition and retains it again.
-    pub(in crate::log_dir) fn park_as_retained(
+    pub(in crate::log_dir) fn park_as_soft_deleted(
         &self,
         topic: &str,
         id: PartitionId,
@@ -126,7 +127,7 @@ impl LogDir {
         let state = &self.state;
         let from = self.partition_path(topic, id.partition);
         // Only a directory that was copied by hand can have left an earlier one.
-        self.keep_retained_as_stray(id)?;
+        self.keep_soft_deleted_as_stray(id)?;
         self.detach_from_journal(&from)?;
         for entry in check_partition_read("list", &from, state.files.list(&from))? {
             if [names::DELETED, names::CLEANED]
@@ -147,20 +148,20 @@ impl LogDir {
             }
         }
         let mut marks = self.marks_of(topic, id.partition);
-        marks.retained = final_state.zip(self.segment_bytes(&from)?);
-        let log = RetainedLog::new(topic, marks.retained);
+        marks.soft_deleted = final_state.zip(self.segment_bytes(&from)?);
+        let log = SoftDeletedLog::new(topic, marks.soft_deleted);
         self.save_marks(marks, id.partition)?;
         let to = self
             .path()
-            .join(ParkedDir::new(topic, id.partition, Parked::Retained(id)).name);
+            .join(ParkedDir::new(topic, id.partition, Parked::SoftDeleted(id)).name);
         state.check_read("rename", &from, state.files.rename(&from, &to))?;
-        self.parking.index.lock().retained.insert(id, log);
+        self.parking.index.lock().soft_deleted.insert(id, log);
         Ok(())
     }
 
     /// Returns whether the segments in `dir` have the size that was recorded at the deletion.
     fn has_saved_size(&self, dir: &Path) -> Result<bool, DiskError> {
-        match self.read_marks(dir)?.and_then(|marks| marks.retained) {
+        match self.read_marks(dir)?.and_then(|marks| marks.soft_deleted) {
             Some((_, saved_bytes)) => Ok(self.segment_bytes(dir)? == Some(saved_bytes)),
             None => Ok(false),
         }
