@@ -65,15 +65,10 @@ impl Checker<'_> {
                 committed
             };
             if after.log_end < kept {
-                let statement = if exact {
-                    "crash-recovery"
-                } else {
-                    "crash-recovery"
-                };
                 let end = after.log_end;
                 let message =
                     format!("broker {broker} {id} recovered up to {end}, {kept} was on disk");
-                found.push(Violation::new(statement, message));
+                found.push(Violation::new("crash-recovery", message));
             }
             let last = after.batches.last();
             if let Some(batch) = last.filter(|batch| exact && batch.next > before.log_end) {

@@ -112,13 +112,8 @@ impl Ledger {
         };
         let transaction = &self.transactions[span.transaction];
         if transaction.decision != Some(marker.commit) {
-            let rule = if transaction.decision.is_none() {
-                "atomic-transactions"
-            } else {
-                "atomic-transactions"
-            };
             return Err(Violation::new(
-                rule,
+                "atomic-transactions",
                 format!("{id}: {marker:?} at {} ends {transaction:?}", batch.base),
             ));
         }
