@@ -144,7 +144,10 @@ impl World {
             }
             Event::Controller => self.controller_tick(),
             Event::Elected { term } => self.controllers_elected(term),
-            Event::Commit(proposal) => self.on_commit_due(proposal),
+            Event::Commit(proposal) => {
+                self.wipe_joining_broker(&proposal);
+                self.on_commit_due(proposal);
+            }
             Event::Client(message) => self.client_event(message),
             Event::Group(message) => self.group_event(message),
             Event::Action(_, action) => action(self),

@@ -80,6 +80,11 @@ impl World {
                 self.faults.armed.insert(kind, fault);
                 return None;
             }
+            FaultKind::WipeWhileJoining => {
+                self.end(node, End::Kill, lasts / 4);
+                self.faults.armed.insert(kind, fault);
+                return None;
+            }
             FaultKind::KillAll => self.end_all(End::Kill, fault, rng),
             FaultKind::PowerCutAll => self.end_all(End::PowerCut, fault, rng),
             FaultKind::KillOthers => {

@@ -112,7 +112,7 @@ const EXPECTED: &[Expected] = &[
             "leader-completeness",
         ],
     )
-    .with(&["wipe", "slow-commands"]),
+    .with(&["wipe-while-joining"]),
     caught(
         Mutant::UncleanStaysEligible,
         &["isr-completeness", "leader-completeness"],

@@ -1,13 +1,16 @@
-//! Injects the faults that wait for a broker to change a log in a certain way.
+//! Injects the faults that wait for a broker to change a log or an ISR in a certain way.
+
+use ottla_metadata::Command;
 
 use crate::{
     checks::LogChange,
     cluster::crashes::End,
     disks::Disk,
-    event::NodeEvent,
+    event::{NodeEvent, Proposal},
     mix::FaultKind,
-    net::Place,
-    params::{Fault, MS},
+    net::{Defect, Place},
+    params::{Fault, MS, SECOND},
+    rng::Rng,
     world::World,
 };
 
@@ -47,6 +50,59 @@ impl World {
             FaultKind::PowerCutAfterRoll => world.end(node, End::PowerCut, fault.lasts / 8),
             _ => world.stop_or_kill(node, fault.choice, 20 * MS),
         });
+    }
+
+    /// If [`FaultKind::WipeWhileJoining`] waits and `proposal` adds a broker to an ISR, wipes that
+    /// broker. The proposal is delayed until the broker has had time to register again, and the
+    /// broker cannot catch up meanwhile. The controller must then refuse the proposal (KIP-903).
+    pub(crate) fn wipe_joining_broker(&mut self, proposal: &Proposal) {
+        let kind = FaultKind::WipeWhileJoining;
+        let Some(fault) = self.faults.armed.get(&kind).copied() else {
+            return;
+        };
+        let Some(node) = self.joining_node(&proposal.command) else {
+            return;
+        };
+        let wipe = Fault {
+            kind: FaultKind::Wipe,
+            lasts: 100 * MS,
+            ..fault
+        };
+        if self
+            .damage(wipe, node, &mut Rng::new(fault.choice))
+            .is_none()
+        {
+            return;
+        }
+        self.faults.armed.remove(&kind);
+        self.trace.reach(kind.name());
+        let leader = Place::Broker(proposal.from);
+        for (path, defect, lasts) in [
+            ((leader, Place::Controllers), Defect::HeldCommands, SECOND),
+            (
+                (Place::Broker(node), leader),
+                Defect::NoCalls,
+                SECOND + 200 * MS,
+            ),
+        ] {
+            self.net.impair(path, defect);
+            self.after(Place::Controllers, lasts, move |world| {
+                world.net.repair(path, defect)
+            });
+        }
+    }
+
+    /// Returns a node that `command` would add to an ISR.
+    fn joining_node(&self, command: &Command) -> Option<usize> {
+        let Command::AlterPartition { partitions, .. } = command else {
+            return None;
+        };
+        let joining = partitions.iter().find_map(|change| {
+            let isr = self.controllers.image().partition(change.id)?.isr();
+            let mut proposed = change.isr.iter().map(|(member, _)| *member);
+            proposed.find(|member| !isr.contains(member))
+        })?;
+        self.nodes.iter().position(|node| node.id == joining)
     }
 
     /// Holds up a sync, so that later ones overtake it, and then cuts the power.

@@ -165,6 +165,8 @@ catalogue! {
     CorruptRecords = "corrupt-records",
     /// Replaces one or all of a broker's disks by empty ones.
     Wipe = "wipe",
+    /// Restarts a broker, and wipes the next one whose addition to an ISR is about to be committed.
+    WipeWhileJoining = "wipe-while-joining",
     /// Removes or empties segment files below the recovery point.
     RemoveFiles = "remove-files",
     /// Removes the directory or the tail of any replica's log, even the last in-sync one's.
@@ -305,6 +307,7 @@ impl FaultKind {
             FaultKind::CorruptIndex
                 | FaultKind::CorruptRecords
                 | FaultKind::Wipe
+                | FaultKind::WipeWhileJoining
                 | FaultKind::RemoveFiles
                 | FaultKind::SyncError
                 | FaultKind::RestoreBackup
