@@ -18,9 +18,9 @@ up:
 down:
     {{ compose }} down --volumes
 
-# Builds a self-contained release archive, in DIRECTORY or in the target directory.
-dist *DIRECTORY:
-    deploy/dist.sh {{ DIRECTORY }}
+# Builds the archive, the wheel and the image of a release.
+dist *ARGUMENTS:
+    deploy/dist.sh {{ ARGUMENTS }}
 
 # Runs the unit, scenario and property tests.
 test:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of .github/workflows/release.yml. DIRECTORY holds archives of deploy/dist.sh.
+# The steps of .github/workflows/release.yml. DIRECTORY holds the archives and wheels of deploy/dist.sh.
 #
 #   deploy/release.sh check TAG              fails unless TAG names the version of Cargo.toml; prints its release notes
 #   deploy/release.sh test TAG DIRECTORY     runs `ottla chaos` with the binary of this machine's archive
@@ -25,9 +25,9 @@ notes() {
         sed --regexp-extended '/./,$!d; s/\[([^]]*)\]\([^):]*\)/\1/g'
 }
 
-# verified_archive MACHINE: prints the path of the archive if it matches its checksum.
-verified_archive() {
-    local name=ottla-$version-linux-$1.tar.gz
+# verified PATH: prints the path of a file in DIRECTORY if the file matches its checksum.
+verified() {
+    local name=${1##*/}
     (cd "$directory" && sha256sum --check --quiet "$name.sha256" >&2) || fail "$name is missing or damaged"
     echo "$directory/$name"
 }
@@ -39,7 +39,7 @@ login() {
 # Unpacks the archive of this machine into $work.
 unpack() {
     local archive
-    archive=$(verified_archive "$(uname --machine)")
+    archive=$(verified "ottla-$version-linux-$(uname --machine).tar.gz")
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     tar --extract --file "$archive" --directory "$work" --strip-components 1
@@ -61,10 +61,11 @@ step_image() {
 }
 
 step_publish() {
-    local machine archive files=() images=() options=()
+    local machine archive wheel files=() images=() options=()
     for machine in "${machines[@]}"; do
-        archive=$(verified_archive "$machine")
-        files+=("$archive" "$archive.sha256")
+        archive=$(verified "ottla-$version-linux-$machine.tar.gz")
+        wheel=$(verified "$directory/ottla-${version%%-*}"*"_$machine.whl")
+        files+=("$archive" "$archive.sha256" "$wheel" "$wheel.sha256")
         images+=("$IMAGE_REPOSITORY:$version-$machine")
     done
     login

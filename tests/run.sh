@@ -23,7 +23,7 @@ use_test_compiler() { export OUTER_RUSTC_WRAPPER=${RUSTC_WRAPPER:-} RUSTC_WRAPPE
 
 step_lint() {
     cargo fmt --all --check &&
-        tests/python.sh -m ruff check --no-cache tests &&
+        tests/python.sh -m ruff check --no-cache tests deploy/wheel &&
         in_profile clippy --workspace --all-targets -- --deny warnings &&
         in_profile run --quiet --package xtask -- tidy &&
         in_profile run --quiet --package xtask -- docs --check

@@ -1,4 +1,4 @@
-# Publishes a version tag: archives and an image for amd64 and arm64. docs/CONTRIBUTING.md lists the settings that it needs.
+# Publishes a version tag: archives, wheels and an image for amd64 and arm64. docs/CONTRIBUTING.md lists the settings that it needs.
 name: release
 
 on:
@@ -34,7 +34,7 @@ jobs:
         with:
           persist-credentials: false
       - run: deploy/release.sh check "$GITHUB_REF_NAME"
-      - run: deploy/dist.sh dist
+      - run: deploy/dist.sh --no-image dist
       - run: deploy/release.sh test "$GITHUB_REF_NAME" dist
       - uses: actions/upload-artifact@v5
         with:

@@ -6,7 +6,9 @@ import platform
 import re
 import shutil
 import subprocess
+import sys
 import tomllib
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -29,6 +31,13 @@ case $1 in
     push | buildx) echo "{name} $*" >>{log} ;;
     *) exec {real} "$@" ;;
 esac
+"""
+#: A machine with Python, but without Rust or Docker, on which a user has installed the archive and the wheel.
+_USER_IMAGE = f"""FROM {containers.BASE_IMAGE}
+RUN apt-get update && apt-get install --yes --no-install-recommends python3-venv && python3 -m venv /venv
+COPY . /dist
+RUN /venv/bin/pip install --no-index /dist/*.whl && tar -xf /dist/*.tar.gz --directory /opt --strip-components 1
+USER nobody
 """
 
 
@@ -69,9 +78,9 @@ def release_of(version: str, root: Path) -> Release:
 
 @pytest.fixture(scope="module")
 def archive(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    done = run(DEPLOY / "dist.sh", tmp_path_factory.mktemp("dist"), binary)
+    done = run(DEPLOY / "dist.sh", "--no-image", tmp_path_factory.mktemp("dist"), binary)
     assert done.returncode == 0, done.stderr
-    return Path(done.stdout.strip())
+    return Path(done.stdout.splitlines()[0])
 
 
 @pytest.mark.full
@@ -134,10 +143,10 @@ def test_a_mistake_stops_the_release(tmp_path: Path, version: str, tag: str, rep
     assert done.returncode == 1 and message in done.stderr
 
 
-def test_a_release_is_published_only_with_both_archives_intact(tmp_path: Path) -> None:
+def test_a_release_is_published_only_with_all_archives_and_wheels_intact(tmp_path: Path) -> None:
     release, files = release_of("1.2.3", tmp_path), []
-    for machine in ("x86_64", "aarch64"):
-        path = tmp_path / f"ottla-1.2.3-linux-{machine}.tar.gz"
+    for machine, name in product(("x86_64", "aarch64"), ("linux-{}.tar.gz", "py3-none-manylinux_2_34_{}.whl")):
+        path = tmp_path / f"ottla-1.2.3-{name.format(machine)}"
         files += [path, checksum := Path(f"{path}.sha256")]
         checksum.write_text(f"{hashlib.sha256(b'intact').hexdigest()}  {path.name}\n")
         path.write_text("damaged")
@@ -197,6 +206,36 @@ def test_the_image_has_the_binary_of_the_archive(archive: Path, tmp_path: Path) 
         assert run("docker", "run", "--rm", image, "--version").stdout.split() == ["ottla", VERSION]
     finally:
         run("docker", "image", "rm", image)
+
+
+@pytest.mark.full
+@pytest.mark.docker
+@pytest.mark.timeout(1200)
+def test_archive_wheel_and_image_work_in_a_clean_container_without_root(binary: Path, tmp_path: Path) -> None:
+    containers.make_base_image()
+    done = run(DEPLOY / "dist.sh", tmp_path, binary, OTTLA_BASE_IMAGE=containers.BASE_IMAGE)
+    assert done.returncode == 0, done.stderr
+    image = done.stdout.splitlines()[-1]
+    user_image = f"ottla-user:{os.getpid()}"
+    shutil.copy(DEPLOY.parent / "tests/examples/chaos/test_failover.py", tmp_path)
+    (tmp_path / "Dockerfile").write_text(_USER_IMAGE)
+    unprivileged = ("docker", "run", "--rm", "--network", "none", "--cap-drop", "all", "--workdir", "/tmp")
+    chaos = ("chaos", "--duration", "5s", "--faults", "kill")
+    try:
+        for command in (
+            (sys.executable, "-m", "pip", "download", "--dest", tmp_path, "--python-version=3.11", "--only-binary=:all:",
+             "--constraint", DEPLOY.parent / "tests/requirements.txt", "pytest", "confluent-kafka"),
+            ("docker", "build", "--tag", user_image, tmp_path),
+            (*unprivileged, user_image, "/venv/bin/pytest", "-p", "no:cacheprovider", "/dist/test_failover.py"),
+            (*unprivileged, user_image, "/opt/bin/ottla", *chaos),
+            (*unprivileged, image, *chaos),
+        ):
+            done = run(*command)
+            assert done.returncode == 0, done.stdout + done.stderr
+        size = run(*unprivileged, "--entrypoint", "stat", image, "--format=%s", "/usr/local/bin/ottla").stdout
+        assert int(size) < binary.stat().st_size, "the image's binary is not stripped"
+    finally:
+        run("docker", "image", "rm", image, user_image)
 
 
 @pytest.mark.full
