@@ -3,7 +3,7 @@
 //! A crate may depend only on lower layers. Adding an edge is a design change and needs its own
 //! commit with a rationale.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -11,6 +11,16 @@ use serde_json::Value;
 /// Crates exempt from dependency rules: one only unifies features, and the other fuzzes every
 /// decoder.
 const EXEMPT: [&str; 2] = ["ottla-workspace-hack", "ottla-fuzz"];
+
+/// The folders of `crates/`, from the lowest row of `crates/README.md` up. A crate may depend on
+/// its own folder and on lower rows.
+const FOLDER_ROWS: &[&[&str]] = &[
+    &["common"],
+    &["client", "cluster"],
+    &["web", "broker", "controller"],
+    &["tools", "gateway"],
+    &["node"],
+];
 
 /// The workspace crates that each crate may depend on, from the lowest layer up.
 const EDGES: &[(&str, &[&str])] = &[
@@ -421,6 +431,7 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
             problems.push(format!("{name} is not in the table of crate edges"));
             continue;
         };
+        let folder = folder_of(&package["manifest_path"]);
         let dependencies = package["dependencies"]
             .as_array()
             .map_or(&[][..], Vec::as_slice);
@@ -430,9 +441,25 @@ fn check_packages(packages: &[Value]) -> Vec<String> {
             // workspace crates.
             let in_tests = dependency["kind"].as_str() == Some("dev");
             problems.extend(check_edge(name, used, allowed, in_tests));
+            if let (Some(from), Some(to)) = (folder, folder_of(&dependency["path"])) {
+                problems.extend(check_folders(from, to).map(|rule| format!("{name}: {rule}")));
+            }
         }
     }
     problems
+}
+
+/// Returns the folder of `crates/` that contains `path`, or `None` for any other path.
+fn folder_of(path: &Value) -> Option<&str> {
+    let path = Path::new(path.as_str()?);
+    let below_crates = path.strip_prefix(crate::root().join("crates")).ok()?;
+    below_crates.iter().next()?.to_str()
+}
+
+fn check_folders(from: &str, to: &str) -> Option<String> {
+    let row = |folder| FOLDER_ROWS.iter().position(|row| row.contains(&folder));
+    let is_below = row(to).is_some() && row(to) < row(from);
+    (from != to && !is_below).then(|| format!("the folder {to} is not below the folder {from}"))
 }
 
 fn check_edge(name: &str, used: &str, allowed: &[&str], in_tests: bool) -> Option<String> {
@@ -462,6 +489,21 @@ mod tests {
                 assert!(below, "{name} uses {used}, which is not below it");
             }
         }
+    }
+
+    #[test]
+    fn a_folder_may_depend_only_on_itself_and_on_lower_rows() {
+        let folder = |path: &str| {
+            let path = Value::from(crate::root().join(path).to_str());
+            folder_of(&path).map(str::to_owned)
+        };
+        assert_eq!(folder("crates/web/schema").as_deref(), Some("web"));
+        assert_eq!(folder("tests/crates/golden"), None);
+        assert!(check_folders("broker", "broker").is_none());
+        assert!(check_folders("broker", "client").is_none());
+        assert!(check_folders("broker", "tools").is_some());
+        assert!(check_folders("broker", "controller").is_some());
+        assert!(check_folders("broker", "unlisted").is_some());
     }
 
     #[test]

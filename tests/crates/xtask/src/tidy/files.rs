@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use proc_macro2::{Spacing, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
 /// The files that may contain `unsafe`, each with SAFETY comments.
 const UNSAFE_FILES: &[&str] = &["crates/broker/storage/src/files/os.rs"];
@@ -51,12 +51,44 @@ fn check_file(name: &str, text: &str) -> Vec<String> {
             "{name} has a closure parameter `it`: name it after what it holds"
         ));
     }
+    for pattern in text.parse().map(tuple_bindings).unwrap_or_default() {
+        problems.push(format!(
+            "{name} has `let {pattern} = (..)`: bind one name per `let`"
+        ));
+    }
     if uses_unsafe(text) && !UNSAFE_FILES.contains(&name) {
         problems.push(format!(
             "{name} is not on the list of files that may use unsafe code"
         ));
     }
     problems
+}
+
+/// Returns the pattern of each `let (a, b) = (x, y);` in `tokens`.
+fn tuple_bindings(tokens: TokenStream) -> Vec<String> {
+    use TokenTree::{Group, Ident, Punct};
+
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    let mut patterns = Vec::new();
+    for (position, token) in tokens.iter().enumerate() {
+        if let Group(group) = token {
+            patterns.extend(tuple_bindings(group.stream()));
+        }
+        if let [Ident(word), Group(names), _, Group(values), Punct(end), ..] = &tokens[position..]
+            && word == "let"
+            && is_tuple(names)
+            && is_tuple(values)
+            && end.as_char() == ';'
+        {
+            patterns.push(names.to_string());
+        }
+    }
+    patterns
+}
+
+fn is_tuple(group: &Group) -> bool {
+    let is_comma = |token| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ',');
+    group.delimiter() == Delimiter::Parenthesis && group.stream().into_iter().any(is_comma)
 }
 
 /// Returns whether a closure in `tokens` binds the name `it`, also within a pattern.
@@ -151,6 +183,17 @@ mod tests {
         assert!(check_file("a/mod.rs", "//! A.\n")[0].contains("mod.rs"));
         let code = concat!("//! A.\nfn a() { un", "safe { b() } }\n");
         assert!(check_file("a.rs", code)[0].contains("unsafe"));
+    }
+
+    #[test]
+    fn a_let_that_binds_a_tuple_of_values_is_found() {
+        let count = |code: &str| tuple_bindings(code.parse().unwrap()).len();
+        assert_eq!(count("fn f() { let (a, mut b) = (x, y(1, 2)); }"), 1);
+        assert_eq!(
+            count("let (a, b) = f(x, y); let (c, d) = (x, y).into();"),
+            0
+        );
+        assert_eq!(count("let (Some(a), Some(b)) = (x, y) else { return };"), 0);
     }
 
     #[test]
