@@ -88,7 +88,8 @@ impl ClusterState {
                 | Command::SetDemotions { .. }
         ) && !matches!(outcome, Outcome::Refused(_))
         {
-            // A broker may have become available, or an earlier reassignment may have completed.
+            // Internal topics may now be able to get more replicas: a broker may have become
+            // available, or an earlier reassignment may have completed.
             draft.grow_internal_topics(live);
         }
         let records = draft.records;
@@ -113,11 +114,13 @@ impl ClusterState {
     }
 }
 
-/// The image during the application of a command, with the records emitted so far.
+/// The changes that one command makes: the image that is being changed, and the records emitted so
+/// far.
 struct Draft<'a> {
     image: &'a mut Image,
     records: Vec<Record>,
-    /// Built when the command first adds partitions.
+    /// The partition count of each tenant, for `ottla.partitions.max`. Built when the command first
+    /// adds partitions.
     partitions: Option<ottla_budget::Ledger>,
 }
 

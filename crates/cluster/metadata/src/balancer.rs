@@ -1,11 +1,11 @@
 //! Decides which replicas the active controller moves, and when (ADR 45).
 //!
 //! No plan is stored: each round plans from the metadata, in which moves in progress count as done,
-//! and starts as many as the limits allow. A new controller loses only timers, which start again.
+//! and starts as many moves as the limits allow. A controller failover only restarts the timers.
 //!
 //! # Invariants
-//! * Optional moves start only while every broker that stays is in service, is not demoted, reaches
-//!   the others and has reported its usage.
+//! * Optional (load balancing) moves start only while every broker that is not leaving is in
+//!   service, is not demoted, reaches the other brokers and has reported its disk usage.
 //! * No replica goes to a broker that is demoted, or does not reach the partition's leader.
 //! * A round on unchanged inputs, before [`Round::recheck_at`], decides nothing new.
 
@@ -33,36 +33,41 @@ use self::{disk_faults::DiskFaults, paths::Paths, progress::Progress};
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord};
 pub use ottla_types::MoveState;
 
-/// How long all moves wait for a broker that has just come into service to report and be reached.
+/// The longest time that all moves wait for a newly started broker to report its disk usage and to
+/// answer the other brokers' pings.
 const USAGE_WAIT: Duration = Duration::from_secs(10);
-/// A move, started or planned, gets another target once its broker has been down this long.
+/// A started or planned move gets another target once its target broker has been down this long.
 const TARGET_WAIT: Duration = Duration::from_secs(30);
-/// A drained broker is removed this long after its fencing, by when a stopping one has exited.
+/// A drained broker is unregistered this long after its fencing, which gives its process time to
+/// exit.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
-/// A partition makes at most this many moves of each [`LoadBalancing`] in [`MOVE_WINDOW`].
+/// The maximum number of load balancing moves of one partition in [`MOVE_WINDOW`], counted
+/// separately for replica moves and leader changes.
 const LOAD_BALANCING_MOVES_MAX: usize = 4;
 const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a moved partition's earlier size counts. Its old replicas may report their deletion
-/// before the new ones report their size.
+/// How long the balancer remembers the size of a moved partition. The old replicas may report their
+/// deletion before the new replicas report their size, so that the partition would look empty.
 const SIZE_MEMORY: Duration = Duration::from_secs(600);
 
-/// The balancer of one activation of a controller. Times count from that activation.
+/// The balancer's state while one controller is active. All times are measured from the moment that
+/// controller became active.
 #[derive(Debug, Default)]
 pub struct Balancer {
     usage: BTreeMap<BrokerId, Usage>,
-    /// Since when each broker has been down, or else up.
+    /// For each broker: whether it is down, and since when it has been in that state.
     since: BTreeMap<BrokerId, (bool, Duration)>,
     paths: Paths,
     progress: Progress,
     disk_faults: DiskFaults,
-    /// The brokers that stay, with their epochs and whether they were available.
+    /// The brokers that are not leaving, each with its broker epoch and whether it is available.
     members: Vec<(BrokerId, BrokerEpoch, bool)>,
     /// When `members` last changed; `None` if an operator has asked not to wait.
     changed_at: Option<Duration>,
-    /// Whether most brokers are down. That is no reason to copy everything to the rest.
+    /// Whether most brokers are down. The balancer then rebuilds no replicas on the few that
+    /// remain.
     is_outage: bool,
-    /// Whether moves have begun, so that leveling continues to the narrower tolerance.
+    /// Whether moves have begun. Load balancing then continues until the narrower tolerance is met.
     is_load_balancing: bool,
     /// The times of each partition's recent moves, since a broker last changed.
     load_balancing_moves: BTreeMap<(PartitionId, LoadBalancing), Vec<Duration>>,
@@ -73,16 +78,18 @@ pub struct Balancer {
 /// What one run of the balancer has decided, and when the next run is due.
 #[derive(Debug, Default)]
 pub struct Round {
-    /// To be proposed in this order.
+    /// The commands that the controller must propose, in this order.
     pub commands: Vec<BalanceCommand>,
     pub survey: Survey,
-    /// The totals of the cluster, without the moves that may not start yet.
+    /// The cluster's numbers of blocked, moving and planned partitions, without moves that may not
+    /// start yet.
     pub totals: Totals,
     /// When a delay ends, so that another round is due even if nothing has changed.
     pub recheck_at: Option<Duration>,
 }
 
-/// The moves that any tenant can cause by changing its load, and that are therefore limited.
+/// The kinds of load balancing move. They are rate-limited, because any tenant can trigger them by
+/// changing its load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum LoadBalancing {
     Replicas,
@@ -92,25 +99,27 @@ enum LoadBalancing {
 /// Why some moves may not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
-    /// No move starts.
+    /// This broker has just started, and no move starts until it has reported.
     Starting(BrokerId),
-    /// Only decommissions and changes of the replication factor go on.
+    /// An operator has paused the balancer. Only decommissions and changes of the replication
+    /// factor go on.
     Paused,
-    /// No broker is declared lost either.
+    /// Most brokers are down. No load balancing starts, and no broker is declared lost.
     Outage,
     Unavailable(BrokerId),
     Maintenance(BrokerId),
     NoUsage(BrokerId),
     Unreachable(Link),
     Demoted(BrokerId),
-    /// With the time that is left.
+    /// `ottla.balancer.delay.ms` has not passed since a broker changed; holds the remaining time.
     Delay(Duration),
-    /// Only partitions that have made [`LOAD_BALANCING_MOVES_MAX`] are left to move.
+    /// Every partition that should move has already made [`LOAD_BALANCING_MOVES_MAX`] moves today.
     MoveLimit,
 }
 
 impl Balancer {
-    /// Returns whether the report is the first of the broker's registration, which moves wait for.
+    /// Stores a broker's disk usage. Returns whether this is its first report since it registered,
+    /// which moves may have been waiting for.
     pub fn report(&mut self, usage: Usage) -> bool {
         let earlier = self.usage.get(&usage.broker_id);
         let is_news = earlier.is_none_or(|earlier| earlier.broker_epoch != usage.broker_epoch);
@@ -118,8 +127,8 @@ impl Balancer {
         is_news
     }
 
-    /// Takes [`Sessions::working_links`](crate::sessions::Sessions::working_links), and returns
-    /// whether they have changed.
+    /// Stores the result of [`Sessions::working_links`](crate::sessions::Sessions::working_links),
+    /// and returns whether the set of working network links has changed.
     pub fn set_working_links(&mut self, links: BTreeSet<Link>) -> bool {
         std::mem::replace(&mut self.paths.working, links) != self.paths.working
     }
@@ -184,13 +193,14 @@ impl Balancer {
         since.saturating_add(wait)
     }
 
-    /// Returns whether a move should stop waiting for its copy on this broker.
+    /// Returns whether the broker is unsuitable as the target of a move: it has been down for
+    /// [`TARGET_WAIT`], is full, or is in maintenance.
     fn is_unfit(&self, broker: &BrokerRecord, now: Duration) -> bool {
         let is_gone = broker.may_be_lost() && now >= self.after(broker.broker_id, TARGET_WAIT);
         is_gone || broker.no_space || broker.has(BrokerFlag::Maintenance)
     }
 
-    /// Returns whether the balancer should give up its copy of a partition on this broker.
+    /// Returns whether the balancer should abandon its move of this partition to this broker.
     fn gives_up(&self, record: &PartitionRecord, broker: &BrokerRecord, now: Duration) -> bool {
         let from = broker.broker_id;
         let is_overdue = |to| self.paths.is_overdue(Link { from, to }, now);
@@ -200,12 +210,13 @@ impl Balancer {
                 || record.leader().is_some_and(is_overdue))
     }
 
-    /// Returns whether the broker has only just come into service, so that all moves wait for it.
+    /// Returns whether the broker came into service, or went down, less than [`USAGE_WAIT`] ago.
     fn is_new(&self, id: BrokerId, now: Duration) -> bool {
         now < self.after(id, USAGE_WAIT)
     }
 
-    /// Returns whether a link does not work, although it has had the time to be measured.
+    /// Returns whether a network link fails although both brokers have run long enough to ping each
+    /// other.
     fn is_broken(&self, link: Link, now: Duration) -> bool {
         self.paths.fails(link) && !self.is_new(link.from, now) && !self.is_new(link.to, now)
     }

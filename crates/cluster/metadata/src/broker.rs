@@ -46,10 +46,11 @@ pub struct BrokerRecord {
     pub epoch: BrokerEpoch,
     /// A random id that is regenerated on every process start and re-registration.
     pub incarnation: Uuid,
-    /// The log directories' ids; a new one means a new disk. One that fails is removed, unless it is
-    /// the last.
+    /// The ids of the log directories; a new id means a new disk. A directory that fails is removed
+    /// from the list, unless it is the last.
     pub directory_ids: Vec<Uuid>,
-    /// The latest directories that have failed or gone since the broker first had several.
+    /// The ids of the most recent directories that have failed or were removed, since the broker
+    /// first had several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_directory_ids: Vec<Uuid>,
     /// Advertised addresses of the Kafka listeners.
@@ -76,7 +77,8 @@ pub struct BrokerRecord {
     pub directory_epoch: DirectoryEpoch,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub flags: BTreeSet<BrokerFlag>,
-    /// At most one for the broker and one for each log directory. A new registration has none.
+    /// The demotions of the whole broker and of single log directories, at most one each. A new
+    /// registration has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub demotions: Vec<Demotion>,
 }
@@ -86,10 +88,10 @@ pub struct BrokerRecord {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryEpoch {
-    /// The directory durably holds this epoch or a later one.
+    /// The log directory durably stores this broker epoch or a later one.
     pub recorded: Option<BrokerEpoch>,
-    /// The broker records the epoch of this registration before it asks to be unfenced. False if
-    /// it cannot write, for example on a full disk.
+    /// Whether the broker will store the broker epoch of this registration before it asks to be
+    /// unfenced. False if the broker cannot write, for example on a full disk.
     pub will_record: bool,
     /// Set by the controller: the directory is an older copy. Cleared when the broker is unfenced.
     pub stale: bool,
@@ -102,7 +104,8 @@ impl BrokerRecord {
         !self.fenced && !self.in_controlled_shutdown && self.offline_directories.is_empty()
     }
 
-    /// Returns the demotion of the whole broker. That of a single disk leaves the broker its roles.
+    /// Returns the demotion of the whole broker, if any. Demotions of single disks are not
+    /// included.
     #[inline]
     pub fn demotion(&self) -> Option<&Demotion> {
         self.demotions
@@ -132,7 +135,8 @@ impl BrokerRecord {
         self.flags.contains(&flag)
     }
 
-    /// Returns what describes the broker to an operator; nothing if it is simply up.
+    /// Returns the conditions to show an operator, such as down, full or demoted. Empty for a
+    /// healthy broker.
     pub fn conditions(&self) -> Vec<BrokerCondition> {
         let down = (!self.in_service()).then_some(BrokerCondition::Down);
         let full = self.is_full().then_some(BrokerCondition::Full);
@@ -158,7 +162,8 @@ impl BrokerRecord {
             || (self.has(BrokerFlag::Lost) && !self.has(BrokerFlag::Maintenance))
     }
 
-    /// Returns whether the broker or its storage is down, and no operator has announced that.
+    /// Returns whether the broker is fenced or its storage has failed, and it is not in
+    /// maintenance.
     pub(crate) fn may_be_lost(&self) -> bool {
         (self.fenced || !self.offline_directories.is_empty()) && !self.has(BrokerFlag::Maintenance)
     }
@@ -173,8 +178,9 @@ impl BrokerRecord {
             .then(|| format!("all log directories of broker {id} are cordoned"))
     }
 
-    /// Like [`BrokerRecord::refusal`], for a replica list. A replica on a lost broker would be
-    /// rebuilt at once, ahead of other repairs.
+    /// Returns why a client may not name the broker in a replica list: [`BrokerRecord::refusal`],
+    /// or the broker is lost. A replica on a lost broker would be rebuilt at once, ahead of other
+    /// repairs.
     pub(crate) fn refusal_by_name(&self) -> Option<String> {
         let lost = || format!("broker {} is lost", self.broker_id);
         self.refusal().or_else(|| self.is_leaving().then(lost))
@@ -185,7 +191,8 @@ impl BrokerRecord {
         [&self.former_directory_ids[..], &self.directory_ids].concat()
     }
 
-    /// Returns the former directories for when the broker runs on `present`.
+    /// Returns the new value of `former_directory_ids` for a broker whose directories are now
+    /// `present`.
     pub(crate) fn directories_except(&self, present: &[Uuid]) -> Vec<Uuid> {
         let mut former = self.known_directories();
         former.retain(|id| !present.contains(id));
@@ -226,18 +233,21 @@ pub struct Registration {
     /// Replicas in the ISR or ELR whose directory does not exist (guarantee
     /// `stale-disks-detected`).
     pub missing: BTreeSet<PartitionId>,
-    /// Those of `missing` that never had a record, as far as the broker's disks can tell (ADR 63).
+    /// The replicas in `missing` that never had a record, as far as the broker's disks can tell
+    /// (ADR 63).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unwritten: BTreeSet<PartitionId>,
     /// Set if the machine may have lost power since the broker last ran; holds the broker's default
-    /// flush mode. Only topics in flush mode `page` can have lost acknowledged records.
+    /// flush mode. Only topics that are acknowledged without fsync can have lost acknowledged
+    /// records.
     pub power_cut: Option<FlushMode>,
     /// The broker's flush mode for topics that do not configure one.
     pub default_flush_mode: FlushMode,
     /// The last broker epoch persisted in the log directory (guarantee `stale-disks-detected`); the
     /// highest, if there are several.
     pub directory_epoch: DirectoryEpoch,
-    /// The epoch in each of `directory_ids`. Empty if the process started with one directory.
+    /// The broker epoch stored in each of `directory_ids`. Empty if the process started with one
+    /// directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directory_epochs: Vec<Option<BrokerEpoch>>,
     /// The log directories that have failed since the process started.

@@ -1,5 +1,5 @@
-//! Decides when a broker has caught up after its start or a demotion, so that the next one may be
-//! stopped or wiped (guarantee `safe-rolling-restart`).
+//! Decides when a broker has caught up after its start or a demotion, so that a rolling restart may
+//! go on to the next broker (guarantee `safe-rolling-restart`).
 
 use std::collections::BTreeSet;
 
@@ -29,8 +29,9 @@ pub struct Backlog {
 }
 
 impl CatchUp {
-    /// Begins again after a new demotion, which ends however far the broker lags. `demoted_at` is the
-    /// index of the last image that had one, or zero.
+    /// Restarts the tracking after a new demotion, because a demotion can end while the broker
+    /// still lags. `demoted_at` is the metadata index of the last image in which the broker was
+    /// demoted, or zero.
     pub fn on_demotion(&mut self, demoted_at: u64) {
         if demoted_at != self.demoted_at {
             *self = CatchUp {
@@ -45,11 +46,11 @@ impl CatchUp {
         self.is_complete
     }
 
-    /// Returns what the broker still lacks, or `None` from the first time that it lacks nothing.
-    /// `image` must include the broker's current registration.
+    /// Returns the replicas that the broker has yet to catch up on. Once there are none, it returns
+    /// `None` until the next demotion. `image` must include the broker's current registration.
     ///
-    /// A replica that kept its log does not wait for a leader, because brokers may be started one
-    /// at a time. Neither does a partition's only replica, which has nothing to fetch.
+    /// A leaderless replica that kept its log is not counted, because brokers may be started one at
+    /// a time. Neither is a partition's only replica, which has nothing to fetch.
     pub fn backlog(
         &mut self,
         image: &Image,

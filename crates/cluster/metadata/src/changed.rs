@@ -35,7 +35,8 @@ impl Changed {
                     changed.removed_topics.push(topic.deletion.topic_id)
                 }
                 Record::Broker(_) => changed.brokers = true,
-                // The static defaults of an unregistered broker no longer count.
+                // The static config of an unregistered broker no longer applies, so effective
+                // configs may change too.
                 Record::RemoveBroker { .. } => (changed.brokers, changed.configs) = (true, true),
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }

@@ -9,9 +9,10 @@
 //!   a lone node has no median while another broker holds a replica.
 //! * Forward jumps of running nodes expire nothing, even if all of them jump (guarantee
 //!   `no-early-expiry`).
-//! * A period that protects data never starts before the time for timestamps. A restart takes a
-//!   forward jump for true, and would otherwise end the period early.
-//! * A late message can only make the medians too early.
+//! * A waiting period that protects data never starts earlier than the time used for record
+//!   timestamps. A restarted node trusts its wall clock even after a forward jump, which would
+//!   otherwise end the period early.
+//! * A delayed heartbeat or reply can only make the medians too early, never too late.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +25,11 @@ use crate::Image;
 /// The lower and the upper median of the nodes' clocks. They are equal for an odd number of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Medians {
-    /// The lower median of each clock.
+    /// The lower median of the wall clocks, and of the steady clocks.
     pub low: ClockReading,
-    /// The upper median of each clock.
+    /// The upper median of the wall clocks, and of the steady clocks.
     pub high: ClockReading,
-    /// Whether every broker that holds a replica has voted.
+    /// Whether the medians include the clock of every broker that holds a replica.
     pub is_complete: bool,
 }
 
@@ -76,7 +77,9 @@ struct Received {
 /// One node's view of the time. Between replies of the controller it follows the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeClock {
-    /// The limit of the steady clock: the wall clock at startup, or a later one that was confirmed.
+    /// The upper limit of the steady clock, which ignores forward jumps of the wall clock. It is
+    /// the wall clock at startup, or a later time that other nodes confirmed, plus the monotonic
+    /// time since.
     ceiling: Running,
     received: Option<Received>,
     timeout_ms: u64,
@@ -92,7 +95,7 @@ impl NodeClock {
         }
     }
 
-    /// Returns the node's vote.
+    /// Returns this node's wall clock and steady clock, for the cluster's medians.
     #[inline]
     pub fn reading(&self, now: MonotonicMs, wall: WallClockMs) -> ClockReading {
         let steady = wall.min(self.ceiling.at(now));
@@ -103,12 +106,14 @@ impl NodeClock {
     pub fn on_medians(&mut self, now: MonotonicMs, wall: WallClockMs, medians: Medians) {
         let low = RunningReading::new(now, medians.low);
         let high = RunningReading::new(now, medians.high);
-        // A forward jump is a correction as far as most nodes already had that time. Half of them
-        // suffice only if no broker is absent that could contradict them.
+        // Accept a forward jump of this node's wall clock only up to the time that most nodes
+        // already had. Exactly half of the nodes suffice only if every broker with a replica has
+        // reported its clock.
         let confirmed = if medians.is_complete { high } else { low }.steady;
         self.ceiling = self.ceiling.max(confirmed.min(Running::new(now, wall)));
-        // The previous estimate breaks a tie. Without one the later time wins, because a timestamp
-        // that is too late deletes nothing.
+        // With an even number of nodes the two medians differ: keep the previous estimate if it
+        // lies between them. The first estimate is the upper median, because a timestamp that is
+        // too late deletes nothing.
         let previous = self.received.map_or(high.wall, |known| known.estimate);
         self.received = Some(Received {
             at: now,
@@ -133,7 +138,8 @@ impl NodeClock {
             };
         };
         let is_current = now.ms_since(received.at) <= self.timeout_ms;
-        // Only current medians overrule the node's own clock. Otherwise the safer of the two wins.
+        // Only recently received medians override the node's own clock. Otherwise the value that
+        // expires data later is used.
         let overrules = |median: WallClockMs, own: WallClockMs| {
             is_current && median.0.abs_diff(own.0) > CLOCK_TOLERANCE_MS
         };
@@ -172,7 +178,8 @@ pub struct ClockPoll {
 }
 
 impl ClockPoll {
-    /// Creates the poll of the controller `node_id`. A vote counts for the timeout of its clock.
+    /// Creates the clock poll of the controller `node_id`. A broker's reading counts for as long as
+    /// the timeout of `own`.
     pub fn new(node_id: BrokerId, own: NodeClock) -> ClockPoll {
         ClockPoll {
             node_id,
@@ -187,7 +194,8 @@ impl ClockPoll {
         self.votes.insert(broker_id, vote);
     }
 
-    /// Returns the medians, or `None` if only one node votes and another broker holds a replica.
+    /// Returns the medians of all clocks, or `None` if only one node has reported while another
+    /// broker holds a replica.
     pub fn medians(
         &mut self,
         now: MonotonicMs,

@@ -1,7 +1,8 @@
 //! The network and disk encoding of commands, outcomes, records and images: a version byte, then
 //! MessagePack with field names (ADR 2).
 //!
-//! This crate's types have `encode` and `decode` methods. The generic functions are for the messages of other crates.
+//! This crate's types have `encode` and `decode` methods. The generic functions are for the
+//! messages of other crates.
 
 mod packed;
 
@@ -32,8 +33,10 @@ pub enum CodecError {
 /// the election timeout, or the entry would trigger a leader change.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-// With `#[inline]`, the controller and the link compile these. A release optimizes those for size, which
-// takes much less time. What brokers decode during a failover stays in this crate (ADR 38).
+// `#[inline]` moves the code generation for these methods into the calling crates (controller and
+// controller client). Release builds optimize those crates for size, which compiles much faster.
+// The decoding that brokers need during a failover stays in this crate, optimized for speed (ADR
+// 38).
 macro_rules! codec {
     ($($name:ty),*) => {$(
         impl $name {
@@ -59,12 +62,12 @@ impl Record {
         encode(&records)
     }
 
-    /// Encodes records in the packed form.
+    /// Encodes records in the packed form, in which equal partition states are stored once.
     pub fn encode_for_brokers(records: &[Record]) -> Vec<u8> {
         encode_as(PACKED_VERSION, &PackedRecords::new(records))
     }
 
-    /// Decodes either form.
+    /// Decodes the result of [`Record::encode_all`] or [`Record::encode_for_brokers`].
     ///
     /// # Errors
     /// The bytes are malformed, or hold a variant or field that this binary does not know.
@@ -79,7 +82,7 @@ impl Record {
 }
 
 impl Image {
-    /// Encodes the image in the packed form.
+    /// Encodes the image in the packed form, in which equal partition states are stored once.
     pub fn encode_for_brokers(&self) -> Vec<u8> {
         encode_as(PACKED_VERSION, &PackedImage::new(self.clone()))
     }

@@ -41,7 +41,8 @@ pub enum Command {
     AlterScram {
         /// The user names, each with its change.
         changes: Vec<(String, crate::ScramChange)>,
-        /// A random key that becomes the cluster's decoy key if it has none yet.
+        /// A random key from which fake salts for unknown users are derived. It is used only if the
+        /// cluster has no such key yet.
         decoy_key: ottla_types::SecretBytes,
     },
     /// Sets the cluster id and the feature levels of a newly formed quorum. Does nothing on an
@@ -58,8 +59,9 @@ pub enum Command {
         levels: BTreeMap<String, i16>,
         validate_only: bool,
     },
-    /// Records that a controller became active (guarantee `safe-quorum-recovery`), and skips the
-    /// producer ids that a forgotten predecessor may have issued (guarantee `ids-never-reused`).
+    /// Records that a controller became active (guarantee `safe-quorum-recovery`). Also skips
+    /// producer ids, in case this metadata is from a backup and later ids were already issued
+    /// (guarantee `ids-never-reused`).
     Activate {
         /// A random id for this activation.
         id: Uuid,
@@ -104,8 +106,8 @@ pub enum Command {
         /// Whether the broker's disk is full or stalled.
         no_space: bool,
     },
-    /// Replaces the demotions of a broker and its disks, and moves its leaderships to fitter replicas
-    /// (guarantee `slow-nodes-demoted`).
+    /// Replaces the demotions of a broker and its disks, and moves its leaderships to healthier
+    /// replicas (guarantee `slow-nodes-demoted`).
     SetDemotions {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -121,8 +123,8 @@ pub enum Command {
         /// The log ends. Reports that no election needs are ignored.
         logs: Vec<LogReport>,
     },
-    /// Challenges leaders with longer logs, or answers such challenges (guarantee
-    /// `safe-truncation`).
+    /// From a follower, reports that its log is longer than the leader's. From that leader, reports
+    /// the final log, which decides the log comparison (guarantee `safe-truncation`).
     CompareLogs {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
@@ -136,7 +138,8 @@ pub enum Command {
         broker_epoch: BrokerEpoch,
         partitions: Vec<PartitionId>,
     },
-    /// Reports replicas of a broker that has, or had, several log directories (ADR 47).
+    /// Reports replicas whose disk has failed, filled up or come back, on a broker that has or had
+    /// several log directories (ADR 47).
     ReportReplicas {
         broker_id: BrokerId,
         /// The broker's epoch. The command is rejected if it is stale.
@@ -172,7 +175,7 @@ pub enum Command {
     UndeleteTopic(Deletion, Vec<IntactLogs>),
     /// Lets brokers remove the logs of deleted topics. Deletions that were undone are ignored.
     PurgeTopics(Vec<Deletion>),
-    /// Stores the markers of transactions that ended while these partitions were deleted.
+    /// Stores the markers of transactions that ended while these partitions were soft-deleted.
     RecordMissedMarkers(Vec<(PartitionId, MissedMarker)>),
     /// Declares the internal topics in a starting broker's configuration (guarantee
     /// `no-unrequested-deletion`).
@@ -296,7 +299,7 @@ pub enum TopicRef {
     Id(TopicId),
 }
 
-/// One topic to delete, and how long its logs are retained afterwards.
+/// One topic to delete, and for how long it stays soft-deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteTopic {
@@ -372,13 +375,14 @@ pub struct LogReport {
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
-    /// The reported ends of the other logs that are a prefix of this one (guarantee
-    /// `leader-completeness`).
+    /// The ends, as reported by other replicas, of the logs that are a prefix of this log
+    /// (guarantee `leader-completeness`).
     pub contains: BTreeSet<LogEnd>,
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
-    /// From level 2 on, unless the log has never had a record.
+    /// What the replica knows to be committed. `None` below feature level 2, or if the log has
+    /// never had a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<KnownCommits>,
 }

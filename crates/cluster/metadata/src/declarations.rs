@@ -1,4 +1,4 @@
-//! Puts a node's static configs into the metadata, where all nodes read the same values (guarantee
+//! Copies a node's static config into the metadata, where all nodes read the same values (guarantee
 //! `described-config-is-enforced`).
 //!
 //! `min.insync.replicas` has one value for the cluster, which eligible leader replicas rely on
@@ -11,8 +11,8 @@ use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, ConfigAlteration, ConfigResource, Image};
 
 impl Image {
-    /// Returns the alterations, for one command, after which `file` has exactly `values`. There are
-    /// none if it already has.
+    /// Returns the alterations, for one command, that make the stored static config `file` equal to
+    /// `values`. Empty if it already is.
     pub fn declaration(&self, file: &ConfigResource, values: &Configs) -> Vec<ConfigAlteration> {
         let known = self.configs_of(file).cloned().unwrap_or_default();
         let changed = values
@@ -30,7 +30,8 @@ impl Image {
             resource: file.clone(),
             ops,
         }];
-        // Without a value, topics with three replicas have 2, so that 1 would lower it.
+        // Never copy a value of 1: without a cluster-wide value, topics with three replicas use 2,
+        // so 1 would lower it.
         if let Some(wanted) =
             min_isr(values).filter(|wanted| *wanted > min_isr(&known).unwrap_or(1))
         {
@@ -40,7 +41,8 @@ impl Image {
     }
 
     /// Returns the alteration that raises the cluster's `min.insync.replicas` to the highest value
-    /// in a broker's file. Of two declarations at the same time, the lower one may have come last.
+    /// in any broker's static config. If two brokers published their static configs concurrently,
+    /// the lower value may have been applied last.
     pub fn raise_min_isr_to_files(&self) -> Option<ConfigAlteration> {
         self.raise_min_isr(
             self.broker_files()

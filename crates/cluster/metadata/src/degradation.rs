@@ -1,7 +1,8 @@
-//! What a broker's vitals and demotions mean to an operator (guarantee `accurate-health`).
+//! Turns a broker's probe results and demotions into health findings for an operator (guarantee
+//! `accurate-health`).
 //!
-//! The detector demotes only in comparison with other brokers. A hang is reported here regardless,
-//! so also on a single broker, and if all brokers have it.
+//! The detector demotes a broker only if other brokers do better. This module reports a hang
+//! without that comparison, so also in a cluster of one broker, or if all brokers hang.
 
 use ottla_types::{DegradationKind, LinkState, SaturatedResource};
 
@@ -10,7 +11,7 @@ use crate::{
     detector::{DetectorSettings, DiskLoad, NodeLoad, Probes, Reading},
 };
 
-/// A ping is late once it has taken this much longer than twice the usual time.
+/// A ping counts as late after twice the median round trip plus this many milliseconds.
 const LATE_MS: u64 = 250;
 
 /// One thing that keeps a running broker from doing its work.
@@ -66,7 +67,8 @@ impl Probes {
         found
     }
 
-    /// Returns what is wrong with the broker that has these vitals and demotions, worst first.
+    /// Returns what is wrong with the broker that has these probe results and demotions, worst
+    /// first.
     pub fn degradations(&self, demotions: &[Demotion], session_ms: u64) -> Vec<Degradation> {
         let mut found = Vec::new();
         let mut add = |kind, evidence| found.push(Degradation { kind, evidence });
@@ -96,7 +98,7 @@ impl Probes {
 }
 
 impl Reading {
-    /// Judges the pings of one link.
+    /// Returns the state of a network link, given this reading of its pings.
     pub fn link_state(self, session_ms: u64) -> LinkState {
         match self.recent {
             _ if self.waiting_ms >= session_ms => LinkState::Silent,
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hang_needs_no_demotion() {
+    fn a_hung_disk_or_shard_is_a_degradation_even_without_a_demotion() {
         let probes = |waiting_ms| Probes {
             disks: vec![DiskReading {
                 directory_id: Uuid::max(),

@@ -1,13 +1,13 @@
-//! The record of a broker, or of one of its disks, that has lost its roles for lack of progress
-//! (ADR 58).
+//! The record of a broker, or of one of its disks, that was demoted for being slow or hung (ADR
+//! 58).
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use ottla_types::DemotionCause;
 
-/// The detector's verdict on a broker or a disk. Its replicas go on replicating, but lead and stay in
-/// an ISR only where they are needed (guarantee `slow-nodes-demoted`).
+/// The detector's finding that a broker or a disk is slow or hung. Its replicas keep replicating,
+/// but lead and stay in an ISR only where no other replica can (guarantee `slow-nodes-demoted`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Demotion {
@@ -16,6 +16,6 @@ pub struct Demotion {
     pub cause: DemotionCause,
     /// What was measured, as a lowercase clause that names the disk or the link.
     pub evidence: String,
-    /// For how long it must be healthy before it returns.
+    /// For how long the broker or disk must be healthy before the demotion ends.
     pub healthy_period_ms: u64,
 }

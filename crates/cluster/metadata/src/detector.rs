@@ -1,14 +1,14 @@
-//! Decides which brokers and disks lose their roles for lack of progress, and when they return
+//! The slow-node detector: decides which brokers and disks are demoted, and when a demotion ends
 //! (ADR 58).
 //!
 //! Brokers measure their disks, shards and links with [`Gauge`]s and report [`Probes`]. The active
 //! controller compares them. This is a pure state machine: events carry their time.
 //!
 //! # Invariants
-//! * A subject is demoted only in comparison with others that do better (guarantee
-//!   `slow-nodes-demoted`), and not for being slow under more load than they have.
-//! * It returns after a healthy period, which doubles with each relapse, or as soon as it is healthy
-//!   if the cluster needs it.
+//! * A broker or disk is demoted only if others do better (guarantee `slow-nodes-demoted`), and not
+//!   for being slow under more load than the others have.
+//! * A demotion ends after a healthy period, which doubles with each repeated demotion. If the
+//!   cluster is short of healthy brokers, it ends as soon as the broker or disk is healthy.
 
 mod comparison;
 mod diagnosis;
@@ -32,10 +32,11 @@ pub(crate) use diagnosis::Report;
 pub use gauge::{DiskReading, Gauge, Probes, Reading, Recent};
 pub use load::{DiskLoad, NodeLoad, Work};
 
-/// The healthy period after a first demotion.
+/// How long a broker or disk must be healthy before its first demotion ends.
 pub const HEALTHY_PERIOD_MIN: Duration = Duration::from_secs(5);
 const HEALTHY_PERIOD_MAX: Duration = Duration::from_secs(320);
-/// A demotion within this many healthy periods after a return is a relapse.
+/// If a broker or disk is demoted again within this many healthy periods after a demotion ended,
+/// its healthy period doubles.
 const RELAPSE_PERIODS: u32 = 10;
 
 /// The limits of the detector.
@@ -43,8 +44,8 @@ const RELAPSE_PERIODS: u32 = 10;
 pub struct DetectorSettings {
     pub disks: Thresholds,
     pub links: Thresholds,
-    /// For how long a symptom must last. After a pause of the whole machine, a report can show a
-    /// probe that is about to end.
+    /// For how long a symptom must last before it causes a demotion. After a pause of the whole
+    /// machine, a single report can show a long wait for a probe that is about to complete.
     pub confirmation: Duration,
 }
 
@@ -63,8 +64,8 @@ impl DetectorSettings {
 }
 
 impl Image {
-    /// Returns the detector's limits, or `None` until the cluster has formed. With the confirmation,
-    /// a probe may hang for as long as a broker may be silent: `session`.
+    /// Returns the detector's limits, or `None` until the cluster has formed. The hang limit and
+    /// the confirmation time add up to `session`, the broker session timeout.
     pub fn detector_settings(&self, session: Duration) -> Option<DetectorSettings> {
         let confirmation = session / 5;
         let hang_ms = millis(session - confirmation);
@@ -87,7 +88,7 @@ pub(crate) struct Census<'a> {
     pub(crate) reports: &'a [Report<'a>],
     /// The number of registered brokers.
     pub(crate) registered: usize,
-    /// The number of those that are in service, whether or not they report.
+    /// The number of registered brokers that are in service, whether or not they report.
     pub(crate) in_service: usize,
     pub(crate) controller: Option<BrokerId>,
 }
@@ -95,11 +96,12 @@ pub(crate) struct Census<'a> {
 /// What the detector remembers, for one period in which a controller is active.
 #[derive(Debug, Default)]
 pub(crate) struct Detector {
-    /// The present symptoms, each with the time since which its subject has had one.
+    /// The current symptom of each suspected broker or disk, and since when it has had any symptom.
     suspects: BTreeMap<Subject, (Symptom, Instant)>,
-    /// The time since which each demoted subject has reported without a symptom.
+    /// The time since which each demoted broker or disk has had no symptom.
     healthy_since: BTreeMap<Subject, Instant>,
-    /// The healthy period of each recent demotion, and when that was last in effect.
+    /// For each recently demoted broker or disk: its healthy period, and when it was last seen
+    /// demoted.
     history: BTreeMap<Subject, (Duration, Instant)>,
 }
 
@@ -166,7 +168,8 @@ impl Detector {
             .retain(|_, (period, ended)| now < *ended + *period * RELAPSE_PERIODS);
     }
 
-    /// `is_short` is set if no more than half of the brokers have their roles.
+    /// Returns whether a demotion may end. `is_short` is set if at most half of the brokers are in
+    /// service and neither demoted nor suspected; the healthy period is then skipped.
     fn may_return(
         &self,
         report: &Report<'_>,

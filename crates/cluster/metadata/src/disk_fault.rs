@@ -6,8 +6,9 @@
 //! # Invariants
 //! * An offline replica does not lead or join the ISR, and its broker creates no log for it
 //!   (guarantee `disk-failure-isolation`).
-//! * The mark ends only with a log from a directory that it names, with a live leader that has the
-//!   records, or with an operator's unclean election (guarantee `stale-disks-detected`).
+//! * A replica stops being offline only if its log is found in one of the expected directories, a
+//!   live leader has the records, or an operator requests an unclean election (guarantee
+//!   `stale-disks-detected`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
-/// A mark on one replica whose disk is full, or whose log is unavailable to its broker.
+/// The fault of one replica whose disk is full, or whose log is unavailable to its broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum DiskFault {
@@ -25,12 +26,15 @@ pub enum DiskFault {
     Full,
     /// The broker has not shown that it still has the replica's log.
     Offline {
-        /// The directories that may hold the log. A copy in any other is outdated.
+        /// The directories that may hold the replica's log. A copy in any other directory is
+        /// outdated.
         directories: BTreeSet<Uuid>,
-        /// The broker epoch that they all held. With a lower one, a directory is an older copy.
+        /// The broker epoch that all of `directories` stored. A directory with a lower epoch is an
+        /// older copy.
         recorded: Option<BrokerEpoch>,
-        /// The directories of which an older copy was used, each with the two broker epochs that the
-        /// original may hold. The copy has recorded later epochs, so `recorded` no longer tells.
+        /// The directories in whose place the broker ran on an older copy, each with the two broker
+        /// epochs that the original may store. The copy has since stored later epochs, so
+        /// `recorded` can no longer tell the copy from the original.
         displaced: BTreeMap<Uuid, [Option<BrokerEpoch>; 2]>,
     },
 }
@@ -39,23 +43,24 @@ pub enum DiskFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum ReplicaCondition {
-    /// This directory has failed, and no other is known to hold the logs.
+    /// This directory has failed, and no other directory is known to hold the replicas' logs.
     Failed(Uuid),
     /// The offline replicas' logs are open in this directory.
     Found(Uuid),
     /// The broker lacks the offline replicas' logs, and asks to copy them from their leaders.
     Lost,
-    /// Their disk is full or stalled.
+    /// The replicas' disk is full or stalled.
     Full,
-    /// Their disk accepts writes again.
+    /// The replicas' disk accepts writes again.
     Writable,
 }
 
 impl ReplicaCondition {
-    /// Returns whether a report still applies after the partition epoch that the broker saw.
+    /// Returns whether a report still applies if the partition epoch has changed since the broker
+    /// sent it.
     pub(crate) fn outlasts_partition_epoch(self) -> bool {
         match self {
-            // A failure is a fact, whichever state of the partition the broker has seen.
+            // A disk has failed regardless of which partition state the broker has seen.
             ReplicaCondition::Failed(_) => true,
             ReplicaCondition::Found(_)
             | ReplicaCondition::Lost

@@ -24,8 +24,8 @@ pub enum AlterPartitionError {
     IneligibleReplica(BrokerId),
 }
 
-/// Why a command, or one of its items, was rejected. Except after `OutcomeUnknown`, what was
-/// rejected has had no effect.
+/// Why a command, or one of its items, was rejected. The rejected command or item has had no
+/// effect, except with `OutcomeUnknown`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(deny_unknown_fields)]
 pub enum CommandError {
@@ -71,8 +71,9 @@ pub enum CommandError {
          move the log directory away and start with an empty one"
     )]
     ForgottenByControllers,
-    /// The broker has registered with a recovered quorum that this one does not descend from
-    /// (guarantee `safe-quorum-recovery`).
+    /// The broker has registered with a quorum created by `ottla quorum recover`, and this
+    /// controller's metadata does not descend from that recovery (guarantee
+    /// `safe-quorum-recovery`).
     #[error(
         "this broker has joined a quorum made by `ottla quorum recover`, and these controllers have \
          metadata from before that recovery or from another one: stop them and start the recovered \

@@ -1,8 +1,8 @@
 //! Identifies the history that led to a metadata image, so that a broker notices controllers that
-//! went back in time (guarantee `safe-quorum-recovery`).
+//! were restored from older metadata (guarantee `safe-quorum-recovery`).
 //!
-//! Log indices and raft terms cannot show that: a restored controller uses both again. So each
-//! activation of a controller gets a random id, and the image lists the recent ones.
+//! Log indices and Raft terms cannot show a restore, because a restored controller reuses both. So
+//! each activation of a controller gets a random id, and the image lists the recent activations.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -44,7 +44,7 @@ impl History {
     }
 
     /// Returns whether this history, applied up to index `applied`, passed through `position`. A
-    /// position that is older than everything remembered is accepted.
+    /// position that is older than every remembered activation is accepted.
     pub fn contains(&self, position: Position, applied: u64) -> bool {
         let Some(at) = self.0.iter().position(|own| own.id == position.activation) else {
             return self.0.len() == ACTIVATIONS_MAX && position.index < self.0[0].first_index;

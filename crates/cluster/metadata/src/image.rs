@@ -31,8 +31,9 @@ pub struct TopicImage {
 
 type Partitions = BTreeMap<PartitionIndex, Arc<PartitionRecord>>;
 
-/// How many preceding partitions are searched for an equal record. Placement repeats itself after
-/// a few rounds over the brokers, and elections treat equal partitions alike.
+/// How many preceding partitions are searched for an equal record to share. A short distance
+/// suffices, because round-robin placement repeats itself, and elections treat equal partitions
+/// alike.
 pub(crate) const SHARING_DISTANCE: usize = 64;
 
 fn insert_shared(partitions: &mut Partitions, index: PartitionIndex, state: &PartitionRecord) {
@@ -61,7 +62,8 @@ pub struct Image {
     /// A random id generated when the controller quorum first formed. It distinguishes a quorum
     /// that was formed again under the same cluster id after losing all its disks.
     pub formation_id: Uuid,
-    /// The recent controller activations, which identify how this image came about.
+    /// The recent controller activations. They let a broker detect controllers that were restored
+    /// from older metadata.
     pub history: History,
     #[serde(default, skip_serializing_if = "QuorumRecord::is_empty")]
     pub quorum: QuorumRecord,
@@ -82,7 +84,8 @@ pub struct Image {
     pub remote_logs: RemoteLogs,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
-    /// The id of this cluster's claim in its bucket. A broker that sees another bucket writes nothing.
+    /// The id of this cluster's ownership record in its bucket. A broker whose bucket has another
+    /// id writes nothing to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<Uuid>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -255,7 +258,8 @@ impl Image {
 
     fn remove_topic(&mut self, topic_id: &TopicId) {
         if let Some(topic) = self.mirrored.get(topic_id) {
-            // The cut stays whole in the other topics, unless they lose their groups or transactions.
+            // Deleting a data topic keeps the consistent cut valid for the other topics. Deleting
+            // the copy of the source's offsets or transactions invalidates the cut.
             let is_data = self.topic_name(*topic_id) == Some(&topic.source_name);
             let cut = self.mirror_cuts.entry(topic.mirror.clone()).or_default();
             (cut.version, cut.time) = (cut.version + 1, cut.time.filter(|_| is_data));
@@ -328,8 +332,8 @@ impl Image {
             })
     }
 
-    /// Returns the resources whose dynamic configs differ from those in `other`. For images of one
-    /// lineage, this compares little more than pointers.
+    /// Returns the resources whose dynamic configs differ from those in `other`. If one image was
+    /// derived from the other, this mostly compares pointers.
     pub fn changed_configs<'a>(&'a self, other: &'a Image) -> Vec<&'a ConfigResource> {
         let mut changed = Vec::new();
         if Arc::ptr_eq(&self.configs, &other.configs) {
@@ -364,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_config_change_copies_no_other_config_and_is_found() {
+    fn a_config_change_shares_the_unchanged_configs_and_is_listed_as_changed() {
         let group = |name: &str| ConfigResource::Group(name.to_owned());
         let mut before = Image::default();
         for name in ["a", "b", "c", "e"] {

@@ -1,7 +1,7 @@
 //! Internal topics: which topics they are, and what their protection forbids (guarantee
 //! `no-unrequested-deletion`).
 //!
-//! Brokers declare the internal topics when they start. A declaration is never withdrawn, so a
+//! Brokers declare the internal topics when they start. A topic never stops being internal, so a
 //! broker with a wrong configuration cannot remove the protection.
 
 use std::{borrow::Cow, collections::BTreeMap};
@@ -33,7 +33,7 @@ pub struct InternalTopicSpec {
 }
 
 impl Image {
-    /// Returns whether the image has this broker's declaration of an internal topic.
+    /// Returns whether the image already stores this broker's `spec` of an internal topic.
     pub fn is_declared(&self, broker_id: BrokerId, spec: &InternalTopicSpec) -> bool {
         self.internal_topics.get(&spec.name).is_some_and(|known| {
             known.replication_factors.get(&broker_id).copied() == spec.replication_factor
@@ -47,15 +47,16 @@ impl Image {
             && self.stored_configs(topic).is_none_or(keeps_protection)
     }
 
-    /// Returns the topic-level configs in effect. Those of a protected topic rule out retention and
-    /// unclean elections, whatever is stored and whatever the broker's defaults are.
+    /// Returns the topic-level configs in effect. For a protected internal topic they disable
+    /// retention and unclean elections, whatever is stored and whatever the broker's defaults are.
     pub fn topic_configs(&self, topic: &str) -> Option<Cow<'_, BTreeMap<String, String>>> {
         let stored = self.stored_configs(topic);
         if !self.is_protected(topic) {
             return stored.map(Cow::Borrowed);
         }
         let mut configs = stored.cloned().unwrap_or_default();
-        // Never turn compaction on: a topic that predates its declaration may not expect it.
+        // Never turn compaction on: a topic that existed before it was declared internal may not
+        // expect compaction.
         let policy = configs.entry(CLEANUP_POLICY.to_owned()).or_default();
         *policy = if policy.contains("compact") {
             "compact"

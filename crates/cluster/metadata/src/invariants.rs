@@ -1,9 +1,9 @@
 //! Invariant checks for one metadata image (guarantee `consistent-metadata`) and for consecutive
 //! images (guarantees `ids-never-reused`, `unique-node-identity`, `epoch-fencing`).
 //!
-//! Used by tests, the simulator and live cluster checks. Applying commands does not depend on them.
-//! That the ISR and ELR are disjoint, and that only a vacancy has reported logs, follows from the
-//! types of a partition's state.
+//! Tests, the simulator and live cluster checks use these checks; applying commands does not. Two
+//! invariants need no check, because the types enforce them: the ISR and ELR are disjoint, and only
+//! a leaderless partition has reported logs.
 
 use std::collections::BTreeSet;
 

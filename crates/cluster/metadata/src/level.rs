@@ -2,10 +2,11 @@
 //!
 //! # Invariants
 //! * The level never decreases.
-//! * Every registered broker supports it. Registration and finalization are both commands, so
-//!   whichever comes second is refused.
-//! * No command or record above it is proposed or emitted.
-//! * `apply` keeps its decisions of level 1, because a stored log may begin at that level.
+//! * Every registered broker supports the finalized level. Registering an older broker and
+//!   finalizing a newer level are both commands, so whichever comes second is refused.
+//! * No command or record that needs a higher level than the finalized one is proposed or emitted.
+//! * `apply` keeps its behaviour for level 1, because a stored metadata log may begin at that
+//!   level.
 
 use ottla_types::Level;
 
@@ -33,7 +34,7 @@ impl Image {
     /// Checks that `level` may be finalized. `obstacles` describes the controllers that prevent it.
     ///
     /// # Errors
-    /// It is a downgrade, or the named nodes are not known to support it.
+    /// `level` is below the finalized level, or a broker or controller is not known to support it.
     pub fn check_upgrade(
         &self,
         level: Level,
@@ -66,8 +67,9 @@ impl Image {
 }
 
 impl Command {
-    /// Returns the lowest level at which every node can decode and apply this command. A field that
-    /// was added later gets an arm of its own, for the values in which it is set.
+    /// Returns the lowest feature level at which every node can decode and apply this command. A
+    /// field that was added in a later level needs its own match arm, for commands that set the
+    /// field.
     pub fn since(&self) -> Level {
         match self {
             Command::Quorum(command) => command.since(),
@@ -147,7 +149,7 @@ impl QuorumCommand {
 }
 
 impl Record {
-    /// Like [`Command::since`].
+    /// Returns the lowest feature level at which every node can decode this record.
     pub fn since(&self) -> Level {
         match self {
             Record::Mirror(_, Some(mirror))

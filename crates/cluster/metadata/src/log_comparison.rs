@@ -7,17 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use ottla_types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
-/// The first outage since which a replica has not been in the ISR.
+/// The first period without an in-sync leader that a replica has missed: the replica has not been
+/// in the ISR since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MissedOutage {
-    /// The first leader epoch after it.
+    /// The first leader epoch after the outage.
     pub ended_in: LeaderEpoch,
-    /// The replicas that have been in the ISR since, with a log of their own from before it.
+    /// The replicas that have been in the ISR since the outage, with their own log from before the
+    /// outage.
     pub witnesses: BTreeSet<BrokerId>,
 }
 
-/// The bounds of a leader's log. While it leads, they change with every append and deletion.
+/// The start and end offsets of a leader's log. They change with every append and deletion until
+/// the leadership ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ComparedLog {
@@ -25,8 +28,8 @@ pub struct ComparedLog {
     pub log_end_offset: Offset,
 }
 
-/// From a follower: its log contains `leader_log` and has more. From the leader that it has
-/// challenged: this is its final log.
+/// One report in a log comparison. From a follower, it says that the follower's log contains
+/// `leader_log` and is longer. From the former leader, it says that `leader_log` is its final log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Comparison {
@@ -36,13 +39,14 @@ pub struct Comparison {
     pub leader_log: ComparedLog,
 }
 
-/// A follower's claim to the leadership, which waits for the last leader's [`Comparison`].
+/// A follower's request to lead because its log is longer than the leader's. It waits for that
+/// leader's [`Comparison`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogComparison {
     #[serde(rename = "challenger")]
     pub candidate: BrokerId,
     pub leader: BrokerId,
-    /// The leader's log as the challenger saw it.
+    /// The leader's log as the candidate saw it.
     pub leader_log: ComparedLog,
 }

@@ -19,19 +19,21 @@ pub use ottla_access::MIRROR_TOPIC_PREFIX;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mirror {
-    /// Tells it from an earlier mirror of the same name.
+    /// Distinguishes this mirror from an earlier mirror of the same name.
     pub id: Uuid,
     pub options: MirrorOptions,
     pub state: MirrorState,
-    /// The settings that came from the source. Only these follow its changes.
+    /// The settings that were copied from the source. Only these are updated when the source
+    /// changes.
     pub copied: Settings,
     /// The source's ACLs, quotas and users that this cluster, or another mirror, had first. The
-    /// mirror leaves them alone, so one that is deleted here does not return.
+    /// mirror never writes them, so it does not recreate such a setting after it is deleted here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found: BTreeSet<Setting>,
     /// The topics that the promotion made writable.
     pub promoted: Vec<TopicId>,
-    /// The cut of each partition of the source's `__consumer_offsets` at the promotion.
+    /// For each partition of the source's `__consumer_offsets`, its end offset in the consistent
+    /// cut that was promoted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offsets_ends: Vec<Offset>,
 }
@@ -40,13 +42,15 @@ pub struct Mirror {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirrorOptions {
-    /// Each is `host:port`, like `controllers`.
+    /// The source's bootstrap servers, each as `host:port`.
     pub bootstrap: Vec<String>,
-    /// The controller listeners of a Kafka source, which alone give out SCRAM credentials.
+    /// The controller listeners of a Kafka source, each as `host:port`. Only they give out SCRAM
+    /// credentials.
     pub controllers: Vec<String>,
     /// The client properties for TLS and SASL.
     pub properties: BTreeMap<String, SecretBytes>,
-    /// The source's, so that another cluster at its address is not copied.
+    /// The source's cluster id, so that the mirror does not copy another cluster at the same
+    /// address.
     pub cluster_id: Option<String>,
     /// A regular expression for whole topic names; `None` selects all.
     pub topics: Option<String>,
@@ -54,8 +58,8 @@ pub struct MirrorOptions {
     pub throttle: Option<u64>,
     /// Whether ACLs, quotas and users are left out.
     pub skips_access: bool,
-    /// Whether all of them are left out but the ACLs of the copied topics. Level 2 has only the
-    /// first of these two flags; read them through [`MirrorOptions::access`].
+    /// Whether only the ACLs of the copied topics are copied, and no other ACL, quota or user. It
+    /// needs feature level 3. Read this flag and `skips_access` through [`MirrorOptions::access`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_access: bool,
 }
@@ -70,7 +74,7 @@ pub enum CopiedAccess {
 }
 
 impl MirrorOptions {
-    /// Returns what the mirror copies of who may do what.
+    /// Returns which ACLs, quotas and users the mirror copies.
     pub fn access(&self) -> CopiedAccess {
         match (self.skips_access, self.limits_access) {
             (true, _) => CopiedAccess::Nothing,
@@ -110,17 +114,18 @@ impl MirrorState {
     }
 }
 
-/// Describes the [`Bounds`] of all topics of a mirror.
+/// The version and time of a mirror's consistent cut: one end offset per partition, with every
+/// transaction whole or absent. The offsets are the [`Bounds`] of the mirror's topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirrorCut {
     /// Rises with every change of the topics or their bounds.
     pub version: u64,
-    /// When the source was in this state; `None` if the ends are not known to be consistent
-    /// (guarantee `consistent-mirror`).
+    /// The time at which the source had these end offsets; `None` if the offsets are not known to
+    /// be a consistent cut (guarantee `consistent-mirror`).
     pub time: Option<WallClockMs>,
-    /// The last `time` that was set. The copy has all that the source had then. `None` if the
-    /// records below the ends are not known to be the source's.
+    /// The last `time` that was set: the copy has every record that the source had then. `None` if
+    /// the records below the end offsets are not known to match the source's.
     pub copied_at: Option<WallClockMs>,
 }
 
@@ -133,41 +138,47 @@ pub struct MirroredTopic {
     pub source_name: String,
     /// `None` if the source has no topic ids.
     pub source_id: Option<TopicId>,
-    /// By partition index.
+    /// The offset bounds of each partition, by partition index.
     pub bounds: Vec<Bounds>,
-    /// What the copy lacks or may lack, until an operator accepts that.
+    /// The kinds of data that the copy lacks or may lack. Cleared when an operator accepts the
+    /// loss.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub gaps: BTreeSet<Gap>,
 }
 
-/// What a source has removed before it was copied.
+/// A kind of data that the source removed before the mirror copied it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Gap {
-    /// Records below its log start offset.
+    /// Records below the source's log start offset.
     Records,
     /// Compacted offsets, one of which may have been the abort marker of records that the copy has.
     PossibleMarker,
-    /// Either of these, if a quorum recovery has lost the record of it.
+    /// Either `Records` or `PossibleMarker` may have occurred, but a quorum recovery lost the
+    /// metadata that would tell.
     Unknown,
 }
 
-/// The source's offsets of one partition at the last cut.
+/// The source's offsets of one partition at the mirror's last consistent cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bounds {
     pub start: Offset,
-    /// No promotion removes a record below it, or the marker of one. Compaction and uploads stop here.
+    /// A promotion removes no record below this offset, and no transaction marker of such a record.
+    /// Compaction and uploads stop at this offset.
     pub stable: Offset,
-    /// The records below it are committed here, and a promotion removes all others.
+    /// The records below this offset are committed in this cluster. A promotion truncates the log
+    /// here.
     pub end: Offset,
 }
 
-/// How the copied part of a promoted partition ends.
+/// Where the copied records of a promoted partition end, and how their open transactions are
+/// resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Promotion {
     pub bounds: Bounds,
-    /// Copied batches have this leader epoch or a lower one, and all later ones a higher.
+    /// Copied batches have this leader epoch or a lower one. Batches written after the promotion
+    /// have a higher epoch.
     pub last_epoch: LeaderEpoch,
     /// The producers whose open transaction the source had decided to commit. All others are aborted.
     pub committed: Vec<ProducerId>,
@@ -186,7 +197,7 @@ pub enum Setting {
 }
 
 impl Setting {
-    /// Returns whether it is an ACL, a quota or a user.
+    /// Returns whether the setting is an ACL, a quota or a user, as opposed to a config.
     pub fn is_access(&self) -> bool {
         !matches!(self, Setting::Config(..))
     }

@@ -69,7 +69,8 @@ pub struct PartitionRecord {
     removing_replicas: Vec<BrokerId>,
     removals: BTreeMap<BrokerId, LeaderEpoch>,
     placement: Placement,
-    /// `None` instead of an empty one, so that equal states compare equal.
+    /// What the log took over from an import, undelete, restore or promotion. `None` if nothing,
+    /// never an empty value, so that equal states compare equal.
     inherited: Option<Box<Inherited>>,
 }
 
@@ -122,16 +123,16 @@ impl PartitionRecord {
             .members(|replica| replica.standing == Standing::Eligible)
     }
 
-    /// Returns the replicas that are the best candidates once the ISR and ELR are empty. As a rule
-    /// they are former members that left while nothing could be committed (guarantee
-    /// `leader-completeness`).
+    /// Returns the last known ELR: the best election candidates once the ISR and ELR are empty.
+    /// They are usually former ISR or ELR members that left while nothing could be committed
+    /// (guarantee `leader-completeness`).
     pub fn last_known_elr(&self) -> Members<'_> {
         self.replicas.members(|replica| replica.is_last_known)
     }
 
-    /// Returns the replicas whose log was replaced by an empty one or an older copy, or was damaged
-    /// as the last in-sync one, and that have not been in the ISR since (guarantee
-    /// `safe-rolling-restart`).
+    /// Returns the replicas that lost their data and have not rejoined the ISR: the log was
+    /// replaced by an empty one or an older copy, or was damaged while it was the last in-sync log
+    /// (guarantee `safe-rolling-restart`).
     pub fn rereplicating(&self) -> Members<'_> {
         self.replicas
             .members(|replica| replica.standing == Standing::Rereplicating)
@@ -150,8 +151,8 @@ impl PartitionRecord {
         self.complete_replicas().contains(&broker_id)
     }
 
-    /// Returns whether every broker in the ISR, ELR, last known ELR or refill is assigned
-    /// (guarantee `consistent-metadata`).
+    /// Returns whether every replica that is in the ISR, ELR or last known ELR, or is
+    /// re-replicating, is assigned to the partition (guarantee `consistent-metadata`).
     pub(crate) fn has_only_assigned_members(&self) -> bool {
         self.replicas.iter().all(|replica| {
             self.replicas().contains(&replica.broker_id)
@@ -159,7 +160,8 @@ impl PartitionRecord {
         })
     }
 
-    /// Returns how one of the broker's several disks affects its replica (ADR 47).
+    /// Returns the fault of the disk that holds this broker's replica, on a broker with several log
+    /// directories (ADR 47).
     pub fn disk_fault(&self, broker_id: BrokerId) -> Option<&DiskFault> {
         self.replicas.get(broker_id)?.disk_fault.as_deref()
     }
@@ -189,8 +191,8 @@ impl PartitionRecord {
             .map_or(&[], |vacancy| &vacancy.reported_logs)
     }
 
-    /// Returns the log directories that hold all committed records but are not in use (guarantee
-    /// `leader-completeness`).
+    /// Returns the log directories that hold all committed records, but that their broker no longer
+    /// runs on, for example because a volume is not mounted (guarantee `leader-completeness`).
     pub fn absent_logs(&self) -> &[AbsentLog] {
         self.leadership.absent_logs()
     }
@@ -216,16 +218,16 @@ impl PartitionRecord {
             .is_some_and(|vacancy| vacancy.leader_was_stale)
     }
 
-    /// Returns whether, since the last leader, a complete replica has reported that its log was never
-    /// created (ADR 63).
+    /// Returns whether, since the partition last had a leader, an ISR or ELR member has reported
+    /// that its log was never created (ADR 63).
     pub(crate) fn was_found_unwritten(&self) -> bool {
         self.leadership
             .vacancy()
             .is_some_and(|vacancy| vacancy.was_found_unwritten)
     }
 
-    /// Returns the claim of an uncompared replica to have more than the last leader (guarantee
-    /// `safe-truncation`).
+    /// Returns the pending log comparison, in which a follower reports a longer log than the last
+    /// leader's (guarantee `safe-truncation`).
     pub fn log_comparison(&self) -> Option<&LogComparison> {
         self.leadership.vacancy()?.log_comparison.as_ref()
     }
@@ -240,9 +242,10 @@ impl PartitionRecord {
         self.recovering
     }
 
-    /// Returns whether the last leader was elected because its log was the longest. Records that no
-    /// replica has any more are gone: unflushed ones (guarantee `acked-records-survive`), or those
-    /// newer than every restored snapshot (guarantee `leader-completeness`).
+    /// Returns whether the last leader was elected because its log was the longest. Such an
+    /// election loses the records that no replica still has: records acknowledged without fsync
+    /// (guarantee `acked-records-survive`), or records newer than every restored disk snapshot
+    /// (guarantee `leader-completeness`).
     pub fn possible_loss(&self) -> bool {
         self.possible_loss
     }
@@ -278,8 +281,8 @@ impl PartitionRecord {
         self.placement.is_pinned
     }
 
-    /// Returns whether the balancer may move the replicas to level the cluster. It may not if a
-    /// client chose them, or if they were placed before level 2.
+    /// Returns whether the balancer may move the replicas for load balancing. It may not if a
+    /// client assigned them, or if they were placed before feature level 2.
     pub fn managed(&self) -> bool {
         self.placement.is_managed
     }
@@ -290,8 +293,8 @@ impl PartitionRecord {
         self.placement.is_balancing
     }
 
-    /// Returns the replication factor that the partition is to have, while the replicas do not
-    /// tell it.
+    /// Returns the replication factor that the balancer is to reach, or `None` if the replica list
+    /// already shows the intended factor.
     pub fn wanted_replicas(&self) -> Option<u16> {
         self.placement.wanted_replicas
     }
@@ -322,15 +325,17 @@ impl PartitionRecord {
         self.inherited.as_deref().unwrap_or(Inherited::NOTHING)
     }
 
-    /// Returns whether a retained partition has a marker of this producer since its deletion. Only
-    /// the first one can belong to a transaction that is open in the log.
+    /// Returns whether a transaction marker of this producer was stored since the partition was
+    /// soft-deleted. Only the first such marker can belong to a transaction that is open in the
+    /// log.
     pub fn has_missed_marker(&self, producer_id: ProducerId) -> bool {
         self.inherited().missed_markers.iter().any(|marker| {
             marker.producer_id == producer_id && marker.leader_epoch == self.leader_epoch
         })
     }
 
-    /// Returns whether the broker is in the ISR or ELR, has reported its log, or is a challenger.
+    /// Returns whether the broker is in the ISR or ELR, has reported its log end, or is the
+    /// candidate of a log comparison.
     pub(crate) fn involves(&self, broker: BrokerId) -> bool {
         self.is_complete_on(broker)
             || self

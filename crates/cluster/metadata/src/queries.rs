@@ -37,8 +37,9 @@ impl Image {
         Striping::new(&Vec::from_iter(sites), active)
     }
 
-    /// Returns the brokers of which a new partition needs one. Those in maintenance may stop at any
-    /// time, so they count only if no other accepts replicas.
+    /// Returns the brokers of which a new partition must have at least one, as its first leader.
+    /// Brokers in maintenance may stop at any time, so they count only if no other broker accepts
+    /// replicas.
     pub(crate) fn first_leaders(&self, startable: &Electable) -> BTreeSet<BrokerId> {
         let working = &startable.brokers - &startable.in_maintenance;
         let mut brokers = working.iter().filter_map(|id| self.broker(*id));
@@ -56,8 +57,8 @@ impl Image {
             .count()
     }
 
-    /// Returns how many brokers stay if a registered one is decommissioned, and the partitions that
-    /// need more.
+    /// Returns how many brokers remain if `broker_id` is decommissioned, and the partitions whose
+    /// replication factor is higher than that.
     pub fn stranded_without(
         &self,
         broker_id: BrokerId,
@@ -86,7 +87,8 @@ impl Image {
     /// Advances the image to `index`, whose `records` are already applied.
     pub(crate) fn advance(&mut self, index: u64, records: &[Record]) {
         self.index = index;
-        // Records that rebuild an image bring their own history.
+        // Records that end with `Record::History`, as those of `to_records` do, already contain the
+        // updated history.
         if !matches!(records.last(), None | Some(Record::History(_))) {
             self.history.on_change(index);
         }
@@ -309,8 +311,9 @@ impl Image {
         (topic.deletion == deletion).then_some(topic)
     }
 
-    /// Returns the log index at which a recovery from this image continues. Different survivors get
-    /// different eras, as a rule even if they hold the same image.
+    /// Returns the log index at which a quorum recovery from this image continues. Its upper bits
+    /// are the recovery epoch, which usually differs between survivors even if they hold the same
+    /// image.
     pub fn recovery_index(&self, survivor: BrokerId, seed: u64) -> u64 {
         // Small steps keep indexes exact in the 64-bit floats of Prometheus and JSON.
         let step = 1 + u64::from(survivor.get().unsigned_abs() % 32) + 32 * (seed % 16);

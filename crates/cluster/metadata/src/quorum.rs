@@ -2,8 +2,9 @@
 //! requested (KIP-853), and its recoveries.
 //!
 //! # Invariant (guarantee `safe-quorum-recovery`)
-//! Each recovery continues the metadata log in an era of its own, a range of 2^40 indexes. A broker
-//! epoch is a log index, so it is never reissued, and it shows which recovery issued it.
+//! Each recovery continues the metadata log in a recovery epoch of its own, which is a range of
+//! 2^40 indexes. A broker epoch is a log index, so it is never reissued, and it shows which
+//! recovery issued it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-/// The number of low bits of a log index that count within its era.
+/// The number of low bits of a log index that count entries within one recovery epoch. The higher
+/// bits are the recovery epoch.
 pub(crate) const INDEX_BITS_PER_RECOVERY: u32 = 40;
 
 /// The host and port at which other nodes reach a controller.
@@ -44,7 +46,8 @@ pub struct QuorumRecord {
     pub added: BTreeMap<BrokerId, ControllerAddress>,
     /// The nodes whose last request was RemoveRaftVoter, whatever `controller.quorum.voters` says.
     pub removed: BTreeSet<BrokerId>,
-    /// The former voters that UnregisterController has named. They observe only while they run.
+    /// The former voters that were named in an UnregisterController request. They are observers
+    /// only while they run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unregistered: BTreeSet<BrokerId>,
     /// Every `ottla quorum recover` that led to this metadata, oldest first.
@@ -111,7 +114,8 @@ impl QuorumRecord {
         (added || self.removed.contains(&node_id)).then_some(added)
     }
 
-    /// Returns whether this metadata descends from the quorum that issued the broker epoch.
+    /// Returns whether this metadata descends from the quorum (original or recovered) that issued
+    /// the broker epoch.
     pub fn descends_from_issuer(&self, epoch: BrokerEpoch) -> bool {
         let recovery_epoch = epoch.get().unsigned_abs() >> INDEX_BITS_PER_RECOVERY;
         let mut recoveries = self.recoveries.iter();

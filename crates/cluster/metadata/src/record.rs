@@ -32,10 +32,11 @@ pub enum Record {
         /// See [`crate::CreateTopic::owner`].
         owner: String,
     },
-    /// A broker declared an internal topic, or changed its declaration.
+    /// A broker declared a topic as internal, or changed the replication factor that it configures
+    /// for it.
     InternalTopic {
         name: String,
-        /// The declarations of all brokers.
+        /// The merged static configs of all brokers for this topic.
         topic: InternalTopic,
     },
     /// A topic was deleted, but brokers keep its logs. [`Record::Topic`] undeletes it.
@@ -47,7 +48,7 @@ pub enum Record {
         /// The partition's complete new state.
         state: PartitionRecord,
     },
-    /// A transaction ended while this partition was deleted.
+    /// A transaction ended while this partition was soft-deleted.
     MissedMarker(PartitionId, MissedMarker),
     /// A topic was deleted for good, with its partitions and configs.
     RemoveTopic {
@@ -63,12 +64,13 @@ pub enum Record {
         log: crate::RemoteLog,
     },
     Restored(crate::Restored),
-    /// The id of the claim in the bucket that the brokers use.
+    /// The id of this cluster's ownership record in the bucket that the brokers use.
     Bucket(uuid::Uuid),
-    /// The mirror of this name; `None` removes it, and its cut.
+    /// The new state of the mirror with this name; `None` removes the mirror and its consistent
+    /// cut.
     Mirror(String, Option<Box<crate::Mirror>>),
     MirrorCut(String, crate::MirrorCut),
-    /// `None` makes the topic writable.
+    /// The new state of a mirrored topic; `None` ends the mirroring and makes the topic writable.
     MirroredTopic(TopicId, Option<crate::MirroredTopic>),
     Acl(Acl),
     RemoveAcl(Acl),
@@ -81,7 +83,7 @@ pub enum Record {
     /// `safe-reassignment`).
     Decommissioned {
         broker_id: BrokerId,
-        /// Its last registration.
+        /// The broker epoch of the decommissioned broker's last registration.
         broker_epoch: BrokerEpoch,
         directory_ids: Vec<Uuid>,
     },
@@ -126,7 +128,8 @@ pub struct SoftDeletedTopic {
     pub name: String,
     pub delay: DeleteDelay,
     pub configs: BTreeMap<String, String>,
-    /// Each partition's last state. A replica that loses data later leaves its ISR and ELR.
+    /// Each partition's state at the deletion. A replica that loses data later is removed from the
+    /// ISR and ELR here.
     pub partitions: BTreeMap<PartitionIndex, PartitionRecord>,
     /// See [`crate::CreateTopic::owner`].
     pub owner: String,

@@ -16,20 +16,23 @@ pub struct RemoteLog {
     /// The partition's log start offset, as clients see it. It never decreases.
     pub start: Offset,
     pub end: Offset,
-    /// Rises with every commit, but not when only `start` moves.
+    /// The version of the remote log. It increases with every `RemoteCommand::Commit`, but not when
+    /// only `start` moves.
     pub version: u64,
     /// The epoch of the leader that committed this version.
     pub leader_epoch: LeaderEpoch,
-    /// `None` while there is no segment.
+    /// The object that lists the segments; `None` while there is no segment.
     pub manifest: Option<ObjectId>,
     pub size_bytes: u64,
     pub segments: u64,
     /// A key whose latest record is below this offset has no older record in the bucket.
     pub clean: Offset,
-    /// Compaction may have removed records in favor of later ones below this offset.
+    /// Compaction may have removed a record because a newer record with the same key exists below
+    /// this offset.
     pub touched: Offset,
-    /// Whether records may have left the brokers by tiering. A restore or an unclean election also
-    /// leaves records only in the bucket, but `remote.log.delete.on.disable` does not apply to those.
+    /// Whether tiering may have deleted local copies of records. A restore or an unclean election
+    /// also leaves records only in the bucket, but `remote.log.delete.on.disable` does not apply to
+    /// those records.
     pub is_tiered: bool,
     /// Whether the bucket may have a later version, which a quorum recovery has lost (guarantee
     /// `safe-quorum-recovery`).
@@ -37,11 +40,13 @@ pub struct RemoteLog {
     pub may_be_outdated: bool,
 }
 
-/// Names an object of a remote log, or a tail of a restore point.
+/// Names an object in the bucket: a part of a remote log, or a log tail that a restore point
+/// uploaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObjectId {
-    /// The version of the remote log, or the number of the point, that was to add it.
+    /// The version of the remote log, or the number of the restore point, for which the object was
+    /// uploaded.
     pub version: u64,
     pub unique: Uuid,
 }
@@ -52,31 +57,34 @@ pub struct ObjectId {
 pub struct PointId {
     pub number: u64,
     pub time: WallClockMs,
-    /// Whether every partition is in it as of `time`.
+    /// Whether the restore point contains every partition as of `time`.
     pub is_complete: bool,
 }
 
-/// How a cluster came from a restore point.
+/// The restore point from which this cluster was restored, and what the restore chose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Restored {
     pub point: PointId,
-    /// The era that the cluster claims in the bucket; `None` in a drill.
+    /// The owner epoch with which the restored cluster takes over the bucket; `None` for a
+    /// read-only restore.
     #[serde(rename = "era")]
     pub owner_epoch: Option<u64>,
-    /// All lower producer ids are the old cluster's (guarantee `consistent-restore`).
+    /// All lower producer ids were issued by the cluster that wrote the restore point (guarantee
+    /// `consistent-restore`).
     pub first_producer_id: ProducerId,
 }
 
-/// Where the records of a partition come from that has had no leader yet.
+/// The restore point and topic from which a restored partition downloads its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreSource {
     pub point: PointId,
-    /// The topic in the point.
+    /// The topic's id in the restore point.
     pub topic_id: TopicId,
-    /// Whether the metadata went back in time, so that a replica may have been in service since the
-    /// restore. The longest log then leads, instead of the first that is downloaded.
+    /// Whether the metadata may be outdated, so that the restore may have completed and the
+    /// partition may have accepted writes. The longest log is then elected, instead of the first
+    /// replica that finishes its download.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_ended: bool,
 }

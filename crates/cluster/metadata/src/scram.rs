@@ -14,7 +14,8 @@ pub enum ScramChange {
     Upsert(ScramMechanism, ScramCredential),
     /// Deletes a credential, which must exist.
     Delete(ScramMechanism),
-    /// Creates a user from a node's configuration, unless it exists or was created this way before.
+    /// Creates a user from a node's static config, unless the user exists or was once created this
+    /// way.
     Initialize(BTreeMap<ScramMechanism, ScramCredential>),
 }
 

@@ -66,7 +66,8 @@ pub enum FenceReason {
     StreamBroke,
     /// The broker's address refuses TCP connections.
     Refused,
-    /// The connection to the controller on the broker's node broke, and the broker is unreachable.
+    /// The connection to the controller on the broker's node broke, and the broker's address is
+    /// unreachable too, so the whole node is probably down.
     Vanished,
     SessionExpired,
 }
@@ -109,7 +110,8 @@ pub enum Dial {
 pub struct Probe {
     pub answer: Dial,
     pub began: Instant,
-    /// Whether the connection to the controller on the same node broke and is still down.
+    /// Whether the connection to the controller on the probed broker's node broke and is still
+    /// down.
     pub node_lost: bool,
 }
 
@@ -240,8 +242,8 @@ impl Sessions {
         }
     }
 
-    /// Records a heartbeat. Returns false if it only prolongs a live session, which makes nothing due
-    /// and changes no broker's status.
+    /// Records a heartbeat. Returns false if the heartbeat only extends a live session, so that the
+    /// caller need not look for due state changes.
     pub fn beat(&mut self, id: BrokerId, epoch: BrokerEpoch, beat: Beat, now: Instant) -> bool {
         let limits = self.limits;
         self.current(id, epoch).is_some_and(|session| {
@@ -271,8 +273,8 @@ impl Sessions {
         now >= self.next_round && self.brokers.values().any(is_suspect)
     }
 
-    /// Returns the links on which a ping has had a response, and none has since waited for a whole
-    /// session.
+    /// Returns the network links between brokers that work: a ping has had a response, and the
+    /// current ping has waited less than a session timeout.
     pub fn working_links(&self) -> BTreeSet<Link> {
         let mut working = BTreeSet::new();
         for (&from, session) in &self.brokers {
@@ -355,9 +357,9 @@ impl Sessions {
         live.map(|(id, _)| *id).collect()
     }
 
-    /// Returns whether the broker has recent heartbeats, but only from before `since`. Its process
-    /// may have died, for example with its machine (guarantee `unique-node-identity`). This state
-    /// protects a running broker from being replaced (guarantee `unique-node-identity`).
+    /// Returns whether the broker counts as live, but its last heartbeat is from before `since`.
+    /// Its process may have died, for example with its machine. A new registration with the same id
+    /// waits until that is known (guarantee `unique-node-identity`).
     pub fn is_in_doubt(&self, id: BrokerId, since: Instant, now: Instant) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
             session.is_live(&self.limits, now) && session.last_heartbeat <= since
@@ -385,8 +387,9 @@ impl Sessions {
             })
     }
 
-    /// Returns why this controller should hand its role to another voter, as a lowercase clause. Try
-    /// that before [`Sessions::due`]: a proposal may hang on this node's disk, or fence healthy brokers.
+    /// Returns why the active controller should hand over to another voter, as a lowercase clause,
+    /// or `None`. Call this before [`Sessions::due`]: a faulty controller's proposal may hang on
+    /// its disk, or fence healthy brokers.
     pub fn resignation(&mut self, now: Instant) -> Option<String> {
         self.run_detector(now);
         let node = self
@@ -457,7 +460,8 @@ impl Sessions {
         due
     }
 
-    /// Asks the other brokers now, because they stop pinging one that is fenced.
+    /// Notes whether other brokers confirm the failure of a broker that is being fenced. Their
+    /// reports must be read now, because they stop pinging a fenced broker.
     fn note_fencing(&mut self, due: Due, now: Instant) {
         let (Action::Fence(reason), Some(node)) = (due.action, self.node) else {
             return;

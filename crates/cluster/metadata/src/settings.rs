@@ -2,7 +2,7 @@
 //! identically.
 //!
 //! Values come only from the image, so that all controllers apply a command the same way (guarantee
-//! `consistent-metadata`). The active controller copies its static values into the image.
+//! `consistent-metadata`). The active controller copies its static config into the image.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +65,8 @@ impl Image {
         }
     }
 
-    /// Returns whether the active controller's file allows unclean elections, and no broker's file
-    /// forbids them.
+    /// Returns whether the active controller's static config allows unclean elections, and no
+    /// broker's static config forbids them.
     fn files_allow_unclean_elections(&self) -> bool {
         let key = UNCLEAN_LEADER_ELECTION_ENABLE;
         let mut brokers = self.broker_files().filter_map(|(_, file)| file.get(key));
@@ -81,7 +81,7 @@ impl Image {
         self.flush_mode_with(configs, broker_id, unset)
     }
 
-    /// Returns the static defaults that each registered broker has declared.
+    /// Returns the static config that each registered broker has published in the metadata.
     pub fn broker_files(&self) -> impl Iterator<Item = (BrokerId, &BTreeMap<String, String>)> {
         let ids = self.brokers.keys();
         ids.filter_map(|&id| Some((id, self.configs_of(&ConfigResource::BrokerFile(id))?)))

@@ -14,20 +14,23 @@ use ottla_types::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteDelay {
-    /// The clock of the broker that received the request.
+    /// The time of the deletion, by the wall clock of the broker that received the request.
     pub deleted_at: WallClockMs,
-    /// Whether the cluster's clock had confirmed that broker's (guarantee `no-early-expiry`).
+    /// Whether the cluster's median clock had confirmed the clock behind `deleted_at` (guarantee
+    /// `no-early-expiry`).
     pub is_confirmed: bool,
-    /// See [`DeleteDelay::has_passed`].
+    /// For how long the topic can be undeleted; see [`DeleteDelay::has_passed`].
     pub delay_ms: u64,
-    /// A hash of the principal that deleted the topic, whose share of the retained topics it is.
+    /// A hash of the principal that deleted the topic. The topic counts towards that principal's
+    /// share of soft-deleted topics.
     pub requester: u64,
 }
 
 impl DeleteDelay {
-    /// Returns whether `limit_ms`, the delay or less, has passed for a broker that has known of the
-    /// deletion for `known_ms`. After a restart, the cluster's `earliest` time decides once the
-    /// broker has run for a quarter of the limit or 30 minutes, which leaves time for an undelete.
+    /// Returns whether `limit_ms` (at most the delay) has passed since the deletion, for a broker
+    /// that has known of the deletion for `known_ms`. A restart resets `known_ms`, so the cluster's
+    /// `earliest` time also counts. It does only once the broker has run for a quarter of the limit
+    /// or 30 minutes, which leaves time for an undelete.
     pub fn has_passed(&self, limit_ms: u64, known_ms: u64, earliest: WallClockMs) -> bool {
         let wait_ms = limit_ms.saturating_add(CLOCK_TOLERANCE_MS);
         known_ms >= limit_ms
@@ -37,7 +40,8 @@ impl DeleteDelay {
     }
 }
 
-/// One deletion of a topic, which may be undeleted and deleted again.
+/// Identifies one deletion of a topic by its metadata log index, because a topic may be undeleted
+/// and deleted again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deletion {
@@ -45,7 +49,7 @@ pub struct Deletion {
     pub topic_id: TopicId,
 }
 
-/// The logs of a retained topic that one broker has checked and found unchanged.
+/// The logs of a soft-deleted topic that one broker has checked and found unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IntactLogs {
@@ -56,8 +60,8 @@ pub struct IntactLogs {
     pub partitions: BTreeSet<PartitionIndex>,
 }
 
-/// The marker of a transaction that ended while its partition was deleted. After an undelete, the
-/// leader appends it if that transaction is still open in the log.
+/// The marker of a transaction that ended while its partition was soft-deleted. After an undelete,
+/// the leader appends the marker if that transaction is still open in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MissedMarker {

@@ -11,14 +11,14 @@ use ottla_types::TopicId;
 /// more keeps the logs of the oldest ones as strays.
 const TOMBSTONES_MAX: usize = 100_000;
 
-/// The most ids in a [`Chunk`]. A deletion copies two chunks at most.
+/// The maximum number of ids in a [`Chunk`]. Recording a deletion copies at most two chunks.
 const CHUNK_IDS_MAX: u16 = 1_024;
 
 /// The most recently deleted topics. Cheap to clone; encoded as a list, oldest first.
 #[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<TopicId>", into = "Vec<TopicId>")]
 pub struct Tombstones {
-    /// Oldest first.
+    /// The tombstones in chunks, oldest chunk first.
     chunks: Arc<VecDeque<Arc<Chunk>>>,
 }
 
@@ -81,7 +81,8 @@ impl Tombstones {
 }
 
 impl PartialEq for Tombstones {
-    /// A decoded list has other chunks than one from which ids were evicted.
+    /// Compares the ids and not the chunks, because decoding splits the same ids into other chunks
+    /// than evictions leave.
     fn eq(&self, other: &Tombstones) -> bool {
         self.chunks == other.chunks || self.iter().eq(other.iter())
     }
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_a_plain_list() {
+    fn tombstones_are_encoded_as_a_plain_list_of_topic_ids() {
         let bytes = encode(&VecDeque::from([id(2), id(1)]));
         let read: Tombstones = decode(&bytes).unwrap();
         assert!(read.contains(&id(1)));

@@ -1,4 +1,5 @@
-//! Chooses the brokers of replicas: [`Striping`] for new ones, and [`plan`] to move existing ones.
+//! Chooses the brokers of replicas: [`Striping`] places new replicas, and [`plan`] moves existing
+//! replicas.
 //!
 //! Pure: the result depends only on the arguments. Controllers rely on that when they apply a
 //! command (guarantee `consistent-metadata`), so a change to the results of [`Striping`] needs a

@@ -1,10 +1,11 @@
-//! Plans the reassignment of existing partitions. Each goal yields to those before it: replication
-//! factor, racks, disk space, bytes, replicas, preferred leaders, and the leaders' write load.
+//! Plans the reassignment of existing partitions. The goals, in order of priority, are: replication
+//! factor, racks, disk space, bytes, replica counts, preferred leaders, and the leaders' write
+//! load.
 //!
 //! # Invariants
-//! * An optional step improves one goal and worsens no earlier one, so planning ends, and a plan
-//!   that was carried out leaves nothing to plan.
-//! * Only an open broker with space receives a replica.
+//! * An optional step improves one goal and worsens no goal of higher priority. So planning
+//!   terminates, and a plan that was carried out leaves nothing to plan.
+//! * Only a broker that is [`BrokerState::Open`] and has disk space receives a replica.
 
 mod layout;
 mod leaders;
@@ -22,7 +23,7 @@ use crate::Site;
 pub struct Broker<'a> {
     pub site: Site<'a>,
     pub state: BrokerState,
-    /// `None` if unknown, in which case every replica fits.
+    /// The broker's disk space; `None` if unknown, in which case every replica fits.
     pub disk: Option<Disk>,
 }
 
@@ -30,9 +31,10 @@ pub struct Broker<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     Open,
-    /// Keeps its replicas, but receives none.
+    /// The broker keeps its replicas, but receives no new ones.
     Closed,
-    /// Must lose all its replicas. This also applies to a broker that is not listed.
+    /// All replicas must move off the broker. A broker that has replicas but is not in the
+    /// planner's input is treated the same way.
     Leaving,
 }
 
@@ -44,31 +46,36 @@ pub struct Disk {
     pub other_bytes: u64,
     /// The free space on those of the broker's disks that accept no replica.
     pub closed_bytes: u64,
-    /// The most free space on any one of the others. A replica cannot span disks.
+    /// The largest free space on any single disk that accepts replicas. A replica cannot span
+    /// disks.
     pub largest_free_bytes: u64,
 }
 
 /// A partition as the planner sees it: its replicas, its load, and the limits on moving it.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
-    /// The preferred leader first. During a reassignment, its target.
+    /// The replicas, preferred leader first. During a reassignment, the target replicas.
     pub replicas: Vec<BrokerId>,
-    /// The replicas that are not in sync. They are the first to go if there are too many.
+    /// The replicas that are not in sync. They are dropped first if the partition has too many
+    /// replicas.
     pub lagging: Vec<BrokerId>,
-    /// The brokers that stay, but must not hold this partition. Their replicas are replaced.
+    /// The brokers that stay in the cluster but must not hold this partition, for example because
+    /// its disk there has failed. Their replicas are replaced.
     pub unfit: Vec<BrokerId>,
     pub replication_factor: usize,
     /// The size of one replica.
     pub bytes: u64,
-    /// The rate at which it is written.
+    /// The rate at which producers write to the partition.
     pub bytes_per_second: u64,
     pub mobility: Mobility,
-    /// Whether it counts only towards disk space, and not towards bytes, replicas or leaders.
-    /// It must not be free.
+    /// Whether the partition is ignored when bytes, replica counts and leader counts are compared.
+    /// It still counts towards disk space. Its `mobility` must not be [`Mobility::Free`].
     pub is_ballast: bool,
-    /// Whether it may not be copied to level bytes or replicas. Racks and disk space still move it.
+    /// Whether the partition may not be moved to balance bytes or replica counts. It may still be
+    /// moved for racks and disk space.
     pub keeps_brokers: bool,
-    /// Whether its replicas may not be reordered to level leaders or their load.
+    /// Whether the partition's preferred leader may not be changed to balance leaders or their
+    /// load.
     pub keeps_leader: bool,
 }
 
@@ -77,18 +84,18 @@ pub struct Partition {
 pub enum Mobility {
     #[default]
     Free,
-    /// Moves only off a leaving or unfit broker, or to reach its replication factor.
+    /// The partition moves only off a leaving or unfit broker, or to reach its replication factor.
     IfRequired,
-    /// Only counts towards the load of its brokers.
+    /// The partition never moves, and only counts towards the load of its brokers.
     Fixed,
 }
 
-/// How far the planner levels the brokers, beyond the moves that are required.
+/// How far the planner balances the load of the brokers, beyond the required moves.
 #[derive(Clone, Copy, Debug)]
 pub struct Goals {
-    /// Whether to plan more than the required moves.
+    /// Whether to plan optional (load balancing) moves in addition to the required moves.
     pub optional: bool,
-    /// The difference between two brokers that is accepted, relative to the mean.
+    /// The accepted difference in load between two brokers, as a percentage of the mean.
     pub tolerance_percent: u64,
     /// Replicas leave a disk that is fuller than this.
     pub disk_percent_max: u64,
@@ -127,7 +134,7 @@ pub struct Move {
 /// Why a partition cannot get a replica that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Every open broker already has one.
+    /// Every broker that accepts replicas already has a replica of this partition.
     NoBroker,
     NoSpace,
 }
@@ -135,19 +142,20 @@ pub enum Obstacle {
 /// The moves that the planner proposes, and the partitions that it could not place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// At most one for each partition, in the order in which they were chosen.
+    /// The moves in the order in which they were chosen, at most one for each partition.
     pub moves: Vec<Move>,
     /// The partitions, by position, that still need a replica after the moves.
     pub blocked: Vec<(usize, Obstacle)>,
 }
 
-/// Plans moves among the distinct `brokers`.
+/// Plans the moves of `partitions` among `brokers`, which must be distinct.
 pub fn plan(brokers: &[Broker<'_>], partitions: &[Partition], goals: Goals) -> Plan {
     let mut layout = Layout::new(brokers, partitions, goals);
     let blocked = layout.place_required();
     if goals.optional {
         layout.index();
-        // A step towards a later goal can make room for an earlier one.
+        // Repeat until nothing moves, because a step for a low-priority goal can free the disk
+        // space that a higher goal needs.
         while layout.spread_over_racks() | layout.relieve_disks() | layout.level_replicas() {}
         layout.level_leaders();
     }

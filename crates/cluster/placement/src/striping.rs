@@ -42,7 +42,7 @@ impl<'a> Striping<'a> {
         !self.active.is_empty()
     }
 
-    /// Places `count` partitions of `replicas` each. The caller has checked both against
+    /// Places `count` partitions with `replicas` replicas each. The caller must have checked
     /// [`Striping::capacity`] and [`Striping::can_lead`].
     #[must_use]
     pub fn place(&self, seed: u64, count: usize, replicas: usize) -> Vec<Vec<BrokerId>> {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_out_of_service_come_last_and_never_first() {
+    fn brokers_out_of_service_are_chosen_last_and_never_as_leader() {
         for seed in 0..10 {
             let sites = placement(&[(1, None), (2, None)], &[(3, None)]);
             for replicas in sites.place(seed, 8, 2) {

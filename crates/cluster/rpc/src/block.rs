@@ -1,4 +1,5 @@
-//! Blocks: the appends, offsets or acknowledgements of many partitions as rows of a fixed size (ADR 67).
+//! The block encoding of the replica stream: the appends, offsets or acknowledgements of many
+//! partitions as rows of a fixed size (ADR 67).
 //!
 //! A row says exactly what a [`Frame`] or an [`Ack`] would, and costs far less to encode and decode.
 //! `proto/replication.proto` has the layouts.
@@ -22,7 +23,7 @@ const STALLED: u8 = 2;
 /// How a replica stream carries appends, offsets and acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// As one protobuf message each, which brokers of release 0.3.0 understand.
+    /// One protobuf message per partition, which brokers of release 0.3.0 understand.
     Messages,
     Blocks,
 }
@@ -36,7 +37,7 @@ pub struct Subscription {
     pub number: u64,
 }
 
-/// A leader's offsets for one partition, with which new batches may come. See [`Frame`].
+/// A leader's offsets for one partition, optionally with new batches. See [`Frame`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub subscription: Subscription,
@@ -118,7 +119,7 @@ impl FollowerMessage {
         message
     }
 
-    /// Returns the acknowledgements of either encoding, without those that are malformed.
+    /// Returns the acknowledgements of either encoding, and skips malformed acknowledgements.
     pub fn progress(&self) -> Vec<Progress> {
         let rows = match self.ack_block.as_chunks() {
             (rows, []) => rows,
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_rows() {
+    fn golden_block_rows() {
         let level = ottla_types::Level::V3;
         ottla_golden::check_bytes(level, "replication-entry", &entry(8).encode());
         ottla_golden::check_bytes(level, "replication-ack", &progress().encode());

@@ -26,10 +26,11 @@ use ottla_security::{
 
 use crate::{connection::delegate_write, login, tcp::Paths, timeouts::Step};
 
-/// The least timeout of TCP, for an endpoint that sets none.
+/// The minimum timeout for a TCP connect, if the endpoint sets none.
 const TCP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-/// The timeout of a whole connection attempt, which may include a lookup and a request for an OAuth token.
+/// The timeout of a whole connection attempt, which may include a DNS lookup and a request for an
+/// OAuth token.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum time between two attempts to renew a SASL session.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -54,8 +55,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Returns a plaintext connector of the node that has these listeners. A check of its logins
-    /// also covers their TLS stores.
+    /// Returns a plaintext connector for the node that has these listeners. The health check of its
+    /// logins also reports invalid TLS stores of these listeners.
     pub fn of_node(own_listeners: Arc<[Arc<ListenerSecurity>]>) -> Connector {
         Connector {
             own_listeners,
@@ -124,8 +125,8 @@ impl Connector {
             .await
     }
 
-    /// Looks up the name in `address` unless an answer is kept, so that a later first connection does
-    /// not depend on the name server.
+    /// Resolves the host name in `address` unless it is cached, so that a later first connection
+    /// does not depend on the name server.
     pub async fn resolve_ahead(&self, address: &str) {
         self.paths.resolve_ahead(address).await;
     }
@@ -143,8 +144,8 @@ impl Connector {
         own.or_else(|| listeners.find_map(|listener| listener.rejected_stores()))
     }
 
-    /// Logs in at `address` on a new connection, within `limit`. Without TLS and SASL there is
-    /// nothing to reject.
+    /// Tries a login at `address` on a new connection, within `limit`. A plaintext connector has no
+    /// login, and always reports success.
     pub(crate) async fn try_login(&self, address: &str, limit: Duration) -> LoginOutcome {
         if self.security.protocol() == SecurityProtocol::Plaintext {
             return LoginOutcome::Accepted;
@@ -161,7 +162,8 @@ impl Connector {
         };
         let attempts = async {
             match transport.try_login(endpoint.uri()).await {
-                // A node that is stopping also closes a connection, but it accepts no second one.
+                // Try again before reporting a rejection: a node that is stopping also closes the
+                // connection, but then accepts no second connection.
                 LoginOutcome::Rejected(_) => transport.try_login(endpoint.uri()).await,
                 outcome => outcome,
             }
@@ -207,7 +209,8 @@ struct Transport {
 }
 
 impl Transport {
-    /// Renews a SASL session on short-lived connections. Returns if sessions no longer expire.
+    /// Keeps renewing a SASL session, by logging in on short-lived connections. Returns once the
+    /// peer grants a session that does not expire.
     async fn renew(self, uri: Uri, mut lifetime: Option<Duration>) {
         while let Some(remaining) = lifetime {
             sleep(RENEWAL_INTERVAL_MIN.max(remaining / 3)).await;

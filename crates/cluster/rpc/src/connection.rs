@@ -30,14 +30,14 @@ pub trait PeerAccess: fmt::Debug + Send + Sync + 'static {
     /// node is starting and cannot read that copy yet.
     fn scram_users(&self) -> Option<Arc<ScramUsers>>;
 
-    /// Returns whether that copy has caught up at least once.
+    /// Returns whether this node's copy of the cluster metadata has caught up at least once.
     fn is_loaded(&self) -> bool;
 
     /// Returns whether the principal has CLUSTER_ACTION on the cluster, and logs a denial.
     fn allows(&self, principal: &Principal, address: IpAddr) -> bool;
 }
 
-/// What a peer was admitted with.
+/// The login and permissions with which a peer's connection was admitted.
 #[derive(Debug)]
 pub(crate) struct Grant {
     pub(crate) login: Login,
@@ -91,7 +91,8 @@ impl Connection {
         }
     }
 
-    /// Checking on reads is sufficient, because a peer must respond to keep-alive pings.
+    /// Returns whether the peer is still authorized. Checking this on reads is sufficient, because
+    /// a peer must respond to keep-alive pings.
     fn is_authorized(&mut self) -> bool {
         if self.checked_at.elapsed() < CHECK_INTERVAL {
             return true;

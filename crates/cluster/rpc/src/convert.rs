@@ -59,7 +59,7 @@ pub fn partition_id(topic_id: &[u8], partition: i32) -> Result<PartitionId, Malf
 /// Returns the value of a message field or a `oneof` that must be set.
 ///
 /// # Errors
-/// It is absent, or is a variant of a later release. The error names `field`.
+/// The value is absent, or is a variant from a later release. The error names `field`.
 pub fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Malformed> {
     value.ok_or(Malformed(field))
 }
@@ -67,7 +67,7 @@ pub fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Malformed
 /// Reads an offset.
 ///
 /// # Errors
-/// It is negative.
+/// The offset is negative.
 pub fn offset(field: i64) -> Result<Offset, Malformed> {
     Offset::new(field).ok_or(Malformed("offset"))
 }
@@ -75,7 +75,7 @@ pub fn offset(field: i64) -> Result<Offset, Malformed> {
 /// Reads a leader epoch.
 ///
 /// # Errors
-/// It is negative.
+/// The leader epoch is negative.
 pub fn leader_epoch(field: i32) -> Result<LeaderEpoch, Malformed> {
     LeaderEpoch::new(field).ok_or(Malformed("leader_epoch"))
 }
@@ -83,7 +83,7 @@ pub fn leader_epoch(field: i32) -> Result<LeaderEpoch, Malformed> {
 /// Reads a count, or a position in a list.
 ///
 /// # Errors
-/// It does not fit a `usize`.
+/// The value does not fit a `usize`.
 pub fn count(field: u64) -> Result<usize, Malformed> {
     usize::try_from(field).map_err(|_| Malformed("count"))
 }
@@ -91,7 +91,7 @@ pub fn count(field: u64) -> Result<usize, Malformed> {
 /// Reads a partition that must be set.
 ///
 /// # Errors
-/// It is absent, or [`partition_id`] rejects it.
+/// The field is absent, or [`partition_id`] rejects it.
 pub fn partition(field: Option<peer::Partition>) -> Result<PartitionId, Malformed> {
     required(field, "partition")?.try_into()
 }
@@ -142,7 +142,8 @@ impl From<controller::ClockReading> for ClockReading {
     }
 }
 
-/// Reads a level of `ottla.version`. No node supports a value that does not fit.
+/// Reads a level of `ottla.version`. A value that does not fit an `i16` becomes the highest level,
+/// which no node supports.
 pub fn level(field: i32) -> Level {
     Level(i16::try_from(field).unwrap_or(i16::MAX))
 }

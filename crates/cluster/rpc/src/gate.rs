@@ -37,8 +37,8 @@ use pending::{PENDING_MAX, Pending};
 /// The backoff after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(50);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The time until the HTTP/2 preface must arrive (guarantee `bounded-resources`). Afterwards pings
-/// detect dead peers.
+/// The time within which a new connection must log in and send the HTTP/2 preface (guarantee
+/// `bounded-resources`). Afterwards, keep-alive pings detect dead peers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before closing a rejected connection, which slows down the peer's retries.
 const REJECTION_DELAY: Duration = Duration::from_millis(100);
@@ -82,8 +82,8 @@ impl Gate {
         }
     }
 
-    /// Sends the connections that do not start with HTTP/2 to `kafka`, after the TLS handshake and
-    /// before any login. They are closed while it is full.
+    /// Sends the connections that do not start with HTTP/2 to the channel `kafka`, after the TLS
+    /// handshake and before any login. Such a connection is closed if the channel is full.
     #[must_use]
     pub fn share_with(self, kafka: mpsc::Sender<(Stream, Principal)>) -> Gate {
         Gate {
@@ -179,7 +179,8 @@ impl Gate {
                 return None;
             }
         };
-        // Nodes commonly share a principal, so their addresses tell them apart.
+        // Limit connections per address and not per principal, because nodes commonly share a
+        // principal.
         let Ok(slot) = self.slots.try_acquire(&Tenant::address(address), 1) else {
             tracing::warn!(listener, %address, "rejected a node that has used its share of ottla.peer.connections.max");
             sleep(REJECTION_DELAY).await;

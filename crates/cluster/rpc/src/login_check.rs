@@ -1,5 +1,5 @@
 //! Tries new logins at other nodes for a health check. Open connections outlive an expired
-//! certificate or a changed password, so they do not show that the next one would fail.
+//! certificate or a changed password, so they do not show that a new connection would fail.
 
 use std::{fmt, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// The time for a node's logins, which run concurrently.
+/// The timeout for a node's trial logins, which run concurrently.
 const LOGIN_LIMIT: Duration = Duration::from_millis(1_500);
 /// How long a report is reused, so that callers cannot flood the other nodes with logins.
 const REUSE: Duration = Duration::from_secs(1);
@@ -50,12 +50,12 @@ impl fmt::Display for Node {
 /// Another node's listener.
 pub struct Target<'a> {
     pub node: Node,
-    /// `host:port`.
+    /// The listener's address, as `host:port`.
     pub address: String,
     pub connector: &'a Connector,
 }
 
-/// A node's last report, and when it was complete.
+/// A node's last login report, with the time at which that check finished.
 #[derive(Default)]
 pub struct ReportCache(Mutex<Option<(Instant, LoginReport)>>);
 
@@ -104,7 +104,8 @@ impl LoginReport {
         report
     }
 
-    /// Asks a controller for its report. Without one by `deadline`, its logins are unchecked.
+    /// Asks a controller for its login report. If none arrives by `deadline`, the controller's
+    /// logins are listed as unchecked.
     pub async fn request(
         own: Node,
         cluster_id: String,

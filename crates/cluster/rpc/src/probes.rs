@@ -121,7 +121,7 @@ impl From<Work> for probes::Work {
     }
 }
 
-/// A broker of 0.3.0 reports none.
+/// Decodes a work rate. A broker of release 0.3.0 reports none, which counts as zero.
 fn work(message: Option<probes::Work>) -> Work {
     message.map_or_else(Work::default, |work| Work {
         per_s: work.per_s,

@@ -4,8 +4,8 @@
 //!
 //! # Invariants
 //! * A name has at most one lookup in progress, on a thread of its own.
-//! * Only a name without a kept answer waits for a slow lookup.
-//! * An answer is dropped only when the name server says that the name does not exist.
+//! * A caller waits for a slow lookup only if the name has no cached answer.
+//! * A cached answer is dropped only when the name server says that the name does not exist.
 
 use std::{
     collections::HashMap,
@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How long after its start a lookup is awaited if there is a kept answer.
+/// How long a caller waits for a lookup, counted from its start, before it uses the cached answer.
 const FRESH_WAIT: Duration = Duration::from_millis(100);
 /// A lookup that takes longer than this is logged.
 const SLOW: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) addresses: Vec<IpAddr>,
-    /// False for a kept answer, whose addresses may belong to another node by now.
+    /// False for a cached answer, whose addresses may belong to another node by now.
     pub(crate) is_fresh: bool,
 }
 
@@ -164,7 +164,7 @@ fn finish(host: &str, name: &watch::Sender<Name>, result: io::Result<Vec<IpAddr>
     let took_ms = took.as_millis();
     match error {
         _ if !is_logged => {}
-        // That is normal while a container is down.
+        // An unknown name is normal while the node's container is down, so this is no warning.
         Some(error) if is_gone => tracing::info!(host, error, took_ms, "DNS does not know a node"),
         Some(error) => tracing::warn!(host, error, took_ms, "a DNS lookup has failed"),
         None => tracing::warn!(host, took_ms, "a DNS lookup was slow"),
@@ -206,7 +206,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_answer_serves_while_a_lookup_hangs_and_until_it_is_replaced() {
+    async fn the_cached_answer_is_used_while_a_dns_lookup_hangs() {
         let (resolver, results) = scripted();
         results.send(Ok(address(1))).unwrap();
         assert!(resolver.resolve("a").await.unwrap().is_fresh);
@@ -220,7 +220,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_keeps_the_answer_unless_the_name_is_gone() {
+    async fn a_failed_lookup_keeps_the_cached_answer_unless_the_name_does_not_exist() {
         let (resolver, results) = scripted();
         results.send(Ok(address(1))).unwrap();
         resolver.resolve("a").await.unwrap();

@@ -1,7 +1,7 @@
 //! Opens TCP connections to other nodes by name.
 //!
 //! # Invariant
-//! A refusal is evidence against a node only at an address that was just looked up (guarantee
+//! A refused connection shows that a node is dead only if its address was just resolved (guarantee
 //! `fast-failover`).
 
 use std::{io, net::IpAddr, time::Duration};
@@ -16,12 +16,13 @@ use crate::{
     timeouts::{Step, Timeouts},
 };
 
-/// How long an address may be silent before the name's next one is tried as well (RFC 8305).
+/// How long to wait for one IP address of a host before its next address is tried as well (RFC
+/// 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// How often the name of a silent host is looked up again during an attempt.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What all connectors of a node know about the way to other nodes.
+/// The DNS cache and the adaptive timeouts, which all connectors of a node share.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
     resolver: Resolver,
@@ -113,7 +114,7 @@ mod tests {
     use crate::resolver::tests::scripted;
 
     #[tokio::test]
-    async fn a_closed_port_refuses_unless_its_address_is_a_kept_one() {
+    async fn a_refused_connection_is_evidence_only_at_a_freshly_resolved_address() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (resolver, results) = scripted();

@@ -1,8 +1,8 @@
-//! The timeouts of the steps of opening a stream to another node, which follow each address's
-//! conditions (ADR 58).
+//! Adaptive timeouts for the steps of opening a stream to another node, kept separately for each
+//! address (ADR 58).
 //!
 //! # Invariant
-//! A slow or silent address extends no timeout of another.
+//! A slow or silent address never extends the timeouts of another address.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -23,7 +23,8 @@ pub(crate) enum Step {
 impl Step {
     fn max(self) -> Duration {
         match self {
-            // A longer attempt would repeat its packet too rarely to notice a repaired link soon.
+            // Keep TCP attempts short: the kernel retransmits its SYN ever more rarely, so a long
+            // attempt would be slow to notice that the network works again.
             Step::Tcp => Duration::from_secs(2),
             Step::Handshake | Step::Response => Duration::from_secs(10),
         }

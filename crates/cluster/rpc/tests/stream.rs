@@ -111,7 +111,7 @@ fn credits(of: &[u64]) -> impl Stream<Item = FollowerMessage> + Send + 'static +
 const SIZES: [u64; 5] = [2, 1_000, 100_000, 1_000_000, 9_000_000];
 
 #[tokio::test]
-async fn either_server_understands_our_client() {
+async fn the_replica_stream_client_works_with_ottlas_and_tonics_server() {
     for ours in [true, false] {
         let channel = connect(ours).await;
         let mut inbound = replicate(channel.clone(), credits(&SIZES), MESSAGE_BYTES_MAX)
@@ -132,7 +132,7 @@ async fn either_server_understands_our_client() {
 }
 
 #[tokio::test]
-async fn tonics_client_understands_our_server() {
+async fn tonics_client_works_with_the_replica_stream_server() {
     let channel = connect(true).await;
     let mut client = ReplicationClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut inbound = client

@@ -1,7 +1,7 @@
 //! Writes the applied changes of ACLs, users and quotas to the audit log.
 //!
-//! The broker that receives a request logs who asked. This logs what has changed, which also covers
-//! causes without a client: a mirror, a restore, and a node's initial users.
+//! The broker that receives a request logs who asked. This module logs what has changed, which also
+//! covers changes without a client: a mirror, a restore, and a node's initial users.
 
 use ottla_metadata::{Command, Record};
 use ottla_security::audit_parts;

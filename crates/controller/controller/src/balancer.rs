@@ -21,12 +21,28 @@ use ottla_tasks::{Task, TaskGroup};
 
 use crate::{cluster::Cluster, leadership::Active, raft::Quorum, sessions::SessionHub};
 
-/// The least pause after a round, and the same as a multiple of the time that it took.
-type Pace = (Duration, u32);
-const AFTER_REQUEST: Pace = (Duration::from_millis(20), 4);
-const AFTER_CHANGE: Pace = (Duration::from_millis(250), 10);
-const AFTER_USAGE: Pace = (Duration::from_secs(5), 200);
-/// How often the driver looks whether a link has begun or ceased to work.
+/// The pause between two rounds of the balancer: the longer of a fixed time and a multiple of the
+/// time that the last round took.
+#[derive(Clone, Copy)]
+struct Pace {
+    pause_min: Duration,
+    cost_factor: u32,
+}
+
+const AFTER_REQUEST: Pace = Pace {
+    pause_min: Duration::from_millis(20),
+    cost_factor: 4,
+};
+const AFTER_CHANGE: Pace = Pace {
+    pause_min: Duration::from_millis(250),
+    cost_factor: 10,
+};
+const AFTER_USAGE: Pace = Pace {
+    pause_min: Duration::from_secs(5),
+    cost_factor: 200,
+};
+/// How often the balancer's driver checks whether a network link between brokers has started or
+/// stopped working.
 const LINKS_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of calls that may be queued, and that may wait for a round.
 const CALLS_MAX: usize = 256;
@@ -44,22 +60,24 @@ pub(crate) struct BalancerHub {
 /// The balancer's pending work and its counters on this controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BalancerMetrics {
-    /// As of the last round, without the moves that may not start yet; zero on a standby.
+    /// The blocked, moving and planned partitions of the last round, without moves that may not
+    /// start yet; zero on a standby controller.
     pub totals: Totals,
     pub rounds: u64,
     /// The moves and cancellations that this process has proposed.
     pub moves: u64,
 }
 
-/// The state of one activation.
+/// The state of the balancer's driver while this controller is active.
 #[derive(Default)]
 struct Driver {
     balancer: Balancer,
     /// The calls that wait for the next round.
     waiting: Vec<(Scope, oneshot::Sender<Status>)>,
-    /// The last survey with a preview, until the inputs change.
+    /// The last round's findings, including moves that may not start yet. Reused for status
+    /// requests until the inputs change.
     preview: Option<Survey>,
-    /// The revision of the metadata that needs no further round.
+    /// The metadata revision for which no further round is needed; `None` if a round is due.
     revision: Option<u64>,
     has_new_usage: bool,
     recheck_at: Option<Duration>,
@@ -94,7 +112,8 @@ impl BalancerHub {
         tasks.spawn(Task::vital_until_done("balancer", balancing).stops_itself());
     }
 
-    /// Returns `None` if this controller is not active, or has too many calls.
+    /// Sends a request to the balancer. Returns `None` if this controller is not active, or too
+    /// many calls are waiting.
     pub(crate) async fn call(&self, request: Request) -> Option<Status> {
         let (respond, response) = oneshot::channel();
         let calls = self.calls.lock().clone()?;
@@ -121,7 +140,7 @@ impl BalancerHub {
                 driver.revision = None;
             }
             let is_current = driver.revision == Some(self.cluster.revision());
-            let paced = |(least, factor): Pace| ended + least.max(cost * factor);
+            let paced = |pace: Pace| ended + pace.pause_min.max(cost * pace.cost_factor);
             let recheck = driver.recheck_at.and_then(|at| since.checked_add(at));
             let dues = [
                 (!driver.waiting.is_empty()).then(|| paced(AFTER_REQUEST)),
@@ -178,7 +197,8 @@ impl BalancerHub {
         }
     }
 
-    /// Returns the time that planning took.
+    /// Runs one round of the balancer and proposes its commands. Returns the time that planning
+    /// took.
     async fn round(&self, driver: &mut Driver, since: Instant) -> Duration {
         let began = Instant::now();
         let revision = self.cluster.revision();
@@ -208,7 +228,8 @@ impl BalancerHub {
         };
         {
             let mut metrics = self.metrics.lock();
-            (metrics.totals, metrics.rounds) = (round.totals, metrics.rounds + 1);
+            metrics.totals = round.totals;
+            metrics.rounds += 1;
         }
         for command in round.commands {
             self.propose(command).await;

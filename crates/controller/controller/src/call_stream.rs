@@ -1,5 +1,6 @@
-//! Makes the calls that repeat several times a second on one gRPC stream, which saves the headers and
-//! the tasks of a stream for each (ADR 70). Controllers have these streams from level 3 on.
+//! Sends calls that repeat several times a second over one long-lived gRPC stream, which saves the
+//! headers and tasks of a new stream per call (ADR 70). Controllers serve these streams from
+//! feature level 3 on.
 //!
 //! # Invariant
 //! A stream carries one call at a time, and a call that fails or is cancelled ends it. So a response
@@ -16,7 +17,7 @@ pub(crate) type Responses<R> = BoxStream<'static, Result<R, Status>>;
 
 /// The caller's end of a stream of requests `Q` and responses `R`.
 pub(crate) struct CallStream<Q, R> {
-    /// Set between two calls, if the first has succeeded.
+    /// The open stream between two calls; `None` during a call and after a failed call.
     idle: Option<OpenStream<Q, R>>,
 }
 
@@ -32,8 +33,8 @@ impl<Q, R> Default for CallStream<Q, R> {
 }
 
 impl<Q: Clone, R> CallStream<Q, R> {
-    /// Sends `request`, and returns its response. It calls `open` for a new stream if there is none or
-    /// the old one fails, so the server may get the request twice.
+    /// Sends `request`, and returns its response. Calls `open` for a new stream if there is none or
+    /// the old stream fails, so the server may get the request twice.
     pub(crate) async fn call<F>(
         &mut self,
         request: Q,

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 const ENTRIES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
-/// An entry is evicted once this much has followed it. A single entry may be larger, such as the
-/// fencing of a broker with many partitions.
+/// An entry is evicted once this many bytes of later entries follow it. The entry itself may be
+/// larger, such as the fencing of a broker with many partitions.
 const LATER_BYTES_MAX: usize = 8 << 20;
 
 /// A bounded buffer of the most recently committed metadata records.
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded_too() {
+    fn the_buffer_of_recent_records_is_bounded_in_bytes() {
         let mut changes = Changes::default();
         for index in 1..=100 {
             changes.push(index, Bytes::from(vec![0; 1 << 20]));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_entry_stays_until_enough_has_followed_it() {
+    fn a_large_entry_is_evicted_only_after_enough_later_bytes() {
         let mut changes = Changes::default();
         let large = Bytes::from(vec![0; LATER_BYTES_MAX]);
         changes.push(1, Bytes::from(vec![0; 2 * LATER_BYTES_MAX]));

@@ -37,7 +37,8 @@ struct Applied {
     revision: u64,
     changes: Changes,
     counts: PartitionCounts,
-    /// Whether the stored log is being applied again. Its changes were audited the first time.
+    /// Whether the stored log is being replayed at startup. Replayed changes are not written to the
+    /// audit log again.
     is_replaying: bool,
 }
 
@@ -46,8 +47,8 @@ pub(crate) struct Cluster {
     applied: RwLock<Applied>,
     index: watch::Sender<u64>,
     cluster_id: Arc<OnceLock<String>>,
-    /// Set from the metadata, or on an empty controller by the first raft message (guarantee
-    /// `safe-quorum-recovery`).
+    /// The ids of the quorum's formation and recoveries. Set from the metadata, or on an empty
+    /// controller by the first Raft message (guarantee `safe-quorum-recovery`).
     pub(crate) lineage: Arc<OnceLock<Bytes>>,
     pub(crate) level: Arc<OwnLevel>,
 }
@@ -88,7 +89,7 @@ impl Cluster {
         }
         if !decided.records.is_empty() {
             applied.revision += 1;
-            // Spare capacity would not count against the buffer's limit.
+            // Drop the vector's spare capacity, which the buffer's byte limit would not count.
             let encoded = Record::encode_for_brokers(&decided.records).into_boxed_slice();
             applied.changes.push(index, encoded.into());
         }

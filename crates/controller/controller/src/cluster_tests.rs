@@ -28,7 +28,7 @@ use harness::{LIMIT, TestQuorum, create_topic, until};
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
 
 #[tokio::test]
-async fn a_single_voter_forms_alone() {
+async fn a_single_voter_forms_a_quorum_alone() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let id = net.handle(1).wait_formed().await.unwrap();
@@ -82,7 +82,7 @@ async fn three_voters_form_one_quorum_and_survive_the_loss_of_its_leader() {
 }
 
 #[tokio::test]
-async fn a_leader_that_stops_hands_over() {
+async fn a_stopping_leader_transfers_the_leadership() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let first = net.active().await;
@@ -118,7 +118,7 @@ async fn metadata_survives_killing_all_controllers() {
 }
 
 #[tokio::test]
-async fn a_voter_with_a_blank_disk_is_replaced_and_then_counts() {
+async fn a_voter_with_a_blank_disk_is_replaced_and_then_votes() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let active = net.active().await;
@@ -177,7 +177,7 @@ async fn a_follower_behind_a_purged_log_converges_by_snapshot() {
 }
 
 #[tokio::test]
-async fn a_quorum_with_slow_syncs_keeps_deciding_and_fails_over() {
+async fn a_quorum_with_slow_syncs_keeps_committing_and_fails_over() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
@@ -298,7 +298,7 @@ async fn a_configured_cluster_id_is_used_and_then_checked() {
 
 /// With a lease this long, only a leadership transfer can elect a successor in time.
 #[tokio::test]
-async fn a_handover_does_not_wait_for_the_lease() {
+async fn a_leadership_transfer_does_not_wait_for_the_lease() {
     let mut net = TestQuorum::new(3);
     net.configure(|config| {
         if config.node_id != BrokerId(1) {
@@ -336,7 +336,7 @@ async fn a_voter_without_a_majority_does_not_raise_its_term() {
 }
 
 #[tokio::test]
-async fn envelopes_of_another_identity_are_rejected_and_a_newer_level_is_fatal() {
+async fn raft_messages_for_another_identity_are_rejected_and_a_newer_level_is_fatal() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let directory = uuid_bytes(net.handle(1).directory_id());
@@ -378,7 +378,7 @@ async fn a_call_stream_recovers_from_a_cancelled_call_and_from_a_restart() {
     };
     ping(&net, 1).await.unwrap();
     assert!(ping(&net, 1).now_or_never().is_none());
-    // The response to the cancelled call is not taken for that of the next.
+    // The response to the cancelled call must not be returned for the next call.
     assert_eq!(ping(&net, 2).await.unwrap_err().code(), Code::NotFound);
 
     ping(&net, 1).await.unwrap();

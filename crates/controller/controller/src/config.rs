@@ -51,8 +51,8 @@ pub struct ControllerConfig {
     pub auto_leader_rebalance: bool,
     /// The value of `leader.imbalance.check.interval.seconds`.
     pub leader_imbalance_check_interval: Duration,
-    /// Cluster-wide default configs that the first leader writes right after formation, such as
-    /// an explicit `min.insync.replicas`, so that elections see them.
+    /// Cluster-wide default configs that the first leader writes when the cluster forms, such as an
+    /// explicit `min.insync.replicas`, so that partition leader elections see them.
     pub initial_cluster_configs: BTreeMap<String, String>,
     /// Topic defaults from this node's configuration file, such as
     /// `unclean.leader.election.enable`. As in Kafka, they apply while this controller is active,
@@ -61,12 +61,12 @@ pub struct ControllerConfig {
     pub quorum: QuorumTiming,
     pub snapshots: SnapshotPolicy,
     pub supported_levels: Levels,
-    /// Asked before a new cluster is bootstrapped; without it, the cluster starts empty.
+    /// The source of a restore point for a new cluster. Without it, a new cluster starts empty.
     pub origin: Option<Arc<dyn Origin>>,
     pub supervisor: Supervisor,
 }
 
-/// Decides what a new cluster starts with.
+/// Decides whether a new cluster starts empty or from a restore point.
 pub trait Origin: Debug + Send + Sync {
     /// Returns the metadata to restore, or `None` for an empty cluster. `begun` is a restore that
     /// was interrupted. The future stays pending while the cluster must not form, and may be dropped.
@@ -81,7 +81,7 @@ pub struct QuorumTiming {
     pub lease: Duration,
     /// The maximum random delay before a follower starts an election.
     pub election_jitter: Duration,
-    /// The time after which a candidate stands again.
+    /// The time after which a candidate without a majority starts another election.
     pub vote_timeout: Duration,
     /// Deadline of one snapshot chunk, its installation included.
     pub snapshot_timeout: Duration,

@@ -5,8 +5,8 @@
 //! pings the voters instead, which keeps both sides waiting for at most [`STALL_MAX`].
 //!
 //! The lease keeps a poorly connected controller from deposing a healthy leader (guarantee
-//! `epoch-fencing`). Safety never depends on it, because every decision is committed through raft
-//! (guarantee `durable-metadata`).
+//! `epoch-fencing`). Safety never depends on the lease, because every decision is committed through
+//! Raft (guarantee `durable-metadata`).
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::replica_key::ReplicaKey;
 
-/// For how long pings can replace raft's heartbeats. A leader whose disk hangs must be replaced.
+/// For how long pings can replace Raft's heartbeats. The time is limited, because a leader whose
+/// disk hangs must be replaced.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
@@ -26,7 +27,8 @@ struct LastContact {
     alive_at: Instant,
     /// The time at which the leader's process was found to have exited.
     gone_at: Option<Instant>,
-    /// The time until which a candidate may win undisturbed. `None` once a leader is known.
+    /// The time until which this controller starts and supports no new election, so that the
+    /// current candidate can finish. `None` once a leader is known.
     held_until: Option<Instant>,
 }
 
@@ -101,12 +103,13 @@ impl Contact {
     }
 
     /// Keeps this controller from starting or supporting another election for one lease, after it
-    /// has voted, stood for election or been deposed.
+    /// has voted, become a candidate or lost the leadership.
     pub(crate) fn hold(&self) {
         self.last.lock().held_until = Some(Instant::now() + self.lease);
     }
 
-    /// Returns whether a hold, prolonged by `extension`, is in effect.
+    /// Returns whether the pause after [`Contact::hold`], prolonged by `extension`, is still in
+    /// effect.
     pub(crate) fn is_held(&self, extension: Duration) -> bool {
         let held_until = self.last.lock().held_until;
         held_until.is_some_and(|until| until + extension > Instant::now())
@@ -125,7 +128,8 @@ impl Contact {
         self.renewed_at().is_some() && !self.has_ended(extension)
     }
 
-    /// Returns whether the last lease has ended, which may be the one that this controller began with.
+    /// Returns whether the last leader's lease has ended. Before any leader is known, this is the
+    /// initial lease from [`Contact::new`].
     pub(crate) fn has_ended(&self, extension: Duration) -> bool {
         let last = *self.last.lock();
         last.gone_at.is_some() || last.alive_at.elapsed() >= self.lease + extension
@@ -161,7 +165,7 @@ mod tests {
     use uuid::Uuid;
 
     #[tokio::test]
-    async fn the_lease_ends_with_its_leader_and_a_hold_by_contact() {
+    async fn a_lease_ends_when_its_leader_dies_and_leader_contact_ends_the_election_pause() {
         let leader = ReplicaKey {
             node_id: BrokerId(1),
             directory_id: Uuid::nil(),

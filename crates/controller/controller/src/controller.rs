@@ -130,8 +130,8 @@ impl Controller {
         config.check().map_err(StartError::Config)?;
 
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            // A second worker would be woken for most messages, and would not help during a long
-            // command either: it would soon wait for the lock of the metadata.
+            // Use one worker thread. A second would be woken for most messages, and would not help
+            // during a long command, because it would soon wait for the metadata lock.
             .worker_threads(1)
             .max_blocking_threads(64)
             .thread_name("ottla-control")
@@ -296,8 +296,8 @@ fn wire(
         peers: peers.clone(),
         quorum_limit,
     };
-    // The tasks that follow raft or its store end when those fail, which `ControllerHandle::failure`
-    // reports.
+    // The tasks that depend on Raft or its store may end, because they do when Raft or the store
+    // fails. `ControllerHandle::failure` reports that failure.
     tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
     let pinging = ping_voters(quorum.clone(), peers.clone());
     tasks.spawn(Task::vital("voter_pings", pinging));

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_log_is_counted_apart_from_unclean_elections() {
+    fn elections_of_the_longest_log_are_counted_apart_from_unclean_elections() {
         let elected = |epoch, possible_loss| {
             let mut record = record(1, Some(1), epoch);
             if let Record::Partition { state, .. } = &mut record {
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_follow_the_records() {
+    fn partition_counts_are_updated_by_each_metadata_record() {
         let mut counts = PartitionCounts::default();
         counts.record(&record(1, Some(1), 0));
         counts.record(&record(2, Some(1), 0));

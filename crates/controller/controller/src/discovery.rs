@@ -1,8 +1,8 @@
 //! Finds the node ids behind `controller.quorum.bootstrap.servers`, before the controller starts.
 //!
-//! A running controller reports its id through `Identify`. One that is still discovering responds
-//! to every call with UNAVAILABLE, which all callers retry, and adds its id as metadata. Nothing
-//! here touches the disk.
+//! A running controller reports its id through `Identify`. A controller that is still discovering
+//! responds to every call with UNAVAILABLE, which all callers retry, and adds its id as gRPC
+//! metadata. Nothing here touches the disk.
 
 use std::{
     convert::Infallible,
@@ -34,7 +34,8 @@ use ottla_types::BrokerId;
 use crate::listener::{ControllerListener, accept_all};
 
 const NODE_ID: &str = "ottla-node-id";
-/// A random number by which a process recognizes itself, even if another has the same node id.
+/// The header with a random number by which a process recognizes itself, even if another process
+/// has the same node id.
 const PROCESS_ID: &str = "ottla-process-id";
 /// Checksum of the bootstrap list. Controllers with different lists could form different quorums.
 const LIST_CHECKSUM: &str = "ottla-list-checksum";

@@ -3,8 +3,9 @@
 //! openraft implements pre-vote, the vote lease and leadership transfer (guarantee
 //! `epoch-fencing`), but its own timer waits a full election timeout after the lease. These timers
 //! start a pre-vote after a short random delay instead, and do not wait for the lease of a leader
-//! whose process is dead (guarantee `fast-failover`). They grow while the way to a majority is
-//! slow, and a handicapped voter stands later (ADR 58).
+//! whose process is dead (guarantee `fast-failover`). The timers grow while the round trip to a
+//! majority is slow. A voter with a penalty (a slow disk, bad links, a demotion or a recent
+//! resignation) becomes a candidate later (ADR 58).
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
@@ -30,13 +31,15 @@ use crate::{
 const JITTER_LEADER_GONE: Duration = Duration::from_millis(40);
 /// Pause before the stream to the leader is opened again.
 const WATCH_RETRY: Duration = Duration::from_millis(50);
-/// The same after the stream broke: a dying process may close it just before its port.
+/// The pause before the stream to the leader is reopened right after it broke. It is short, because
+/// a dying process may close the stream just before it closes its port.
 const WATCH_RETRY_BROKEN: Duration = Duration::from_millis(5);
 /// The timeout of the TCP probe that checks whether the leader's process is alive.
 const DIAL_LIMIT: Duration = Duration::from_millis(200);
-/// By how many leases a handicapped voter stands later, so that the others can finish an election.
+/// By how many leases a voter with a penalty delays its candidacy, so that a healthier voter can
+/// win first.
 const HANDICAP_LEASES: u32 = 2;
-/// For how long a voter is handicapped after it has resigned.
+/// For how long a voter delays its candidacy after it has resigned.
 const RESIGNED_FOR: Duration = Duration::from_secs(15);
 
 /// The tasks that trigger raft elections and heartbeats.
@@ -46,7 +49,8 @@ pub(crate) struct Elections {
     pub(crate) contact: Arc<Contact>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) timing: QuorumTiming,
-    /// The value of `broker.session.timeout.ms`, from which the limits of a handicap follow.
+    /// The value of `broker.session.timeout.ms`, which sets the time after which a voter's disk or
+    /// link counts as hung.
     pub(crate) session_timeout: Duration,
     /// Cancelled when this controller begins to stop and must not be elected again.
     pub(crate) resigning: CancellationToken,
@@ -106,12 +110,14 @@ impl Elections {
         loop {
             let state = changes.borrow_and_update().clone();
             if mem::replace(&mut role, state.role) != state.role {
-                // This controller stood, won or gave way. The winner needs time to take over.
+                // This controller became a candidate, leader or follower. Pause elections, because
+                // the winner needs time to take over.
                 self.contact.hold();
             }
             if state.role == Role::Candidate && state.term > campaign_term {
                 campaign_term = state.term;
-                self.contact.hold(); // A candidate that stands again keeps its role.
+                // Pause here too: a candidate that starts another election does not change its role.
+                self.contact.hold();
                 tracing::info!(term = state.term, "standing for election");
                 not_before =
                     self.after(self.timing.vote_timeout + self.quorum.election_extension());
@@ -121,7 +127,8 @@ impl Elections {
                 && state.is_voter(self.quorum.me())
                 && !self.resigning.is_cancelled();
             let (lease_end, _) = self.contact.ends();
-            // The lease is usually renewed in time, and the time of an election is costly to find.
+            // Sleep until the end of the lease first: it is usually renewed in time, and computing
+            // the election time is expensive.
             let awaits_renewal = !alone && lease_end > Instant::now();
             let at = if awaits_renewal {
                 lease_end
@@ -140,7 +147,7 @@ impl Elections {
                 }
             }
             if self.resigning.is_cancelled() || (!alone && self.earliest() > Instant::now()) {
-                continue; // Leader contact or a granted vote extended the lease.
+                continue; // Contact with a leader, or a granted vote, has extended the lease.
             }
             self.quorum.elect(state.term).await;
             not_before = self.after(self.timing.heartbeat);
@@ -158,7 +165,7 @@ impl Elections {
         self.earliest() + self.spread(jitter)
     }
 
-    /// Returns the time before which this controller does not stand.
+    /// Returns the earliest time at which this controller may become a candidate.
     fn earliest(&self) -> Instant {
         let me = self.quorum.me().node_id;
         let extension = self.quorum.election_extension();
@@ -179,7 +186,8 @@ impl Elections {
         })
     }
 
-    /// Returns how a voter's links or metadata disk are worse than those of the others.
+    /// Returns why a voter should not lead, if its links or metadata disk are worse than the other
+    /// voters'.
     pub(crate) fn handicap(&self, voter: BrokerId) -> Option<String> {
         let settings = self
             .cluster
@@ -244,8 +252,9 @@ impl Elections {
                 self.peers.broke(leader.node_id);
                 pause = WATCH_RETRY_BROKEN;
             }
-            // A leader that is heard again after a refusal is alive, behind a broken proxy perhaps.
-            // But if it then falls silent, that was a message from before its death.
+            // Do not probe a leader again that has sent messages since it refused a connection: it
+            // is alive, perhaps behind a broken proxy. Do probe again if it then falls silent,
+            // because those messages may have been sent before it died.
             let is_silent = self.contact.is_silent_for(self.timing.heartbeat * 2);
             if (*refused != Some(leader) || is_silent)
                 && let Some(address) = self.peers.address(leader.node_id)
@@ -260,7 +269,7 @@ impl Elections {
         tokio::time::sleep(pause).await;
     }
 
-    /// Completes each resignation of this leader. Runs until it is dropped.
+    /// Transfers the Raft leadership each time this leader resigns. Runs until it is dropped.
     pub(crate) async fn transfer_leaderships(self: Arc<Self>) {
         let mut resignations = self.quorum.resignations();
         while resignations.changed().await.is_ok() {
@@ -268,7 +277,8 @@ impl Elections {
                 continue;
             };
             self.quorum.transfer_leadership(resignation.successor).await;
-            // A node that others cannot reach never hears of its successor.
+            // Step down explicitly if the term does not end: a leader that the other voters cannot
+            // reach never hears from its successor.
             let is_over = |state: &QuorumState| state.term > resignation.term;
             while !self.becomes(is_over).await {
                 self.quorum.step_down(resignation).await;
@@ -289,16 +299,18 @@ impl Elections {
         }
     }
 
-    /// Returns the best voter that is neither handicapped nor on a demoted node, if this controller
-    /// leads.
+    /// Returns the best successor among the voters that have no penalty and whose node is not
+    /// demoted. `None` unless this controller leads.
     pub(crate) fn fit_successor(&self) -> Option<ReplicaKey> {
         self.successor(|voter| !self.is_demoted(voter) && self.handicap(voter).is_none())
     }
 
-    /// Returns the live voter with the most links, and then the longest log.
+    /// Returns the live voter that reaches the most voters, with the longest log as the
+    /// tie-breaker.
     fn successor(&self, is_fit: impl Fn(BrokerId) -> bool) -> Option<ReplicaKey> {
         let state = self.quorum.state();
-        // Count from the latest response, because this process may just have been stopped.
+        // Measure liveness from the latest response instead of from now, because this process may
+        // just have been paused.
         let responses = state.all_voters().into_iter();
         let responses =
             responses.filter_map(|voter| Some((self.peers.last_response(voter)?, voter)));

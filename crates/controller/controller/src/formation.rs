@@ -1,6 +1,7 @@
 //! Quorum membership: forms the initial quorum, and then adds, replaces and removes voters.
 //!
-//! `plan` has the rule, `reconcile` carries it out, and `requests` validates what operators ask for.
+//! `plan` decides the next membership change, `reconcile` carries it out, and `requests` validates
+//! operators' requests.
 //!
 //! # Invariants
 //! * Only the lowest configured node id forms a quorum, and only after every configured voter has
@@ -35,7 +36,7 @@ use crate::{
 const ROUND: Duration = crate::probes::PING_INTERVAL;
 /// The timeout of an `Identify` call to a voter.
 const IDENTIFY_LIMIT: Duration = Duration::from_millis(500);
-/// How long a new controller waits for the other voters before it names the absent ones.
+/// How long a new controller waits for the other voters before it logs which are missing.
 const FIRST_WARNING: Duration = Duration::from_secs(3);
 const WARN_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -44,7 +45,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(15);
 struct Identified {
     key: ReplicaKey,
     blank: bool,
-    /// The store has this quorum's lineage, and does not lead a quorum of its own.
+    /// Whether the controller's store has this quorum's metadata, and the controller does not lead
+    /// a quorum of its own.
     former_member: bool,
     /// The id by which Kafka's tools name the controller, if it has one.
     log_directory_id: Option<Uuid>,
@@ -89,8 +91,8 @@ impl Formation {
         self.compare_with_configured().await;
     }
 
-    /// Names the voters that keep a new quorum from forming. Says nothing if a voter has a store:
-    /// then the quorum exists, and this controller waits to be added to it.
+    /// Logs the unreachable voters that keep a new quorum from forming. Logs nothing if any voter
+    /// has a store: the quorum then exists, and this controller waits to be added to it.
     async fn warn_of_absent_voters(&self) {
         let me = self.quorum.me().node_id;
         let others = self
@@ -197,7 +199,8 @@ impl Formation {
         if !self.peers.same_cluster(&reply.cluster_id) {
             return Err(invalid("it belongs to another cluster"));
         }
-        // Until the cluster has formed, its log is at level 1, at which no controller runs.
+        // Use at least the lowest supported level: before the cluster has formed, the level reads
+        // as 1, which no controller supports.
         let level = self
             .cluster
             .level

@@ -25,7 +25,8 @@ use crate::{
     sessions::SessionHub,
 };
 
-/// How long a controller counts as ready without a leader's message. It outlasts an election.
+/// How long a controller counts as ready without a message from a leader. This is longer than a
+/// normal election takes.
 const CONTACT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A view of a running controller: its role, its readiness, its metadata image and its metrics.
@@ -113,7 +114,7 @@ impl ControllerHandle {
     }
 
     /// Returns the round trip from this controller to each other voter. The reading of a voter that
-    /// is down or cut off has a growing `waiting_ms`.
+    /// is down or unreachable has a growing `waiting_ms`.
     pub fn links(&self) -> BTreeMap<BrokerId, Reading> {
         self.peers.links.lock().own_report(Instant::now()).links
     }
@@ -150,8 +151,8 @@ impl ControllerHandle {
         self.quorum.has_caught_up() && (self.is_active() || self.contact.is_within(CONTACT_LIMIT))
     }
 
-    /// Returns why the quorum could not rely on this controller if another one stopped (guarantee
-    /// `safe-rolling-restart`).
+    /// Returns why this controller is not ready, that is, why the quorum could not rely on it if
+    /// another controller stopped (guarantee `safe-rolling-restart`).
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         let is_voter = self
             .quorum

@@ -36,11 +36,14 @@ use crate::{
 
 /// The timeout for committing a new leader's first entries, after which activation is retried.
 const ACTIVATION_LIMIT: Duration = Duration::from_secs(10);
-/// The same if the metadata may have to be restored first.
+/// The timeout for activating a controller that may have to restore the metadata from a bucket
+/// first.
 const RESTORE_LIMIT: Duration = Duration::from_secs(120);
-/// The records in one command of a restore. Even the largest configs then fit a command.
+/// The number of records in each command of a restore. Even records with the largest configs then
+/// stay below the command size limit.
 const RESTORED_RECORDS_MAX: usize = 200;
-/// The interval at which a raft leader checks for a majority whose response is late.
+/// How often a Raft leader checks whether it still has a majority, while the majority's response is
+/// late.
 const CHECK: Duration = Duration::from_millis(50);
 
 /// One continuous period in which this node is the active controller.
@@ -86,10 +89,10 @@ impl Leadership {
             let is_pinged = self.contact.has_pinged_majority(limit);
             let leads = state.leads_within(if is_pinged { limit + STALL_MAX } else { limit })
                 && !self.quorum.has_resigned(state.term);
-            let over = period
+            let is_over = period
                 .as_ref()
-                .filter(|(active, _)| !leads || active.term != state.term);
-            if over.is_some() {
+                .is_some_and(|(active, _)| !leads || active.term != state.term);
+            if is_over {
                 tracing::info!(term = state.term, "no longer the active controller");
                 end(&publish, period.take()).await;
             }
@@ -148,12 +151,13 @@ impl Leadership {
         }
     }
 
-    /// Fails this controller if the cluster's level is too low. The check at startup cannot see that
-    /// in an empty store, or in one whose finalization was never committed.
+    /// Stops this controller if the cluster's feature level is below the supported range. The check
+    /// at startup misses that if the store was empty, or its upgrade was never committed.
     async fn check_level(&self) -> Result<(), ProposeError> {
         let level = &self.cluster.level;
         if level.get() < level.supported.min {
-            self.quorum.barrier().await?; // An entry that is not applied yet may raise it.
+            // Apply all committed entries first, because one of them may raise the level.
+            self.quorum.barrier().await?;
         }
         level.supported.check(level.get()).map_err(|error| {
             self.quorum.fail(error.to_string());
@@ -165,7 +169,8 @@ impl Leadership {
     async fn bootstrap(&self) -> Result<(), ProposeError> {
         let is_formed = || self.cluster.read(|image, _| image.cluster_id.is_some());
         if !is_formed() {
-            self.quorum.barrier().await?; // An entry that is not applied yet may form it.
+            // Apply all committed entries first, because one of them may form the cluster.
+            self.quorum.barrier().await?;
         }
         if is_formed() {
             return Ok(());
@@ -240,8 +245,8 @@ impl Leadership {
         self.quorum.propose(begins, BTreeSet::new()).await.map(drop)
     }
 
-    /// Copies this controller's static configs into the metadata, which is all that commands can
-    /// read.
+    /// Copies this controller's static config into the metadata, because applying a command may
+    /// read only the metadata.
     async fn declare_file_configs(&self) -> Result<(), ProposeError> {
         let resource = ConfigResource::ControllerFile;
         let alterations = self

@@ -28,8 +28,8 @@ impl OwnLevel {
         self.check(level)
     }
 
-    /// Checks a level that is known to have been finalized. A low one proves nothing, because it may
-    /// come from a peer or a log that is behind.
+    /// Checks that this binary supports a level that is known to have been finalized. A level below
+    /// the supported range is accepted, because it may come from a peer or a log that is behind.
     pub(crate) fn check(&self, level: Level) -> Result<(), UnsupportedLevel> {
         self.supported.check(level.max(self.supported.min))
     }

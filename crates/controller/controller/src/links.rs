@@ -1,10 +1,10 @@
-//! What a controller knows of the links between the voters: its own pings, and those that the others
-//! report in their responses (ADR 58).
+//! What a controller knows about the network links between the voters: its own pings, and the pings
+//! that the other voters report in their responses (ADR 58).
 //!
 //! # Invariants
 //! * A voter's report is used only while that voter responds.
-//! * Only responses extend the quorum's timeouts, and only if no faster majority responds. So one
-//!   slow or silent voter never delays the others.
+//! * The quorum's timeouts grow only because of slow responses, never missing ones, and only if no
+//!   faster majority responds. So one slow or silent voter never delays the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,16 +17,18 @@ use ottla_metadata::detector::{DetectorSettings, Finding, Gauge, Reading, Standi
 use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerId, MonotonicMs};
 
-/// The slowest ping in this time counts, so that a voter which stops in every second is slow.
+/// The time slot of the ping gauge. The slowest ping in each slot counts, so that a voter which
+/// pauses in every second looks slow.
 const SLOT_MS: u64 = 1_000;
 /// The interval between two probes of the store's disk.
 pub(crate) const DISK_SLOT_MS: u64 = 400;
-/// The bounds of the time after which a ping is overdue. The fixed timeouts cover the lower one.
+/// The bounds of the adaptive time after which a ping is overdue. Up to the minimum, the quorum's
+/// timeouts need no extension.
 const PING_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 const PING_TIMEOUT_MAX: Duration = Duration::from_millis(2_650);
-/// A link counts as cut once a ping has waited this long beyond its timeout.
+/// A link counts as down once a ping has waited this long beyond its timeout.
 const CUT_AFTER: Duration = Duration::from_millis(750);
-/// A report is outdated after this long.
+/// Another voter's report about its links and disk is ignored after this long.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(2_500);
 
 /// What one voter has measured.
@@ -36,12 +38,14 @@ pub(crate) struct VoterReport {
     pub(crate) links: BTreeMap<BrokerId, Reading>,
     /// The time to write and sync a page beside the controller's store.
     pub(crate) disk: Reading,
-    /// Whether its node also has the broker role, so that a new cluster knows to wait for that broker.
+    /// Whether the voter's node also has the broker role, so that a new cluster knows to wait for
+    /// that broker.
     pub(crate) has_broker: bool,
 }
 
 impl VoterReport {
-    /// Returns the slowest of the fastest links that make a majority.
+    /// Returns the round trip that this voter needs to reach a majority: with five voters, its
+    /// second fastest link.
     fn majority_link(&self) -> Option<Reading> {
         let mut links = Vec::from_iter(self.links.values().copied());
         links.sort_by_key(|link| link.typical_ms());
@@ -49,7 +53,8 @@ impl VoterReport {
     }
 }
 
-/// Returns the position of the link that completes a majority, among `links` sorted ones.
+/// Returns the index of the link that completes a majority, in a list of `links` links sorted by
+/// speed.
 fn majority_position(links: usize) -> Option<usize> {
     links.div_ceil(2).checked_sub(1)
 }
@@ -67,9 +72,10 @@ pub(crate) struct Links {
 struct Link {
     gauge: Gauge,
     timeout: AdaptiveTimeout,
-    /// Whether the last ping that has ended was answered.
+    /// Whether the last completed ping got a response.
     is_up: bool,
-    /// `None` until the first response.
+    /// The voter's latest report and when it arrived; `None` until the first response, and after a
+    /// failed ping.
     report: Option<(VoterReport, Instant)>,
 }
 
@@ -152,13 +158,14 @@ impl Links {
         majority.or_else(slowest).unwrap_or_default()
     }
 
-    /// Returns the extra time that a call needs to the first voter that `is_wanted`.
+    /// Returns the extra time that a call needs to the first voter for which `is_wanted` is true.
     pub(crate) fn extension_to(&self, is_wanted: impl Fn(BrokerId) -> bool) -> Option<Duration> {
         let (_, link) = self.links.iter().find(|(id, _)| is_wanted(**id))?;
         Some(link.timeout.extension())
     }
 
-    /// Returns the number of voters, `voter` included, not known to be cut off from it either way.
+    /// Returns how many voters `voter` reaches, including itself. A link counts unless it is known
+    /// to be down in either direction.
     pub(crate) fn reach(&self, voter: BrokerId, now: Instant) -> usize {
         let limit = PING_TIMEOUT_MIN + self.extension(now) + CUT_AFTER;
         let is_cut = |from, to| {
@@ -181,8 +188,8 @@ impl Links {
         reporting.any(|other| self.reach(*other, now) > own)
     }
 
-    /// Returns what makes `voter` a worse leader than the others, as a lowercase clause. Without
-    /// `settings`, speeds are not compared.
+    /// Returns why `voter` would be a worse leader than the other voters, as a lowercase clause, or
+    /// `None`. Without `settings`, only reachability is checked, not speed.
     pub(crate) fn handicap(
         &self,
         voter: BrokerId,

@@ -1,5 +1,5 @@
-//! The controller's listeners. All of them serve raft and brokers, so that a cluster can move from
-//! one to another with rolling restarts.
+//! The controller's listeners. Each serves both Raft and brokers, so that a cluster can move from
+//! one listener to another with rolling restarts.
 
 use std::{io, net::TcpListener};
 

@@ -33,13 +33,13 @@ pub(crate) const LEASE_HEADER: &str = "ottla-lease";
 /// Largest raft message: one append of about 1 MiB, or one entry however large it is.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// The least timeout of TCP.
+/// The minimum timeout for a TCP connect to another controller.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The HTTP/2 keep-alive settings. A dead peer is detected after the interval plus the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// With the interval, as long as the default broker session. A broken connection counts as evidence
-/// against the node's broker (guarantee `fast-failover`), so a short pause of its machine must not
-/// break it.
+/// Together with the keep-alive interval, this equals the default broker session timeout. A broken
+/// connection counts as evidence that the node's broker is dead (guarantee `fast-failover`), so a
+/// short pause of that machine must not break the connection.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(2_000);
 
 /// Returns the address with which a member joined the quorum.
@@ -53,7 +53,8 @@ pub(crate) struct Peers {
     /// This quorum's lineage, once it is known.
     pub(crate) lineage: Arc<OnceLock<Bytes>>,
     pub(crate) level: Arc<OwnLevel>,
-    /// A random number that tells this process from one that runs on a copy of its store.
+    /// A random number that distinguishes this process from a process that runs on a copy of its
+    /// store.
     pub(crate) process_id: u64,
     pub(crate) links: Mutex<Links>,
     /// The source of the addresses of members that are not configured.
@@ -133,7 +134,8 @@ impl Peers {
         self.membership.get_or_init(|| address_of);
     }
 
-    /// Returns a controller's configured address, or else the one with which it joined.
+    /// Returns a controller's configured address, or else the address with which it joined the
+    /// quorum.
     pub(crate) fn address(&self, node_id: BrokerId) -> Option<Address> {
         let joined = || self.membership.get()?(node_id);
         self.voters
@@ -173,7 +175,8 @@ impl Peers {
         self.client_at(&self.address(node_id)?)
     }
 
-    /// Asks the controller at `address` who it is, without sending a report. A slow link extends `limit`.
+    /// Asks the controller at `address` for its identity, without sending a store report. A slow
+    /// link extends `limit`.
     pub(crate) async fn identify(
         &self,
         address: &Address,
@@ -237,8 +240,8 @@ impl Peers {
         self.responses.lock().insert(replica, Instant::now());
     }
 
-    /// Makes a call that waits for neither raft nor a disk. If the controller responds, returns
-    /// whether it has prolonged this one's lease.
+    /// Pings a controller with a call that waits for neither Raft nor a disk. Returns `None`
+    /// without a response, and otherwise whether the peer has extended this leader's lease.
     pub(crate) async fn ping(&self, replica: ReplicaKey) -> Option<bool> {
         let mut client = self.client(replica.node_id)?;
         let request = self.envelope(replica, Vec::new());
@@ -303,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_lost_from_the_end_of_its_stream_to_its_next_answer() {
+    async fn a_node_counts_as_lost_from_the_end_of_its_stream_until_its_next_response() {
         let replica = |node| ReplicaKey {
             node_id: BrokerId(node),
             directory_id: uuid::Uuid::nil(),

@@ -10,7 +10,8 @@ use ottla_types::BrokerId;
 
 use crate::{cluster::Cluster, leadership::Active, raft::Quorum, sessions::SessionHub};
 
-/// With more due elections than this, the command names no partition and so covers all.
+/// The maximum number of partitions that an election command lists. With more, the command lists
+/// none, which means all partitions.
 const NAMED_MAX: usize = 10_000;
 
 /// Proposes elections of preferred leaders while this controller is active.
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_whose_preferred_replica_cannot_lead_is_not_named() {
+    fn no_election_is_requested_for_a_partition_whose_preferred_replica_cannot_lead() {
         let mut image = Image::default();
         let topic_id = TopicId::new(Uuid::from_u128(1)).unwrap();
         let name = "t".to_owned();

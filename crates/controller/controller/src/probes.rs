@@ -28,12 +28,14 @@ use crate::{
     raft::Quorum,
 };
 
-/// The interval between pings. It is three of raft's heartbeats, so that both share their wake-ups.
+/// The interval between pings. It is a multiple of Raft's heartbeat interval, so that pings and
+/// heartbeats share their thread wake-ups.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(225);
-/// A connection that works at all delivers a response within this time.
+/// The timeout of a ping. Any connection that works at all delivers a response within this time.
 const PING_LIMIT: Duration = Duration::from_secs(10);
 
-/// The file has this name only for a moment, so it needs no format and no cleanup.
+/// The name of the disk probe's file. It is unlinked right after its creation, so it needs no
+/// format and no cleanup.
 const PROBE_FILE: &str = ".ottla-probe";
 
 /// Keeps one ping to each other voter under way. Runs until it is dropped.
@@ -55,7 +57,7 @@ pub(crate) async fn ping_voters(quorum: Arc<Quorum>, peers: Arc<Peers>) {
     }
 }
 
-/// Returns the other voters, which are the configured ones until this controller is a member.
+/// Returns the other voters. Until this controller is a member, these are the configured voters.
 fn other_voters(quorum: &Quorum, peers: &Peers) -> BTreeSet<BrokerId> {
     let members = quorum.state().all_voters();
     let mut voters = BTreeSet::from_iter(members.iter().map(|key| key.node_id));
@@ -66,7 +68,7 @@ fn other_voters(quorum: &Quorum, peers: &Peers) -> BTreeSet<BrokerId> {
     voters
 }
 
-/// Pings `voter` until it is no longer one, and returns its id.
+/// Pings `voter` until it is no longer a voter, and returns its id.
 async fn ping_while_voter(quorum: &Quorum, peers: &Peers, voter: BrokerId) -> BrokerId {
     let mut stream = CallStream::default();
     while other_voters(quorum, peers).contains(&voter) {
@@ -113,8 +115,9 @@ fn report(reply: PingReply) -> Result<VoterReport, Malformed> {
     })
 }
 
-/// Writes and syncs a page in `directory` again and again, which shows the disk's speed even while
-/// raft is idle. A sole voter has nobody to compare with, and does not. Runs until it is dropped.
+/// Periodically writes and syncs a page in `directory`, which measures the disk even while Raft is
+/// idle. A sole voter skips this, because it has no other voter to compare with. Runs until it is
+/// dropped.
 pub(crate) async fn probe_disk(quorum: Arc<Quorum>, peers: Arc<Peers>, directory: PathBuf) {
     let mut file = None;
     loop {
@@ -128,7 +131,8 @@ pub(crate) async fn probe_disk(quorum: Arc<Quorum>, peers: Arc<Peers>, directory
         let open = file.take();
         let path = directory.join(PROBE_FILE);
         let probe = tokio::task::spawn_blocking(move || write_and_sync(open, &path));
-        // A disk that fails has responded too, and raft's next write reports the error.
+        // Count a failed probe as completed: this only measures latency, and Raft's next write
+        // reports a failed disk.
         file = probe.await.ok().and_then(Result::ok);
         peers.links.lock().on_disk_probed(Instant::now());
     }

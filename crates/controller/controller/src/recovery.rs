@@ -165,7 +165,7 @@ impl Survivor {
         }
     }
 
-    /// Describes a running controller, and returns whether it speaks against a recovery.
+    /// Describes a running controller, and returns whether its state is a reason not to recover.
     fn judge_reply(&self, reply: &IdentifyReply, relation: Relation) -> (String, bool) {
         let (state, objects) = match (relation, self.salvage.longer_log(reply)) {
             _ if reply.blank => ("is empty", false),
@@ -187,10 +187,10 @@ impl Survivor {
 
 enum Contact {
     Reply(Box<IdentifyReply>),
-    /// It is empty, and has not learned the node ids of its bootstrap servers yet.
+    /// The controller has no store, and has not learned the node ids of its bootstrap servers yet.
     Discovering,
     Unreachable,
-    /// Its port is open, but the call failed.
+    /// The controller's port is open, but the call failed.
     Failed(String),
 }
 

@@ -1,4 +1,5 @@
-//! Compares the lineages of two controllers, which `raft/lineage.rs` describes.
+//! Compares the lineages of two controllers: the ids of their quorum's formation and recoveries
+//! (see `raft/lineage.rs`).
 
 const ID_BYTES: usize = 16;
 
@@ -9,9 +10,9 @@ pub(crate) enum Relation {
     Unrelated,
     /// The peer has metadata from before one of this quorum's recoveries.
     Ancestor,
-    /// The peer's quorum was recovered from this one.
+    /// The peer's quorum was recovered from this controller's quorum.
     Descendant,
-    /// Both were recovered, from different survivors.
+    /// Both quorums were recovered from the same quorum, but from different survivors.
     Diverged,
 }
 
@@ -41,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_longer_lineage_of_the_same_formation_is_a_descendant() {
+    fn a_peer_is_a_descendant_only_with_the_same_formation_and_further_recoveries() {
         let lineage = |ids: &[u8]| ids.iter().flat_map(|id| [*id; 16]).collect::<Vec<_>>();
         for (own, peer, expected) in [
             (&[][..], &[][..], Relation::Unrelated),

@@ -254,7 +254,8 @@ impl controller_server::Controller for ControllerService {
         self.check_cluster(&request.into_inner().cluster_id)?;
         let is_active = self.active().await.is_some();
         let state = self.quorum.state();
-        // Raft's leader stays one after it has lost its majority.
+        // Do not name this controller as leader unless it is active: Raft still calls it leader
+        // after it has lost its majority.
         let leader = state
             .leader
             .filter(|leader| is_active || *leader != self.quorum.me());

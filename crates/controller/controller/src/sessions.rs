@@ -37,17 +37,19 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of the TCP probe that checks whether a broker's process is alive.
 const PROBE_LIMIT: Duration = Duration::from_millis(200);
 
-/// How often per session timeout the driver wakes at least, to notice its own pauses.
+/// The minimum number of times per session timeout that the driver wakes up, so that it notices
+/// when the controller itself was paused.
 const CHECKS_PER_SESSION: u32 = 8;
 
-/// For how long a handicap must last. The reports of other voters can be two pings old.
+/// For how long this controller's disk or links must be worse than the other voters' before it
+/// resigns. The other voters' reports can be two pings old.
 const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
 
-/// For how long another voter must have had more links. By then the broker at the end of the missing
-/// link is fenced, so the handover delays no failover.
+/// For how long another voter must reach more voters than this controller before this controller
+/// resigns. By then the unreachable node's broker is fenced, so the handover delays no failover.
 const OUTREACH_CONFIRMATION: Duration = Duration::from_secs(3);
 
-/// How often the driver checks a handicap or a missing link while it lasts.
+/// How often the driver rechecks a reason to resign while that reason is being confirmed.
 const CONFIRMATION_CHECK: Duration = Duration::from_millis(50);
 
 /// The longest time that an admin response waits for all brokers to apply the change.
@@ -187,7 +189,8 @@ impl SessionHub {
         }
     }
 
-    /// Returns this voter's handicap once it has lasted. `since` is the time of its first sighting.
+    /// Returns why this controller should resign because of its disk or links, once that has lasted
+    /// for [`PENALTY_CONFIRMATION`]. `since` tracks when it was first seen.
     fn handicap(
         &self,
         since: &mut Option<std::time::Instant>,
@@ -200,8 +203,9 @@ impl SessionHub {
         handicap.filter(|_| has_lasted && node.may_resign(&self.limits, now))
     }
 
-    /// Like [`SessionHub::handicap`], for a single missing link. A broker at its other end would
-    /// otherwise stay without metadata, and keep sending its clients to itself.
+    /// Returns a reason to resign once another voter has reached more voters than this controller
+    /// for [`BETTER_VOTER_CONFIRMATION`]. The broker on the unreachable node would otherwise get no
+    /// metadata, and keep directing its clients to itself.
     fn outreach(
         &self,
         since: &mut Option<std::time::Instant>,
@@ -218,7 +222,7 @@ impl SessionHub {
             .then(|| "another voter reaches a node that this one does not".to_owned())
     }
 
-    /// Gives up the role if another voter is fit for it.
+    /// Resigns as the active controller, if another voter is healthy enough to take over.
     fn resign(&self, reason: &str) {
         if let Some(successor) = self.elections.fit_successor() {
             tracing::warn!(reason, %successor, "handing over the role of the active controller");
@@ -288,9 +292,10 @@ impl SessionHub {
     }
 
     async fn propose(&self, due: Due) {
-        // A quorum recovery keeps uncommitted entries. Without this check, stopping the survivor just
-        // after the others failed would remove the only replicas that are left from their ISRs
-        // (guarantee `safe-quorum-recovery`).
+        // Confirm that the quorum still commits before proposing a shutdown. A quorum recovery
+        // keeps uncommitted entries, so stopping the survivor just after the other nodes failed
+        // would otherwise remove the only remaining replicas from their ISRs (guarantee
+        // `safe-quorum-recovery`).
         if due.action == Action::BeginShutdown && self.quorum.barrier().await.is_err() {
             self.with(|sessions| sessions.proposed(due, false, now()));
             return self.wake.notify_one();
@@ -452,7 +457,8 @@ impl SessionHub {
     }
 
     pub(crate) fn beat(&self, period: &Active, id: BrokerId, epoch: BrokerEpoch, beat: Beat) {
-        // Waking every stream for every heartbeat would take time in the square of the brokers.
+        // Wake the heartbeat streams only if something changed: waking every stream for every
+        // heartbeat would cost time quadratic in the number of brokers.
         if self.during(period, |sessions| sessions.beat(id, epoch, beat, now())) == Some(true) {
             self.notify();
         } else if self.with(|sessions| sessions.needs_attention(now())) == Some(true) {

@@ -48,7 +48,8 @@ impl Access {
         self.role.get_or_init(|| role);
     }
 
-    /// Returns whether the metadata has caught up at least once. It stays in use during elections.
+    /// Returns whether the metadata has caught up at least once. It then stays in use, also during
+    /// controller elections.
     pub(crate) fn is_loaded(&self) -> bool {
         let caught_up = match self.role.get() {
             Some(Role::Broker(broker)) => {
@@ -93,7 +94,7 @@ impl Access {
         allowed
     }
 
-    /// Returns whether an operation is allowed. For filters, so nothing is logged.
+    /// Returns whether an operation is allowed, without logging a denial. Use this to filter lists.
     pub(crate) fn permits(
         &self,
         subject: Subject<'_>,

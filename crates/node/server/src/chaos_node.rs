@@ -1,17 +1,18 @@
-//! What a node does only if `ottla chaos` started it: it dies with that process, it can lose power,
-//! and one of its log directories can fail, fill up, slow down or hang.
+//! Fault injection for a node that `ottla chaos` started: the node dies with that process, it can
+//! lose power, and one of its log directories can fail, fill up, slow down or hang.
 //!
-//! The switch is `OTTLA_CHAOS_NODE=PARENT_PID:BOOT`. SIGKILL leaves the page cache intact, so the node
-//! records how to undo each change to a log directory before it makes it, and forgets the record
-//! when a sync has covered the change. A start with another `BOOT` applies the records first. So the
-//! power can fail at any instruction, and the dying process has nothing to do.
+//! The switch is `OTTLA_CHAOS_NODE=PARENT_PID:BOOT`. SIGKILL leaves the page cache intact, so a
+//! power loss must be simulated. Before each change to a log directory, the node writes an undo
+//! record, which it deletes once a sync has covered the change. A start with another `BOOT` value
+//! applies the undo records first. So the power can fail at any instruction, and the dying process
+//! has nothing to do.
 //!
 //! # Not modelled
 //! * Files that are not written through a log directory's [`Files`] lose nothing: the controller's
 //!   RocksDB store, and the coordinators' checkpoints.
 //! * Unsynced changes are all lost, never torn or reordered. The simulator covers those cases.
-//! * The kernel's background writeback saves nothing, except that a restart with the same `BOOT` keeps
-//!   all that the previous process wrote.
+//! * The kernel's background writeback is ignored: a power loss drops every unsynced change. A
+//!   restart with the same `BOOT` keeps all that the previous process wrote.
 
 mod contents;
 mod faults;
@@ -41,7 +42,8 @@ pub(crate) fn log_dir_files(log_dirs: &[PathBuf]) -> Result<Vec<Arc<dyn Files>>,
     };
     let failed = |error: io::Error| ExitReason::Start(format!("{VARIABLE}: {error}"));
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| failed(error.into()))?;
-    // This also notices a parent that died before the call above.
+    // Comparing the parent's process id also detects a parent that died before the death signal was
+    // set.
     let parent = format!("{}:", Pid::as_raw(getppid()));
     let Some(boot) = switch.strip_prefix(&parent) else {
         return Err(ExitReason::Config(format!(
@@ -61,7 +63,7 @@ pub(crate) fn log_dir_files(log_dirs: &[PathBuf]) -> Result<Vec<Arc<dyn Files>>,
     Ok(files)
 }
 
-/// The real file system, with a record of all that is not durable yet.
+/// The real file system, plus undo records for every change that is not synced yet.
 #[derive(Debug)]
 struct VolatileFiles {
     boot: String,
@@ -71,7 +73,8 @@ struct VolatileFiles {
 }
 
 impl VolatileFiles {
-    /// Undoes the unsynced changes of another boot. Can be killed and repeated at any point.
+    /// Starts a simulated boot, and first undoes the unsynced changes of any other boot. This is
+    /// safe to kill and repeat at any point.
     fn boot(log_dir: &Path, boot: &str) -> io::Result<VolatileFiles> {
         // One subdirectory per boot, beside the log directory: hard links need the same file system.
         let boots = log_dir.with_extension("unsynced");
@@ -82,7 +85,8 @@ impl VolatileFiles {
                 let names = names::undo(&records.join("names"))?;
                 warn!(files, names, "dropped unsynced changes after a power loss");
             }
-            // A partly deleted set of records must never be applied.
+            // Rename the undo records before deleting them, so that a partly deleted set is never
+            // applied.
             let obsolete = log_dir.with_extension("obsolete");
             remove_if_present(&obsolete)?;
             fs::rename(records, &obsolete)?;
@@ -98,7 +102,7 @@ impl VolatileFiles {
     }
 }
 
-/// Lists a directory in the order of its names. A missing one is empty.
+/// Lists a directory, sorted by name. A missing directory gives an empty list.
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     if !directory.exists() {
         return Ok(Vec::new());
@@ -121,7 +125,8 @@ impl Files for VolatileFiles {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         let file = match access {
             Access::Read => return OsFiles.open(path, access),
-            // Direct I/O would need aligned buffers to save the bytes that a write replaces.
+            // Ignore direct I/O, which would need aligned buffers to save the bytes that a write
+            // replaces.
             Access::ReadWrite | Access::Direct => OsFiles.open(path, Access::ReadWrite)?,
             Access::Create | Access::Replace => {
                 self.names.add(path)?;
@@ -225,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_boot_drops_what_was_not_synced() {
+    fn only_a_simulated_power_loss_drops_unsynced_changes() {
         let kept = ["a:", "edited:ed", "replaced:new"];
         let dropped = ["edited:edited!", "removed:removed", "replaced:replaced"];
         for (boot, expected) in [("0", kept), ("1", dropped)] {
@@ -261,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_hits_only_the_directory_that_writes_first() {
+    fn a_disk_fault_affects_only_the_directory_that_writes_first() {
         for (fault, errno) in [("io-error", 5), ("full-disk", 28)] {
             let root = tempfile::tempdir().unwrap();
             let [(idle, other), (busy, file)] = ["idle", "busy"].map(|name| {

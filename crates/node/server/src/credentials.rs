@@ -35,7 +35,8 @@ impl DevCredentials {
     /// The node certificate is valid for `hosts` and for loopback.
     ///
     /// With `per_host`, each host also gets a subdirectory there, to be mounted in place of
-    /// `directory`. It has a key of its own, and neither the authority's nor the admin's password.
+    /// `directory`. That subdirectory has the host's own key, and neither the authority's key nor
+    /// the admin's password.
     ///
     /// # Errors
     /// A file cannot be read or written, or a host name is invalid.

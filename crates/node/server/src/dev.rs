@@ -1,7 +1,7 @@
 //! Generates the node configurations for `ottla dev`, a whole cluster on one machine.
 //!
-//! They are ordinary properties files and are loaded like an operator's, so a dev cluster behaves
-//! like a real one.
+//! The configurations are ordinary properties files and are loaded like an operator's, so a dev
+//! cluster behaves like a real cluster.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -69,8 +69,9 @@ fn check(options: &DevOptions) -> Result<(), ExitReason> {
     Ok(())
 }
 
-/// Returns a node's Kafka, controller, HTTP and schema registry ports. The last two are those of the
-/// compose file for three nodes; further nodes also stay below the kernel's ephemeral ports.
+/// Returns a node's Kafka, controller, HTTP and schema registry ports. For the first three nodes,
+/// the HTTP and registry ports match the compose file. The ports of further nodes stay below the
+/// kernel's ephemeral range.
 fn ports(options: &DevOptions, node: u16) -> [u32; 4] {
     let index = u32::from(node - 1);
     let kafka = u32::from(options.port) + index;

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use crate::security::NodeSecurity;
 
-/// Follows the metadata until it is dropped.
+/// Applies each change of the broker's dynamic configs, until this future is dropped.
 pub(crate) async fn follow(
     config: Arc<ServerConfig>,
     security: Arc<NodeSecurity>,
@@ -46,7 +46,8 @@ pub(crate) async fn follow(
     }
 }
 
-/// Names the changed keys without effect. After a restart these are all such keys.
+/// Logs a warning for each changed dynamic config that has no effect. After a restart, every stored
+/// key counts as changed.
 fn warn_of_ignored(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,

@@ -43,7 +43,7 @@ pub struct FormatOptions {
 pub fn format_storage(file: &Path, options: &FormatOptions) -> Result<String, ExitReason> {
     let id = &options.cluster_id;
     let config = read_config(file, Vec::new())?;
-    // Validates the id as the key does.
+    // Validate the id by loading it as the config `cluster.id`.
     read_config(file, vec![format!("cluster.id={id}")])?;
     if id.is_empty() || id.trim() != id {
         return Err(ExitReason::Config(format!("{id:?} is not a cluster id")));
@@ -53,7 +53,8 @@ pub fn format_storage(file: &Path, options: &FormatOptions) -> Result<String, Ex
     let mut formatted = Vec::new();
     let has_usable = config.log_dirs.iter().any(|dir| is_usable(dir));
     for dir in directories(&config) {
-        // The node starts without such a directory, so formatting must not stand in its way.
+        // Skip an unusable log directory: the node starts without it, so it must not make
+        // formatting fail.
         let has_store = config.roles.controller && *dir == config.metadata_log_dir;
         if has_usable && !has_store && !is_usable(dir) {
             eprintln!("Skipping {}, whose disk cannot be used.", dir.display());
@@ -220,7 +221,8 @@ fn directories(config: &ServerConfig) -> BTreeSet<&PathBuf> {
     logs.chain(metadata).collect()
 }
 
-/// Reads the identity of a directory. A controller that was never formatted has it in its store.
+/// Reads the node id and cluster id of a directory. A controller that was never formatted has them
+/// only in its store.
 fn owner(config: &ServerConfig, dir: &Path) -> Result<Option<DirOwner>, ExitReason> {
     let read = |dir: &Path| {
         let owner = DirOwner::read(&OsFiles, dir);

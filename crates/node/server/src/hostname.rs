@@ -14,8 +14,8 @@ pub fn hostname() -> String {
     }
 }
 
-/// The fully qualified form of `name` in a hosts file. Kafka advertises the canonical name, and in a
-/// Kubernetes StatefulSet other pods can resolve only that one.
+/// Returns the fully qualified form of `name` in a hosts file. Kafka advertises that canonical
+/// name, and in a Kubernetes StatefulSet other pods can resolve no other name.
 fn qualified<'a>(name: &str, hosts: &'a str) -> Option<&'a str> {
     hosts.lines().find_map(|line| {
         let mut names = line.split('#').next()?.split_whitespace().skip(1);

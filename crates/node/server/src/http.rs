@@ -75,7 +75,7 @@ pub(crate) async fn serve(
                 () = connection.ended() => {}
             }
         });
-        // Lets the new connection read its request before a flood can replace it.
+        // Let the new connection read its request before a flood of connections can evict it.
         tokio::task::yield_now().await;
     }
 }

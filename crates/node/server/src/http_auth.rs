@@ -54,7 +54,7 @@ pub(crate) struct HttpAuth {
     hashing: Budget,
 }
 
-/// Marks a request for `/metrics` that may not see names.
+/// Marks a request for `/metrics` whose response must not name topics, groups, users or clients.
 #[derive(Clone, Copy)]
 pub(crate) struct WithoutNames;
 
@@ -97,8 +97,9 @@ impl HttpAuth {
         ]
     }
 
-    /// Checks the host name of a request without a login. A browser sends no credentials to another
-    /// site's name, and with TLS it checks the name itself.
+    /// Checks the `Host` header of a request without a login, against DNS rebinding. Other requests
+    /// need no check: a browser sends no credentials to another site's name, and with TLS it
+    /// verifies the name itself.
     fn check_host(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         if self.listener.protocol().uses_tls() || self.hosts.admit(headers) {
             return Ok(());
@@ -137,7 +138,8 @@ impl HttpAuth {
         Ok(login.principal)
     }
 
-    /// Returns whether a scrape without credentials gets only the series that name nothing.
+    /// Returns whether this scrape has no credentials, and gets only the series that name no topic,
+    /// group, user or client.
     async fn omits_names(&self, client: &HttpClient, headers: &HeaderMap) -> bool {
         if self.public_metrics.is_some()
             || !self.hides_names
@@ -213,7 +215,8 @@ pub(crate) async fn check(
 ) -> Response {
     let path = request.uri().path();
     let headers = request.headers();
-    // Load balancers send any host name to these two, which name nothing.
+    // The two health checks skip the host check: load balancers send any host name, and the
+    // responses reveal no names.
     let is_probe = matches!(path, "/healthz" | "/readyz");
     let is_public =
         matches!(path, "/metrics" | "/metrics/cluster") && auth.public_metrics == Some(true);

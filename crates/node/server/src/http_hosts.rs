@@ -42,7 +42,8 @@ impl KnownHosts {
         }
     }
 
-    /// Returns whether the request may be served. One without `Host` is not from a browser.
+    /// Returns whether the request's `Host` header is acceptable. A request without that header is
+    /// not from a browser, and is accepted.
     pub(crate) fn admit(&self, headers: &HeaderMap) -> bool {
         headers.get_all(HOST).iter().all(|header| {
             let authority = Authority::try_from(header.as_bytes());
@@ -53,7 +54,8 @@ impl KnownHosts {
     fn contain(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        // These are `service`, or `service.network` if that cannot be a top-level domain.
+        // Accept container service names: a single label, or `service.network` if the last label
+        // cannot be a top-level domain.
         let is_service = host.rsplit_once('.').is_none_or(|(_, last)| {
             last.contains(|c: char| !c.is_ascii_alphabetic()) && !last.starts_with("xn--")
         });

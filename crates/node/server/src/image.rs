@@ -1,4 +1,5 @@
-//! What a node does only in the container image, where it stands in for Kafka's images (ADR 57).
+//! What a node does only in the container image, to be a drop-in replacement for Kafka's images
+//! (ADR 57).
 
 mod mounts;
 mod volumes;
@@ -21,7 +22,8 @@ use self::{
 };
 use crate::{exit::ExitReason, log_dirs::resolve, preflight::holds_kafka_data};
 
-/// A file that only the image has. Unlike a variable, it survives `su` and `env -i`.
+/// The file by which a node detects that it runs in the container image. Unlike an environment
+/// variable, it survives `su` and `env -i`.
 const MARKER: &str = "/etc/ottla/image";
 
 /// Where Kafka's images expect a properties file. The image has empty files at some of these.
@@ -40,7 +42,7 @@ const CONFIG_FILES: [&str; 9] = [
 /// In the image, returns the first properties file with content at a path of Kafka's images.
 ///
 /// # Errors
-/// A path cannot be examined. The file there may ask for logins, so it must not be passed over.
+/// One of the paths cannot be examined. It is not skipped, because a file there may require logins.
 pub(crate) fn mounted_config_file() -> Result<Option<PathBuf>, ExitReason> {
     if !is_image() {
         return Ok(None);
@@ -132,7 +134,8 @@ fn content(dir: &Path) -> Content {
     if holds_kafka_data(dir) {
         return Content::Kafka;
     }
-    // A directory that cannot be read must not be passed over. The preflight says what is wrong.
+    // Treat an unreadable directory as holding data, so that it is not skipped. The startup checks
+    // then report the error.
     let has_joined = DirOwner::read(&OsFiles, dir).map_or(true, |owner| {
         owner.is_some_and(|owner| owner.formation_id.is_some())
     });

@@ -103,8 +103,8 @@ fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, Exi
 
 /// Adds a socket on `::1` to a listener whose host name, such as `localhost`, also has that address.
 ///
-/// Clients try it first. After a refused connection librdkafka 2.16 bootstraps again, and can fail
-/// the admin request that it has meanwhile sent over IPv4 with `_DESTROY_BROKER`.
+/// Clients try `::1` first. After a refused connection, librdkafka 2.16 bootstraps again, and can
+/// fail the admin request that it has meanwhile sent over IPv4 with `_DESTROY_BROKER`.
 fn bind_ipv6_loopback(host: &str, first: &Bound) -> Option<Bound> {
     let port = first
         .socket
@@ -158,7 +158,8 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<TcpListener> {
         socket.set_only_v6(false)?;
     }
     // With SO_REUSEADDR, another process can bind the port until this socket listens. So a socket
-    // that listens later uses it only if it must: after a restart, while old connections linger.
+    // that listens later sets the option only if binding fails without it: after a restart, while
+    // old connections linger.
     if backlog.is_some() || socket.bind(&address.into()).is_err() {
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_host_takes_ipv4_too() {
+    fn an_empty_host_also_accepts_ipv4_connections() {
         let every = bind_address("", 0, Some(10)).unwrap();
         let port = every.local_addr().unwrap().port();
         std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();

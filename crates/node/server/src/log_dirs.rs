@@ -69,8 +69,8 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
     Ok(())
 }
 
-/// Keeps the broker off the directories whose disk is not mounted: its replicas would fill the file
-/// system below, and vanish when the disk returns.
+/// Keeps the broker from using the log directories whose disk is not mounted. Its replicas would
+/// fill the file system under the mount point, and vanish when the disk is mounted again.
 pub(crate) fn leave_out_unmounted(config: &mut BrokerConfig) {
     let layout = Layout::read(&config.server.log_dirs);
     for dir in std::mem::take(&mut config.log_dirs) {
@@ -89,7 +89,8 @@ pub(crate) fn is_unmounted(config: &ServerConfig, dir: &Path) -> bool {
     Layout::read(&config.log_dirs).missing_mount(dir).is_some()
 }
 
-/// Records what the next start checks, once the broker has the cluster's metadata.
+/// Writes the layout file (mount points and the store's location) that the next start checks, once
+/// the broker has the cluster's metadata.
 pub(crate) async fn record_layout(config: Arc<ServerConfig>, broker: BrokerHandle) {
     let mut images = broker.image_changes();
     while broker.image().cluster_id.is_none() {

@@ -1,7 +1,7 @@
 //! A file in which a controller records its cluster's members, readable without opening RocksDB.
 //!
-//! It is used only when the configuration lists no voters. If it is missing or corrupt, the node
-//! repeats discovery or fails to start; it never forms a new quorum over existing data.
+//! The file is used only when the configuration lists no voters. If it is missing or corrupt, the
+//! node repeats discovery or fails to start; it never forms a new quorum over existing data.
 
 use std::{
     fs::{self, File},
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn golden_record_round_trips_and_a_damaged_one_is_ignored() {
+    async fn golden_members_file_round_trips_and_a_damaged_file_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let members = Members {
             voters: parse_voters("1@a:9093,2@[::1]:9093").unwrap(),

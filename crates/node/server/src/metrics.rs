@@ -50,7 +50,8 @@ pub(crate) use remote::RemoteMetrics;
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
     pub(crate) started_at_seconds: f64,
-    /// For how long the metadata has been stale. Gauges that would pass for current are then left out.
+    /// For how long the metadata has been stale. While it is, gauges that depend on current
+    /// metadata are left out.
     pub(crate) stale_for: Option<Duration>,
     /// The level of `ottla.version` in this node's metadata; zero until it has any.
     pub(crate) finalized_level: i16,

@@ -72,7 +72,7 @@ pub(crate) struct Node {
     groups: Option<Groups>,
     transactions: Option<Transactions>,
     gateway: Option<Gateway>,
-    /// The tasks that need the broker, and stop before it.
+    /// The tasks that need the broker, and stop before the broker does.
     services: TaskGroup,
     /// The tasks that run until the node has stopped its roles.
     tasks: TaskGroup,
@@ -448,8 +448,9 @@ impl Node {
         }
     }
 
-    /// Does what the broker's own rejection would have done (guarantee `unique-node-identity`): in
-    /// a copy of a combined node, the controller is rejected first.
+    /// Marks the log directories as a copy, as the broker would on its own rejection (guarantee
+    /// `unique-node-identity`). On a copy of a combined node the controller is rejected first, so
+    /// the broker never gets that far.
     async fn mark_logs_as_copy(&self) {
         let epoch = self
             .broker

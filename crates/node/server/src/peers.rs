@@ -103,12 +103,13 @@ impl Peers {
     }
 }
 
-/// Returns a listener that accepts only the returned client, through a random password.
+/// Returns the security settings of a listener and of the only client that it accepts, which share
+/// a random password.
 fn private_login(name: &str) -> Result<(ListenerSecurity, ClientSecurity), SettingError> {
     let protocol = SecurityProtocol::SaslPlaintext;
     let password = random_text();
     let user = format!("SCRAM-SHA-256=[name=node,password={password}]");
-    // A JAAS entry of its own keeps the listener from using the node's JAAS file.
+    // Give the listener its own JAAS entry, so that it does not use the node's JAAS file.
     let jaas = format!("{SCRAM_MODULE} required username=\"node\" password=\"{password}\";");
     let properties = [
         ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),

@@ -93,7 +93,8 @@ impl Preflight {
         Ok(found)
     }
 
-    /// Checks the log directories. One with an I/O error is tolerated while another is usable.
+    /// Checks the log directories. A directory with an I/O error is tolerated as long as another
+    /// directory is usable.
     fn check_log_dirs(&mut self, dirs: &[PathBuf]) -> Result<(), ExitReason> {
         let has_usable = dirs.iter().any(|dir| is_usable(dir));
         let mut owners: Vec<(&PathBuf, DirOwner)> = Vec::new();
@@ -238,7 +239,8 @@ pub(crate) fn holds_kafka_data(dir: &Path) -> bool {
     }
 }
 
-/// Says what to change if the directory, or its nearest existing parent, is another user's.
+/// Returns advice for an error message if the directory, or its nearest existing parent, belongs to
+/// another user.
 fn owner_advice(dir: &Path) -> String {
     let own = rustix::process::geteuid().as_raw();
     let stat = dir.ancestors().find_map(|path| rustix::fs::stat(path).ok());

@@ -78,7 +78,7 @@ pub(crate) async fn record_new(config: &ServerConfig) -> Result<(), ExitReason> 
     written.map_err(|error| ExitReason::Start(format!("write to {}: {error}", directory.display())))
 }
 
-/// Records that this node is the only voter of a new quorum, unless it already belongs to one.
+/// Records that this node is the only voter of a new quorum, unless it already belongs to a quorum.
 pub(crate) fn record_standalone(config: &ServerConfig) -> Result<(), ExitReason> {
     let directory = store_directory(config);
     if has_store(config) || Members::read(&directory).is_some() {

@@ -17,7 +17,8 @@ pub(crate) use auth::router;
 pub(crate) use validation::Validation;
 
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after the start for which a new topic waits for the rest of a new cluster.
+/// For how long after the start the creation of the registry's topic waits for the other brokers of
+/// a new cluster.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct BrokerHost {

@@ -1,4 +1,5 @@
-//! Connects a node to its bucket: the checks at startup, the origin of a new cluster, and the broker's tasks.
+//! Connects a node to its bucket: the checks at startup, the restore of a new cluster, and the
+//! broker's backup calls.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use ottla_types::BrokerId;
 
 use crate::exit::ExitReason;
 
-/// How long a start waits for a store that does not respond.
+/// How long a starting node waits for an object store that does not respond.
 const START_WAIT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -32,7 +33,8 @@ pub(crate) struct NodeBucket {
 }
 
 impl NodeBucket {
-    /// Returns `None` without a bucket. A store that is down does not keep the node from starting.
+    /// Opens the node's bucket, or returns `None` if none is configured. An object store that is
+    /// down does not keep the node from starting.
     pub(crate) async fn open(server: &ServerConfig) -> Result<Option<Arc<NodeBucket>>, ExitReason> {
         let Some(config) = server.remote.clone() else {
             return Ok(None);
@@ -43,7 +45,8 @@ impl NodeBucket {
         let store = ottla_bucket::open(&config.url, &config.options)
             .map_err(|error| refused(&error.to_string()))?;
         let bucket = Bucket::new(store, config.cache_bytes);
-        // A drill must not write. Its brokers never claim the bucket, and all others test it first.
+        // Test conditional writes only if the broker may become the bucket's owner. A read-only
+        // restore must not write anything.
         let may_be_read_only_restore = config
             .restore
             .as_ref()
@@ -121,7 +124,8 @@ impl Origin for NodeBucket {
     }
 }
 
-/// Streams of their own, so that a large report delays no transaction.
+/// The backup's access to other brokers. It has its own streams, so that a large report delays no
+/// transaction markers.
 pub(crate) struct RemotePeers {
     pub(crate) streams: Arc<PeerStreams>,
     pub(crate) transactions: TransactionsHandle,
@@ -145,7 +149,8 @@ impl Peers for RemotePeers {
     }
 }
 
-/// Serves the calls of other brokers away from client traffic.
+/// Returns the handler of other brokers' backup calls, which runs on the bucket's threads and not
+/// on those that serve clients.
 pub(crate) fn server(remote: Remote) -> Serve<BackupCall, BackupReply> {
     Arc::new(move |call| {
         let task = AbortOnDropHandle::new(runtime().spawn(remote.clone().serve(call)));

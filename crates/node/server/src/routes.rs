@@ -25,8 +25,8 @@ pub(crate) trait NodeStatus: Send + Sync + 'static {
     fn cluster_metrics(&self) -> BoxFuture<'_, Result<NamedMetrics, ClusterMetricsError>>;
     /// Returns why the node cannot serve traffic, or `None` if it can.
     fn not_serving_reason(&self) -> Option<String>;
-    /// Returns why the node does not serve, is impaired or has not caught up, or `None` if it is safe to
-    /// take the next node down (guarantee `safe-rolling-restart`).
+    /// Returns why the node does not serve, is degraded or has not caught up, or `None` if it is
+    /// safe to take the next node down (guarantee `safe-rolling-restart`).
     fn not_ready_reason(&self) -> Option<String>;
 }
 
@@ -75,7 +75,8 @@ async fn cluster_metrics(
     }
 }
 
-/// With the query `serving`, for load balancers, a node that is demoted or catching up counts as ready.
+/// Serves `/readyz`. With the query `serving`, meant for load balancers, a node that is demoted or
+/// catching up counts as ready.
 async fn ready(State(node): State<Node>, uri: Uri) -> impl IntoResponse {
     let reason = match uri.query() {
         Some("serving") => node.not_serving_reason(),

@@ -75,8 +75,8 @@ impl NodeSecurity {
         Ok(node)
     }
 
-    /// Keeps changed store files from replacing those with which the node reaches its peers, unless
-    /// the peers would accept them.
+    /// Makes the node test changed TLS stores before it uses them for connections between nodes, so
+    /// that a bad certificate cannot disconnect it from its peers.
     async fn try_stores_first(&self, config: &ServerConfig) {
         if config.quorum == QuorumConfig::SingleNode {
             return;
@@ -132,7 +132,8 @@ impl NodeSecurity {
     /// Keeps the certificates and token keys of all listeners current until it is dropped.
     pub(crate) async fn maintain(self: Arc<Self>) {
         let listeners = self.listeners.values().map(|listener| listener.maintain());
-        // A broker that waited for a token when it reconnects to the controller could be fenced.
+        // Refresh the clients' tokens in advance too: a broker that had to wait for a token while
+        // it reconnects to the controller could be fenced.
         tokio::join!(
             join_all(listeners),
             self.controller.maintain(),
@@ -172,8 +173,9 @@ impl NodeSecurity {
         Ok(client)
     }
 
-    /// Rejects a configuration in which, as Kafka allows, the nodes get CLUSTER_ACTION from
-    /// `allow.everyone.if.no.acl.found`. Such a node would start, but reach no other.
+    /// Rejects a configuration in which the nodes rely on `allow.everyone.if.no.acl.found` for
+    /// CLUSTER_ACTION. Kafka allows that, but an Ottla node would start and then reach no other
+    /// node.
     fn check_own_principals(
         &self,
         config: &ServerConfig,
@@ -257,7 +259,7 @@ pub(crate) fn hides_names(config: &ServerConfig) -> bool {
 }
 
 /// Returns whether this is a secured single node whose controller listener is implicit. Only its
-/// own broker may use that listener, or any local process could bypass the ACLs.
+/// own broker may use that listener, because otherwise any local process could bypass the ACLs.
 pub(crate) fn has_private_controller(config: &ServerConfig) -> bool {
     config.quorum == QuorumConfig::SingleNode
         && is_secured(config)

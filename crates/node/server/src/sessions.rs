@@ -45,8 +45,8 @@ impl Sessions {
         }
     }
 
-    /// Stores a login that was verified against `users`. At the limit, it replaces the session that
-    /// expires first among those of the user who has the most.
+    /// Stores a login that was verified against `users`. At the limit, evicts the session that
+    /// expires first among the sessions of the user who has the most.
     pub(crate) fn open(&self, secret: &str, login: &Login, users: &ScramUsers) {
         let (mut open, now) = (self.open.lock(), Instant::now());
         open.retain(|_, session| now < session.expires);

@@ -1,12 +1,12 @@
 //! Makes sure that a node with a configuration for ZooKeeper mode is the only broker (ADR 57).
 //!
-//! The node claims an ephemeral node in that ZooKeeper for as long as it runs, and watches for
-//! brokers of Kafka there. ZooKeeper holds nothing else of Ottla's.
+//! The node holds an ephemeral znode in that ZooKeeper as a lock for as long as it runs, and
+//! watches for Kafka brokers there. Ottla stores nothing else in ZooKeeper.
 //!
 //! # Invariants
-//! * A node starts only with the claim, or as broker 1 while ZooKeeper does not respond. Ids are
-//!   unique, so at most one broker of a cluster starts without the claim.
-//! * A node that finds another broker for longer than a dead one's session lasts stops.
+//! * A node starts only with the lock, or as broker 1 while ZooKeeper does not respond. Ids are
+//!   unique, so at most one broker of a cluster starts without the lock.
+//! * A node stops if it sees another broker for longer than a dead broker's session could last.
 
 mod session;
 
@@ -22,16 +22,17 @@ use crate::exit::ExitReason;
 
 /// The interval between requests, which also keep the session alive.
 const ROUND: Duration = Duration::from_millis(500);
-/// How long another broker must be seen. The session of a killed Kafka broker lasts 18 s.
+/// For how long another broker must be registered in ZooKeeper before this node stops. The session
+/// of a killed Kafka broker lasts 18 s.
 const RIVAL_LIMIT: Duration = Duration::from_secs(25);
 /// How long a node waits for a ZooKeeper that starts at the same time.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
-/// How long broker 1 waits for the first response.
+/// How long broker 1 waits for ZooKeeper's first response before it starts without the lock.
 const FIRST_RESPONSE_LIMIT: Duration = Duration::from_millis(500);
 /// How long a stopping node waits for its session to close.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
-/// What ZooKeeper last said.
+/// Whether this node is the only broker, according to ZooKeeper's last response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Standing {
     NotAsked,
@@ -40,15 +41,17 @@ enum Standing {
     Alone,
     /// Another broker uses this ZooKeeper, or did until a moment ago.
     Rival,
-    /// The rival has outlasted [`RIVAL_LIMIT`]. This is final.
+    /// The other broker has stayed for longer than [`RIVAL_LIMIT`], so this node must stop. This
+    /// state is final.
     Lost,
 }
 
-/// The attempt to be the only broker, which a thread of its own keeps up.
+/// The lock in ZooKeeper that makes this node the only broker. A dedicated thread acquires and
+/// holds it.
 pub(crate) struct Claim {
     config: ZooKeeperConfig,
     standing: watch::Receiver<Standing>,
-    /// Dropping it stops the thread.
+    /// Dropping this sender stops the thread that holds the lock.
     stop: mpsc::SyncSender<()>,
 }
 
@@ -115,7 +118,7 @@ impl Claim {
         }
     }
 
-    /// Gives up the claim, so that the next start need not wait for the session to expire.
+    /// Releases the lock, so that the next start need not wait for the ZooKeeper session to expire.
     pub(crate) async fn release(mut self) {
         drop(self.stop);
         let ended = async { while self.standing.changed().await.is_ok() {} };
@@ -131,7 +134,7 @@ impl Claim {
     }
 }
 
-/// A session, and whether it owns the claimed node.
+/// A ZooKeeper session, and whether it holds the lock.
 struct Contact {
     session: Session,
     has_claim: bool,
@@ -151,7 +154,8 @@ fn keep(config: &ZooKeeperConfig, report: &watch::Sender<Standing>, stop: &mpsc:
             }
             Ok(false) => Standing::Lost,
             Err(error) => {
-                // A restarted ZooKeeper restores this node's own session, which looks like a rival.
+                // Restart the timer after an error: a restarted ZooKeeper restores this node's old
+                // session, which looks like another broker until it expires.
                 contact = None;
                 rival_since = None;
                 Standing::Unknown(error.to_string())
@@ -181,7 +185,7 @@ fn is_alone(config: &ZooKeeperConfig, contact: &mut Option<Contact>) -> io::Resu
         }),
     };
     if !*has_claim {
-        // The node is at the root, because the chroot need not exist.
+        // Create the lock's znode at the root, because the chroot need not exist.
         let chroot = config.chroot.replace('%', "%25").replace('/', "%2F");
         *has_claim = session.create_ephemeral(&format!("/ottla-single-node{chroot}"))?;
     }

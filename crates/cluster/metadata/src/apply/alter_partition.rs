@@ -70,8 +70,8 @@ impl Draft<'_> {
         Ok(state)
     }
 
-    /// Checks that each proposed ISR member is in service, in the broker epoch in which the leader
-    /// saw it (guarantee `isr-completeness`).
+    /// Checks that each proposed ISR member is in service, and has not registered again since the
+    /// leader saw that member in sync (guarantee `isr-completeness`).
     fn check_members(
         &self,
         proposal: &AlterPartition,

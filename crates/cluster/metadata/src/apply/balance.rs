@@ -1,8 +1,10 @@
-//! Stores the intent that the balancer acts on, and starts its moves (ADR 45).
+//! Applies the balancer's commands: stores what operators ask for (broker flags, replication
+//! factors), and starts the planned replica moves (ADR 45).
 //!
 //! # Invariants
 //! * A move applies only to the partition epoch for which it was planned.
-//! * A decommissioning or cordoned broker gets no new replica. An undelete brings back its old ones.
+//! * A decommissioning or cordoned broker gets no new replica. Undeleting a topic does bring back
+//!   the replicas that such a broker had.
 //! * The directories of a decommissioned broker never register again (guarantee
 //!   `safe-reassignment`).
 
@@ -18,7 +20,7 @@ use crate::{
     PartitionRecord, PlannedMove, Record, Registration,
 };
 
-/// The number of partitions that a refusal names.
+/// The maximum number of partitions that the error for a refused decommission lists.
 const NAMED_MAX: usize = 10;
 
 impl Draft<'_> {
@@ -125,7 +127,8 @@ impl Draft<'_> {
         self.emit_partitions(changed);
     }
 
-    /// Refuses to decommission a broker without which some partitions would have too few.
+    /// Refuses to decommission a broker if fewer brokers would remain than some partition's
+    /// replication factor.
     fn check_dispensable(&self, broker_id: BrokerId) -> Result<(), CommandError> {
         let (others, mut stranded) = self.image.stranded_without(broker_id);
         let describe = |(id, record): (PartitionId, &PartitionRecord)| {
@@ -148,7 +151,9 @@ impl Draft<'_> {
         )))
     }
 
-    /// Changes nothing if the decommission will be refused all the same.
+    /// Lowers the replication factor of each partition that needs more brokers than remain without
+    /// `broker_id`. Changes nothing if no broker would remain, because that decommission is refused
+    /// anyway.
     fn lower_stranded(&mut self, broker_id: BrokerId) {
         let (others, stranded) = self.image.stranded_without(broker_id);
         let lower = |(id, before): (PartitionId, &PartitionRecord)| {
@@ -205,8 +210,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Refuses a directory of a decommissioned broker. One that had failed or was absent by then is
-    /// known by the broker epoch that it holds.
+    /// Refuses a registration that includes a log directory of a decommissioned broker. A directory
+    /// that was failed or absent during the decommission is not listed by id, and is recognized by
+    /// the old broker epoch stored in it.
     pub(super) fn check_not_retired(
         &self,
         registration: &Registration,
@@ -226,8 +232,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Bars the directories of a broker that is being removed, and drops its dynamic configs, which
-    /// a new broker with its id must not inherit.
+    /// Bans the log directories of a decommissioned broker from registering again. Also drops the
+    /// broker's dynamic configs, which a new broker with the same id must not inherit.
     pub(super) fn retire(&mut self, broker: BrokerRecord) {
         let broker_id = broker.broker_id;
         self.emit(Record::Decommissioned {

@@ -44,7 +44,8 @@ impl Draft<'_> {
             }
         }
         let broker_epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
-        // With several directories, each replica is judged by the one that holds it (ADR 47).
+        // If the broker has or had several log directories, data loss is decided per replica, by
+        // the directory that holds the replica (ADR 47).
         let change = former.as_ref().filter(|former| {
             let had_several =
                 former.known_directories().len() > 1 && self.image.level() >= Level::V2;
@@ -57,7 +58,8 @@ impl Draft<'_> {
         let stale = former
             .as_ref()
             .is_some_and(|former| is_older_copy(former, registration));
-        // A directory that returns after an older copy ran in its place has the lower epoch too.
+        // An older copy of the directory may have run in place of the original, and stored a newer
+        // broker epoch. The returning original then has the lower epoch, but is not stale.
         let is_awaited = || {
             let partitions = self.image.partitions();
             let mut logs = partitions.flat_map(|(_, record)| record.absent_logs());
@@ -65,7 +67,9 @@ impl Draft<'_> {
         };
         let directory_epoch = DirectoryEpoch {
             stale: stale && !is_awaited(),
-            // After a restore of the controllers, the directory replaces its epoch by a lower one.
+            // After the controllers were restored from a backup, the new broker epoch can be lower
+            // than the stored one, and the broker overwrites it. So expect no more than the new
+            // epoch.
             recorded: registration
                 .directory_epochs
                 .iter()
@@ -107,7 +111,7 @@ impl Draft<'_> {
             change,
             level: self.image.level(),
         };
-        // A broker that was not registered has replicas only in deleted topics.
+        // A broker that was not registered has replicas only in soft-deleted topics.
         if former.is_some() {
             self.restart_replicas(&restart, live);
         }
@@ -130,7 +134,8 @@ impl Draft<'_> {
         {
             return Err(CommandError::ForgottenByControllers);
         }
-        // A directory that has lost its identity starts afresh, whatever else it holds.
+        // Skip this check if the broker reports that all its replicas may have lost data, as with a
+        // new log directory: none of its logs is trusted anyway.
         let recorded = registration.directory_epoch.recorded;
         if !registration.unclean
             && recorded.is_some_and(|epoch| !self.image.quorum.descends_from_issuer(epoch))
@@ -214,8 +219,9 @@ impl Draft<'_> {
             unfenced.fenced = false;
             unfenced.flags.remove(&BrokerFlag::Lost);
             unfenced.directory_epoch.stale = false;
-            // Only a ready broker is known to have persisted its epoch. Expecting it earlier would
-            // make a crash during registration look like a restored directory.
+            // Only a broker that is ready is known to have stored its broker epoch on disk. If the
+            // controller expected the epoch earlier, a crash during registration would look like a
+            // directory that was restored from a backup.
             if broker.directory_epoch.will_record {
                 unfenced.directory_epoch.recorded = Some(broker_epoch);
             }
@@ -270,7 +276,8 @@ impl Draft<'_> {
     }
 
     /// Unregisters a broker that is fenced and holds no replicas (guarantee `consistent-metadata`).
-    /// Kafka also accepts one with replicas, which is decommissioned instead.
+    /// Kafka also unregisters a broker that still has replicas; Ottla starts to decommission such a
+    /// broker instead.
     pub(super) fn unregister_broker(
         &mut self,
         broker_id: BrokerId,
@@ -294,7 +301,8 @@ impl Draft<'_> {
             return Outcome::Refused(CommandError::InvalidRequest(reason));
         }
         if broker.has(BrokerFlag::Decommissioning) {
-            // A node whose broker is refused exits, which would cost the quorum a voter.
+            // A combined node exits when its broker may not register, so the controller quorum
+            // would lose a voter.
             if self.image.quorum.voters.contains_key(&broker_id) {
                 let reason = format!("run `ottla quorum remove {broker_id}` first");
                 return Outcome::Refused(CommandError::InvalidRequest(reason));
@@ -331,8 +339,8 @@ impl Draft<'_> {
     }
 }
 
-/// Checks that a new process may take the place of the registered one (guarantee
-/// `unique-node-identity`).
+/// Checks that a new process may replace the process that is registered under its broker id
+/// (guarantee `unique-node-identity`).
 fn check_succession(
     former: &BrokerRecord,
     registration: &Registration,
@@ -345,7 +353,8 @@ fn check_succession(
             address: former.replication_address.clone(),
         });
     }
-    // Anything but a restart in place waits for the fencing: the broker may only be reconnecting.
+    // A process with other log directories or another address must wait until the registered broker
+    // is fenced, because that broker may only be reconnecting.
     let is_in_place = share_a_directory(&former.directory_ids, &registration.directory_ids)
         && former.replication_address == registration.replication_address;
     if !former.fenced && !is_in_place {
@@ -358,7 +367,7 @@ fn check_succession(
     Ok(())
 }
 
-/// Judges all of a broker's replicas together, as those of one disk.
+/// Returns whether a restarted broker may have lost data, with one result for all its replicas.
 fn data_state(former: &BrokerRecord, registration: &Registration, is_stale: bool) -> DataState {
     let before = &former.directory_ids;
     let now = &registration.directory_ids;

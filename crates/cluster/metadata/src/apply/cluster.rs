@@ -62,8 +62,8 @@ impl Draft<'_> {
     }
 
     pub(super) fn activate(&mut self, index: u64, activation: Uuid) -> Outcome {
-        // Kafka's producer ids start at zero, and a mirror may bring them here (guarantee
-        // `ids-never-reused`).
+        // Skip producer ids also in a new cluster: Kafka's producer ids start at zero, and a mirror
+        // may later copy records with those ids into this cluster (guarantee `ids-never-reused`).
         let is_used = !self.image.history.is_empty() || self.image.next_producer_id.get() > 0;
         if is_used || self.image.level() >= ottla_types::Level::V2 {
             self.skip_producer_ids(activation);

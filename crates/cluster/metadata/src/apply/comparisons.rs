@@ -1,4 +1,5 @@
-//! Applies the reports of a challenge: see `partition/comparison.rs`.
+//! Applies the reports with which a follower and its leader compare their logs after an outage. The
+//! rules are in `partition/comparison.rs`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use crate::partition::ReplicaEvent;
 use crate::{Comparison, Outcome};
 
 impl Draft<'_> {
-    /// Begins or decides challenges. A report from another leader epoch changes nothing.
+    /// Starts or decides a log comparison for each report. A report from another leader epoch
+    /// changes nothing.
     pub(super) fn compare_logs(
         &mut self,
         reporter: BrokerId,

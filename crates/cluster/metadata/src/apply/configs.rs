@@ -15,10 +15,11 @@ use crate::settings::{MIN_INSYNC_REPLICAS, parse_min_isr};
 use crate::{AlterConfigOp, CommandError, ConfigAlteration, ConfigResource, Outcome, Record};
 
 const VALUE_BYTES_MAX: usize = 32_767;
-/// Bounds the time for which one command keeps the controllers from everything else (guarantee
-/// `tenant-fairness`).
+/// The maximum total size of the list values that one command appends to or subtracts from. Parsing
+/// them blocks all other commands (guarantee `tenant-fairness`).
 const LIST_BYTES_MAX: usize = 1 << 20;
-/// Every broker compiles their patterns, and tests each client against all of them.
+/// The maximum number of client metrics subscriptions (KIP-714). Every broker compiles the patterns
+/// of all subscriptions, and tests each client against them.
 const SUBSCRIPTIONS_MAX: usize = 100;
 const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
@@ -51,7 +52,8 @@ impl Draft<'_> {
         Outcome::AlteredConfigs(results)
     }
 
-    /// Returns the size of the lists that an alteration has to split into their elements.
+    /// Returns the size in bytes of the comma-separated lists that the alteration's appends and
+    /// subtractions must parse.
     fn list_bytes(&self, alteration: &ConfigAlteration) -> usize {
         let stored = self.image.configs_of(&alteration.resource);
         let sizes = alteration.ops.iter().map(|(key, op)| match op {

@@ -1,8 +1,10 @@
 //! Producer ids and leader epochs, which are never issued twice (guarantee `ids-never-reused`).
 //!
-//! Restored controllers do not know what they issued after the backup, and a broker that could tell
-//! them may be down. So they skip a random distance: producer ids at every activation, and leader
-//! epochs, which have only 31 bits, when a broker shows that the metadata went back in time.
+//! Controllers that were restored from a backup do not know which values they issued after the
+//! backup, and a broker that has seen those values may be down. So the controllers skip a random
+//! number of values. They skip producer ids whenever a controller becomes active. They skip leader
+//! epochs, which have only 31 bits, only when a registering broker shows that the metadata is
+//! outdated.
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 use uuid::Uuid;
@@ -13,14 +15,15 @@ use crate::{CommandError, Outcome, Record, Registration};
 
 /// The number of producer ids in one allocated block (guarantee `ids-never-reused`).
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
-/// The least number of producer id blocks to skip; at most twice as many are. The ids last for 90
-/// million activations.
+/// The minimum number of producer id blocks in one random skip; the maximum is twice this. The
+/// 63-bit ids last for about 90 million controller activations.
 const SKIPPED_BLOCKS: u32 = 1 << 25;
-/// The least number of leader epochs to skip; at most twice as many are.
+/// The minimum number of leader epochs in one random skip; the maximum is twice this.
 const SKIPPED_EPOCHS: u16 = 2 * LeaderEpoch::JUMP_MIN;
 
 impl Draft<'_> {
-    /// Returns whether the broker's directory holds a registration that this metadata lacks.
+    /// Returns whether the broker's log directory stores a newer broker epoch than the metadata
+    /// has, which means that the controllers were restored from a backup.
     pub(super) fn is_ahead(&self, registration: &Registration) -> bool {
         let known = self.image.broker(registration.broker_id);
         known.is_some_and(|known| registration.directory_epoch.recorded > Some(known.epoch))
@@ -63,7 +66,8 @@ impl Draft<'_> {
         for &(id, used) in leader_epochs {
             let known = self.image.partition(id);
             if known.is_some_and(|known| known.leader_epoch() < used) {
-                // Other replicas may hold later epochs.
+                // Skip ahead, because other replicas may have seen later leader epochs than this
+                // broker.
                 self.raise_leader_epoch(id, used, SKIPPED_EPOCHS.into());
             }
         }

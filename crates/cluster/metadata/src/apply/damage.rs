@@ -4,8 +4,8 @@
 //! # Invariants
 //! * A damaged replica stays in the ISR until another replica with all committed records leads.
 //! * Every change bumps the leader epoch, which invalidates the replica's earlier acknowledgements
-//!   (guarantee `safe-reassignment`). Once it sees that epoch it may truncate, and it must catch up
-//!   to rejoin the ISR.
+//!   (guarantee `safe-reassignment`). In the new epoch the damaged replica may truncate its log,
+//!   and must catch up to rejoin the ISR.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
-//! Stores the detector's verdicts, and moves leaderships accordingly (ADR 58).
+//! Stores which brokers and disks the slow-node detector has demoted, and moves leaderships away
+//! from them (ADR 58).
 //!
 //! # Invariant
-//! A demotion takes no replica out of an ISR. The leaders do that, where enough members remain
-//! (guarantee `slow-nodes-demoted`).
+//! A demotion removes no replica from an ISR. The partition leaders do that, if enough ISR members
+//! remain (guarantee `slow-nodes-demoted`).
 
 use std::collections::BTreeSet;
 

@@ -140,10 +140,10 @@ impl Draft<'_> {
 impl crate::Image {
     /// Returns whether the controller needs this broker's log end to elect a leader.
     ///
-    /// This applies to leaderless partitions with an empty ISR and ELR. All last known ELR members
-    /// report if any of them acknowledged records before flushing. If the last known ELR is empty,
-    /// all replicas report, to inform an operator's unclean election. They also do after a quorum
-    /// recovery.
+    /// The controller needs log ends only for a leaderless partition with an empty ISR and ELR. All
+    /// members of the last known ELR report if any of them acknowledges without fsync, or after a
+    /// quorum recovery. If the last known ELR is empty, all replicas report, so that an operator's
+    /// unclean election can pick the longest log.
     pub fn asks_for_log(&self, topic: &str, record: &PartitionRecord, broker_id: BrokerId) -> bool {
         let acks_before_flush = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| {

@@ -103,8 +103,9 @@ impl Draft<'_> {
 }
 
 impl Image {
-    /// Returns the partitions in which a preferred election may change something: those without a
-    /// leader and, with `give_back`, those whose preferred replica can take over.
+    /// Returns the partitions in which a preferred leader election may change something: the
+    /// leaderless partitions and, if `give_back` is set, those whose preferred replica can take
+    /// over.
     pub fn due_elections(&self, live: &BTreeSet<BrokerId>, give_back: bool) -> Vec<PartitionId> {
         let electable = electable(self, live);
         let is_due = |record: &PartitionRecord| {

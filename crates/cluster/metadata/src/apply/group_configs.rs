@@ -1,5 +1,5 @@
-//! Bounds group configs, which need no existing group and never expire (guarantee
-//! `tenant-fairness`).
+//! Limits the memory of group configs, which a client can set for any group id and which never
+//! expire (guarantee `tenant-fairness`).
 //!
 //! The broker names the requester under [`GROUP_CONFIG_OWNER`], which is stored like a config. A
 //! group's configs belong to the last tenant that enlarged them.
@@ -10,17 +10,19 @@ use ottla_budget::{Ledger, Tenant};
 
 use crate::{CommandError, ConfigResource, Image};
 
-/// The hidden group config that names the tenant who is charged for the others.
+/// The hidden group config that names the tenant who is charged for the group's other configs.
 pub const GROUP_CONFIG_OWNER: &str = "ottla.owner";
-/// The memory of all group configs in one image. All controllers must agree on it.
+/// The maximum memory of all group configs in one image. It is not configurable, because all
+/// controllers must use the same limit.
 const BYTES_MAX: usize = 32 << 20;
 
 type Configs = BTreeMap<String, String>;
 
-/// Returns the memory of a group's configs, with the first node of their map.
+/// Estimates the memory in bytes of a group's configs, including the fixed overhead of their map.
 fn bytes(group_id: &str, configs: &Configs) -> usize {
     let configs = configs.iter().filter(|(key, _)| *key != GROUP_CONFIG_OWNER);
-    // A short value may change in length when the owner is at its limit.
+    // Count every value as at least 32 bytes, so that a tenant at its limit can still replace one
+    // short value by another.
     match configs
         .map(|(key, value)| 128 + key.len() + value.len().max(32))
         .sum::<usize>()
@@ -31,7 +33,7 @@ fn bytes(group_id: &str, configs: &Configs) -> usize {
 }
 
 impl Image {
-    /// Returns what each tenant holds in group configs. Linear in their number.
+    /// Returns the bytes of group configs that each tenant is charged for. Reads all configs.
     pub fn group_config_ledger(&self) -> Ledger {
         let mut ledger = Ledger::new("group_config_bytes", BYTES_MAX);
         for (resource, configs) in self.all_configs() {

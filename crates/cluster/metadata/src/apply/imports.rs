@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //! * Only a partition created by the same command gets a stray: an import never replaces records.
-//! * The broker with the stray is the first leader and the whole ISR, in a leader epoch above the
-//!   stray's, so that no empty replica can be elected cleanly before it has copied the records.
+//! * The broker with the stray directory is the first leader and the only ISR member, in a leader
+//!   epoch above the stray log's. So no empty replica can be elected cleanly before it has copied
+//!   the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -63,8 +64,8 @@ impl Draft<'_> {
         for record in records {
             self.emit(record);
         }
-        // The logs may come from another cluster, which issued the same producer ids (guarantee
-        // `ids-never-reused`).
+        // Skip producer ids: the imported logs may come from another cluster, whose producer ids
+        // this cluster must not issue again (guarantee `ids-never-reused`).
         if let Some(source) = sources.values().next() {
             self.skip_producer_ids(source.stray_id);
         }

@@ -2,9 +2,10 @@
 //! `no-unrequested-deletion`).
 //!
 //! # Invariants
-//! * Nothing here applies to a topic before it is declared, so log entries that predate the
-//!   declaration replay as they were first applied (guarantee `consistent-metadata`).
-//! * A reassignment starts by itself only if none is in progress and the replicas are not pinned.
+//! * A topic is protected only after a broker has declared it internal. Older metadata log entries
+//!   therefore replay with their original result (guarantee `consistent-metadata`).
+//! * The controller adds replicas to an internal partition only if no reassignment is in progress
+//!   and no operator has chosen a lower replication factor (pinned the replicas).
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,8 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Returns the configs of a new topic. An internal topic is compacted unless it says otherwise.
+    /// Returns the configs of a new topic. An internal topic gets `cleanup.policy=compact` unless
+    /// the request sets a policy.
     pub(super) fn new_topic_configs(
         &self,
         topic: &CreateTopic,
@@ -59,7 +61,8 @@ impl Draft<'_> {
             let message = protection_message(&topic.name, "more than one partition");
             return Err(CommandError::InvalidPartitions(message));
         }
-        // A mirror copies the source's retention limits, which a compacted topic ignores.
+        // Accept any `retention.*` value: a mirror copies the retention limits of its source, and a
+        // compacted topic ignores them.
         self.check_protected_configs(&topic.name, &configs, |key| !key.starts_with("retention."))?;
         Ok(configs)
     }
@@ -122,8 +125,8 @@ impl Draft<'_> {
             let placement = image.striping(&(&electable.brokers - &electable.full), wanted);
             for (turn, (&partition, before)) in topic.partitions.iter().enumerate() {
                 let target = placement.extend(before.replicas(), turn, wanted);
-                // On the way to the wanted factor, skip one at which every replica must be in sync:
-                // the loss of either broker would then stop all writes.
+                // Skip an intermediate replication factor that equals `min.insync.replicas`, such
+                // as 2 on the way to 3: the loss of any one replica would then stop all writes.
                 let would_block = target.len() < image.wanted_replicas(internal)
                     && rules.min_isr(target.len()) == target.len();
                 if !may_grow(before) || would_block {
@@ -145,8 +148,8 @@ impl Draft<'_> {
         self.emit_partitions(changed);
     }
 
-    /// Unpins the internal partitions that were only moved off a broker that has now left, so that
-    /// they grow with the cluster again.
+    /// Lets internal partitions gain replicas automatically again, if an operator had lowered their
+    /// replication factor only to remove a broker that has now left.
     pub(super) fn unpin_internal_topics(&mut self) {
         let image = &*self.image;
         let unpin = |(id, before): (PartitionId, &PartitionRecord)| {

@@ -1,8 +1,9 @@
-//! The life of a mirror, from its creation to its promotion (ADR 50).
+//! Applies the commands that create, update, promote and delete a mirror (ADR 50).
 //!
 //! # Invariants
 //! * A mirrored partition's leader epoch is above that of every batch which it may copy.
-//! * A change that makes replicas cut their logs skips a leader epoch, so that the leadership begins anew.
+//! * A change that makes replicas truncate their logs raises the leader epoch by at least two,
+//!   which tells the leader to reinitialize its state.
 //! * A mirror changes no topic that it has not created.
 
 use std::{collections::BTreeSet, slice};
@@ -23,7 +24,8 @@ use crate::{
 
 const MIRRORS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
-/// How far leader epochs start above the source's, which goes on electing leaders.
+/// How far a mirrored partition's leader epoch starts above the source's. The source keeps electing
+/// leaders, and its epochs must stay lower.
 const SKIPPED_EPOCHS: i32 = 1_000_000;
 
 impl Draft<'_> {
@@ -97,7 +99,8 @@ impl Draft<'_> {
         match change {
             MirrorChange::Create(_) => {}
             MirrorChange::SetOptions(options) => {
-                // The cut lacks the records of topics that are now selected too.
+                // Invalidate the consistent cut: it lacks the topics that the new pattern may
+                // select.
                 if options.topics != mirror.options.topics && !is_promoted(&mirror) {
                     self.next_cut(name, None);
                 }
@@ -163,8 +166,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Withdraws the cuts after a quorum recovery. Compaction and uploads may have followed later ones,
-    /// and the copies may have passed a gap.
+    /// Invalidates the consistent cut of every mirror after a quorum recovery. The recovered
+    /// metadata may lack later cuts, up to which brokers have already compacted and uploaded. It
+    /// may also lack a gap (records that the source deleted before they were copied).
     pub(super) fn withdraw_cuts(&mut self) {
         let copying = self
             .image
@@ -245,7 +249,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Gives each setting of a mirror that is being deleted to another whose source has it too.
+    /// Transfers each copied setting of a mirror that is being deleted to another mirror whose
+    /// source has the same setting, so that the setting is kept.
     fn hand_over_found_settings(&mut self, deleted: &mut Mirror) {
         let others = self
             .image
@@ -266,8 +271,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the other unpromoted mirrors that copy all ACLs, quotas and users of the same source.
-    /// Of each setting, only the first to copy it has a record.
+    /// Returns the other unpromoted mirrors that copy all ACLs, quotas and users of the same
+    /// source. Each such setting is listed in `copied` only by the mirror that copied it first.
     fn mirrors_sharing_access(&self, mirror: &Mirror) -> Vec<(String, Mirror)> {
         let source = |mirror: &Mirror| {
             mirror
@@ -288,7 +293,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Makes the ACLs, quotas and users of a promoted mirror's source this cluster's own.
+    /// Stops the other mirrors of a promoted mirror's source from changing ACLs, quotas and users,
+    /// which this cluster now manages itself.
     fn release_shared_settings(&mut self, promoted: &Mirror) {
         for (name, mut other) in self.mirrors_sharing_access(promoted) {
             other.copied.retain(|key, _| !key.is_access());
@@ -315,7 +321,7 @@ impl Draft<'_> {
         let add = |topic| self.add_mirrored_topic(name, &mut mirror, topic, live);
         let results = topics.iter().map(add).collect();
         if self.records.len() > first {
-            // The last cut stays valid, with the new partitions empty.
+            // The last consistent cut stays valid: the new partitions are in it as empty logs.
             self.next_cut(name, self.image.mirror_cut(name).time);
             self.store_mirror(name, mirror);
         }
@@ -414,7 +420,8 @@ impl Draft<'_> {
                 .try_for_each(|result| result.map(drop))?;
         }
         if is_repeated {
-            // The source had records in it at the last cut.
+            // This topic was copied before and deleted. The source had records in it at the last
+            // consistent cut, which the new empty copy lacks, so that cut is invalid.
             self.next_cut(name, None);
         }
         let resource = ConfigResource::Topic(topic.name);
@@ -434,7 +441,8 @@ impl Draft<'_> {
         Ok(topic.topic_id)
     }
 
-    /// Raises a leader epoch by two or more, and far above the source's.
+    /// Raises a mirrored partition's leader epoch by at least two, and to at least
+    /// [`SKIPPED_EPOCHS`] above the epoch of the source partition.
     fn skip_epoch(&mut self, id: PartitionId, source: LeaderEpoch) {
         if let Some(state) = self.image.partition(id) {
             let least = LeaderEpoch::saturating(source.get() + SKIPPED_EPOCHS);
@@ -480,7 +488,8 @@ impl Draft<'_> {
 
     fn add_gap(&mut self, topic_id: TopicId, gap: Gap) {
         let topic = self.image.mirrored.get(&topic_id);
-        // Of the source's own state, only the last record of each key counts.
+        // Record no gap for the copies of the source's internal topics (offsets and transactions),
+        // in which only the last record of each key matters.
         if let Some(mut topic) = topic.map(|topic| MirroredTopic::clone(topic))
             && !self.holds_source_state(topic_id)
             && topic.gaps.insert(gap)
@@ -511,7 +520,8 @@ impl Draft<'_> {
         for (topic_id, new) in bounds {
             let mut topic = self.own_topic(name, *topic_id)?;
             let follows = |(old, new): (&Bounds, &Bounds)| {
-                // A restore may have lowered the ends.
+                // An end offset may decrease only in an update that is not a consistent cut,
+                // because a restore can have shortened the copy.
                 let is_later = old.end <= new.end || time.is_none();
                 is_later && old.start <= new.start && new.start <= new.end
             };
@@ -536,7 +546,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Returns the topics that have become writable.
+    /// Promotes the mirror's topics, deletes the copies of the source's internal topics, and
+    /// returns the topics that have become writable.
     fn promote(&mut self, name: &str, committed: &[(PartitionId, ProducerId)]) -> Vec<TopicId> {
         let committed = BTreeSet::from_iter(committed.iter().copied());
         let topics = self.image.topics_of_mirror(name);
@@ -580,8 +591,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether a topic that is being deleted may be undeleted. A copy then has all its records,
-    /// and its open transactions are aborted.
+    /// Ends the mirroring of a topic that is being deleted, and returns whether the topic may be
+    /// undeleted. An undeleted copy keeps all its records, and its open transactions are aborted.
     pub(super) fn release_copy(&mut self, topic_id: TopicId) -> bool {
         let Some(topic) = self.image.mirrored.get(&topic_id) else {
             return true;

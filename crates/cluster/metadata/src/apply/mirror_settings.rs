@@ -1,7 +1,8 @@
-//! Applies the changes of a source's configs, ACLs, quotas and users.
+//! Applies a mirror source's changes to configs, ACLs, quotas and users in this cluster.
 //!
 //! # Invariant
-//! A setting changes only if it has the value that the mirror gave it, or never had one.
+//! A mirror changes a setting only if the setting still has the value that the mirror gave it, or
+//! has never had a value.
 
 use std::collections::BTreeMap;
 
@@ -82,8 +83,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether the cluster has this ACL, quota or user, or has had it while another mirror's
-    /// source did. Level 2 has no place to note that.
+    /// Returns whether an ACL, quota or user exists in this cluster, or another mirror has copied
+    /// or found it. Always false below feature level 3, which cannot store [`Mirror::found`].
     fn has_other_origin(&self, name: &str, key: &Setting) -> bool {
         let mut others = self
             .image

@@ -1,7 +1,7 @@
 //! Bounds the partitions of the cluster, and charges each topic to its creator (guarantee
 //! `tenant-fairness`).
 //!
-//! A deleted topic counts until it is purged, so an undelete needs no admission.
+//! A soft-deleted topic counts until it is purged, so an undelete cannot exceed the limit.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::{CommandError, ConfigResource, Image};
 
 const PARTITIONS_MAX: &str = "ottla.partitions.max";
 const PARTITIONS_MAX_DEFAULT: usize = 200_000;
-/// The memory of an idle replica. Each such amount of a topic's configs counts as one partition.
+/// The memory of an idle replica. A topic is charged one extra partition for each this many bytes
+/// of its configs.
 const PARTITION_BYTES: usize = 8 << 10;
 
 pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
@@ -21,7 +22,7 @@ pub(super) fn cost_of_configs(configs: &BTreeMap<String, String>) -> usize {
 }
 
 impl Image {
-    /// Returns the partitions of each tenant. Linear in the number of topics.
+    /// Returns the number of partitions that each tenant is charged for. Reads all topics.
     pub fn partition_ledger(&self) -> Ledger {
         let mut held = BTreeMap::<&str, usize>::new();
         for topic in self.topics.values() {
@@ -49,7 +50,8 @@ impl Image {
 }
 
 impl Draft<'_> {
-    /// Charges `count` more partitions. Those without an owner, as of internal topics, always fit.
+    /// Charges `count` more partitions to the tenant `owner`, or fails if that exceeds its share.
+    /// Partitions with an empty owner, such as those of internal topics, are always accepted.
     pub(super) fn admit_partitions(
         &mut self,
         owner: &str,

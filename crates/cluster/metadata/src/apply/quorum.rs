@@ -2,7 +2,7 @@
 //!
 //! # Invariants (guarantee `safe-quorum-recovery`)
 //! The survivor may lack changes that the lost majority committed. After a recovery, therefore:
-//! * Every counter continues far beyond the survivor's value.
+//! * Producer ids, leader epochs and broker epochs continue far above the survivor's values.
 //! * No ISR is trusted. A partition waits for the log ends of all its replicas and elects the
 //!   longest log, which holds every committed record that still exists.
 
@@ -46,7 +46,8 @@ impl Draft<'_> {
     }
 
     fn recover(&mut self, index: u64, id: Uuid) -> Outcome {
-        // End every registration, so that running brokers register again and record the new era.
+        // Give every broker a new broker epoch, so that running brokers must register again, and
+        // store the new recovery epoch on their disks.
         let epoch = BrokerEpoch::saturating(i64::try_from(index).unwrap_or(i64::MAX));
         for broker in self.image.brokers.clone().into_values() {
             self.emit(Record::Broker(BrokerRecord {
@@ -63,9 +64,9 @@ impl Draft<'_> {
         }
         self.mark_remote_logs_outdated();
         self.withdraw_cuts();
-        // This skips the producer ids (guarantee `ids-never-reused`), and ends the survivor's
-        // history where its log ended, so that a running broker that has seen more stops (guarantee
-        // `safe-quorum-recovery`).
+        // The activation skips producer ids (guarantee `ids-never-reused`). It also records where
+        // the survivor's log ended, so that a running broker that has seen later entries stops
+        // (guarantee `safe-quorum-recovery`).
         self.activate(index, id)
     }
 }

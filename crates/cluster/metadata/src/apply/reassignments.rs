@@ -63,7 +63,8 @@ impl Draft<'_> {
         let cx = self.image.context(&request.topic, electable);
         match before.after(Event::Move(MoveEvent::Requested { target, pins }, cx)) {
             Some(state) => self.emit(Record::Partition { id, state }),
-            // A cancellation changes the partition unless it is refused.
+            // A cancellation that is accepted always changes the partition, so this one was
+            // refused.
             None if target.is_none() => {
                 return Err(CommandError::InvalidReplicaAssignment(
                     "the original replicas may lack records: cancelling requires an unclean election"

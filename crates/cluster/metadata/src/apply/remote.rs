@@ -1,4 +1,4 @@
-//! Changes to remote logs, and restores.
+//! Applies the commands of tiered storage: changes to remote logs, and restores from the bucket.
 //!
 //! # Invariants
 //! * Only a partition's current leader changes its remote log, and only from the current version.
@@ -77,7 +77,7 @@ impl Draft<'_> {
         if log.manifest.is_some()
             && (current.version, current.manifest) == (log.version, log.manifest)
         {
-            return Ok(()); // A retry.
+            return Ok(()); // This is a retry of a commit that was already applied.
         }
         if current.version != replaces || log.version <= replaces {
             return Err(invalid("the remote log has changed"));

@@ -1,9 +1,9 @@
 //! Handles reports about the replicas on one of a broker's several disks (ADR 47).
 //!
 //! # Invariants
-//! * A failed directory leaves the broker's record in the command that takes its replicas offline.
-//!   If it returns, the registration therefore shows that its logs may be outdated (guarantee
-//!   `stale-disks-detected`).
+//! * The command that takes a failed directory's replicas offline also removes the directory from
+//!   the broker's record. If the directory returns, the registration therefore shows that its logs
+//!   may be outdated (guarantee `stale-disks-detected`).
 //! * A replica is rebuilt only in a new leader epoch, which voids its acknowledgements (guarantee
 //!   `safe-reassignment`).
 
@@ -17,7 +17,8 @@ use crate::partition::ReplicaEvent;
 use crate::{Outcome, Record, ReplicaCondition, ReportedReplicas};
 
 impl Draft<'_> {
-    /// Applies the parts of a report that are still valid. The broker repeats the rest.
+    /// Applies a broker's report to each replica for which the report is not outdated. The broker
+    /// reports the other replicas again.
     pub(super) fn report_replicas(
         &mut self,
         broker_id: BrokerId,

@@ -31,7 +31,7 @@ mod tests {
     use crate::{CommandError, Image};
 
     #[test]
-    fn a_deleted_initial_user_stays_deleted_and_snapshots_keep_that() {
+    fn a_deleted_initial_scram_user_is_not_recreated_even_after_a_snapshot() {
         let key = SecretBytes(vec![1]);
         let credential = ScramCredential {
             salt: vec![2],

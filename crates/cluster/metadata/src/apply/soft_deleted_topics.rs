@@ -1,11 +1,11 @@
-//! Keeps deleted topics until they are purged or undeleted (guarantee `complete-undelete`).
+//! Keeps soft-deleted topics until they are purged or undeleted (guarantee `complete-undelete`).
 //!
 //! # Invariants
-//! * Brokers remove a retained log only after its purge is committed, so a purge and an undelete
-//!   cannot both take effect.
-//! * An undeleted partition's ISR has only replicas that held all committed records at the deletion,
-//!   have lost nothing since, and have just checked their files. Without one, nothing is undeleted,
-//!   unless the partition had none at the deletion either.
+//! * Brokers remove a soft-deleted log only after its purge is committed, so a purge and an
+//!   undelete cannot both take effect.
+//! * An undeleted partition's ISR has only replicas that held all committed records at the
+//!   deletion, have lost nothing since, and have just checked their files. If a partition has no
+//!   such replica, the undelete fails, unless the partition had none when it was deleted either.
 
 use std::{
     cmp::Reverse,
@@ -25,9 +25,11 @@ use crate::{
 
 const SOFT_DELETED_TOPICS_MAX: usize = 1_000;
 const SOFT_DELETED_PARTITIONS_MAX: usize = 50_000;
-/// Each retained topic of a name costs the transactions on that name a metadata write.
+/// The maximum number of soft-deleted topics with the same name. A transaction that ends on that
+/// name costs a metadata write for each of them.
 const SOFT_DELETED_PER_NAME_MAX: usize = 8;
-/// A retained topic is purged if one of its partitions, or all together, miss more markers than this.
+/// The maximum number of transaction markers stored for one soft-deleted partition, and (below) for
+/// one topic. A topic that exceeds either limit is purged.
 const MISSED_MARKERS_MAX: usize = 1_000;
 const MISSED_MARKERS_PER_TOPIC_MAX: usize = 10_000;
 
@@ -60,8 +62,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the deletion to purge while the image retains too much: the oldest of the principal
-    /// with the largest share, so that one tenant cannot end another's undelete.
+    /// Returns the topic to purge if there are too many soft-deleted topics or partitions. It is
+    /// the oldest deletion of the principal that has deleted the most, so that one tenant cannot
+    /// make another tenant's topic unrecoverable.
     fn deletion_over_limit(&self, name: &str) -> Option<Deletion> {
         let all = self.image.soft_deleted_topics.values();
         let namesakes = all.clone().filter(|topic| topic.name == name);
@@ -103,7 +106,7 @@ impl Draft<'_> {
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
         if self.image.topics.contains_key(&deletion.topic_id) {
-            return Outcome::Done; // A retry.
+            return Outcome::Done; // This is a retry of an undelete that was already applied.
         }
         match self.undelete_records(deletion, logs, &electable(self.image, live)) {
             Ok(records) => {
@@ -169,8 +172,9 @@ impl Draft<'_> {
         Ok(records)
     }
 
-    /// Ignores markers for partitions that are not retained in the marker's epoch. The coordinator
-    /// then sends them wherever its next image says.
+    /// Stores the markers of transactions that ended on soft-deleted partitions. A marker is
+    /// ignored unless its partition is soft-deleted in the marker's leader epoch; the transaction
+    /// coordinator then routes the marker again by newer metadata.
     pub(super) fn record_missed_markers(
         &mut self,
         markers: &[(PartitionId, MissedMarker)],
@@ -204,9 +208,9 @@ impl Draft<'_> {
         Outcome::Done
     }
 
-    /// Stops relying on the retained logs that a restarted broker may have lost records of
-    /// (guarantee `leader-completeness`). If it runs on another directory than its `replaced`
-    /// registration, they may come back (guarantee `leader-completeness`).
+    /// Removes a restarted broker from the ISR and ELR of soft-deleted partitions in which it may
+    /// have lost records. If the broker now runs on another log directory, the previous directory
+    /// is remembered in case it returns (guarantee `leader-completeness`).
     pub(super) fn distrust_soft_deleted_logs(&mut self, restart: &Restart<'_>) {
         let registration = restart.registration;
         for topic in self.image.soft_deleted_topics.clone().into_values() {
@@ -236,8 +240,8 @@ impl Draft<'_> {
     }
 }
 
-/// Returns the ISR and ELR members whose log is intact. There must be one, unless the partition was
-/// waiting for an election when it was deleted.
+/// Returns the ISR and ELR members whose soft-deleted log is intact. Fails if there is none, unless
+/// the partition was waiting for an election when it was deleted.
 fn intact_replicas(
     partition: PartitionIndex,
     state: &PartitionRecord,

@@ -1,11 +1,11 @@
 //! Removes a leader that a follower found to lack committed records (guarantee `safe-truncation`).
 //!
 //! # Invariants
-//! * The successor comes from the ISR or ELR. A replica that cannot follow the stale leader is
-//!   still a member only if nothing was committed without it, so its election loses nothing.
-//! * Without such a member, all replicas report their logs. One that contains all others is elected
-//!   (guarantee `leader-completeness`). If they have diverged, both sides may hold acknowledged
-//!   records: an operator decides.
+//! * The successor comes from the ISR or ELR. A follower that refuses the stale leader is still in
+//!   the ISR or ELR only if nothing was committed without it, so electing it loses nothing.
+//! * If the ISR and ELR are empty, all replicas report their logs, and a log that contains all
+//!   others is elected (guarantee `leader-completeness`). If the logs have diverged, both sides may
+//!   hold acknowledged records, and an operator decides.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,8 @@ use crate::{CommandError, Image, MIRROR_TOPIC_PREFIX};
 /// The name of Kafka's metadata log, which no topic may have.
 pub(super) const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Rejects a name that could keep a mirror from copying its source's groups or transactions.
+/// Rejects a topic name that starts with the prefix reserved for a mirror's copies of its source's
+/// offsets and transaction topics.
 pub(super) fn check_not_of_mirror(name: &str) -> Result<(), CommandError> {
     if name.get(..MIRROR_TOPIC_PREFIX.len()).and_then(in_metrics) == in_metrics(MIRROR_TOPIC_PREFIX)
     {

@@ -8,8 +8,8 @@ use ottla_types::{BrokerId, PartitionId};
 
 use crate::{BrokerFlag, BrokerRecord, DiskFault, Image, PartitionRecord};
 
-/// For how long a broker whose disk could not take a partition is not tried again. The time doubles
-/// with each failure.
+/// How long the balancer waits before it copies a partition again to a broker whose disk was full
+/// or failed during the last attempt. The wait doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(60);
 const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -17,10 +17,11 @@ type Replica = (PartitionId, BrokerId);
 
 #[derive(Debug, Default)]
 pub(super) struct DiskFaults {
-    /// The first fault of each replica since it left the ISR. A disk that accepts a few writes
-    /// between faults therefore does not restart the delay.
+    /// The time of each replica's first disk fault since it left the ISR. A disk that accepts a few
+    /// writes between faults therefore does not restart the repair delay.
     since: BTreeMap<Replica, Duration>,
-    /// The end of the pause after a failed copy, and the backoff for the next one.
+    /// For each replica whose copy failed: when the next attempt may start, and the backoff after
+    /// that.
     backoffs: BTreeMap<Replica, (Duration, Backoff)>,
 }
 
@@ -53,7 +54,8 @@ impl DiskFaults {
         self.backoffs.clear();
     }
 
-    /// Returns whether a replica has a fault, and has been out of sync since one at `cutoff`.
+    /// Returns whether a replica has a disk fault now, and has been out of sync since a fault at or
+    /// before `cutoff`.
     pub(super) fn is_overdue(&self, image: &Image, replica: Replica, cutoff: Duration) -> bool {
         let state = || image.partition(replica.0).zip(running(image, replica.1));
         self.since
@@ -83,13 +85,15 @@ impl DiskFaults {
     }
 }
 
-/// Returns the broker unless it is down, which has its own delay, or in maintenance.
+/// Returns the broker, or `None` if it is down or in maintenance. Disk faults are not tracked then,
+/// because a broker that is down has a repair delay of its own.
 fn running(image: &Image, id: BrokerId) -> Option<&BrokerRecord> {
     let broker = image.broker(id);
     broker.filter(|broker| broker.in_service() && !broker.has(BrokerFlag::Maintenance))
 }
 
-/// A broker whose disks are all demoted counts as a demoted broker, which keeps its replicas.
+/// Returns whether the replica's disk is offline, full or demoted. A broker whose disks are all
+/// demoted counts as a demoted broker instead, which keeps its replicas.
 fn has_fault(record: &PartitionRecord, broker: &BrokerRecord) -> bool {
     match record.disk_fault(broker.broker_id) {
         Some(DiskFault::Offline { .. }) => true,

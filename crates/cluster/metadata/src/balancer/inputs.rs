@@ -1,4 +1,5 @@
-//! The balancer's settings and the brokers' usage reports, and the planner's input made of them.
+//! The balancer's settings and the brokers' disk usage reports, and their conversion into the
+//! planner's input.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,8 +12,9 @@ use crate::{BrokerFlag, BrokerRecord, Image, PartitionRecord};
 /// Reported sizes are capped at this, so that no sum overflows.
 const REPLICA_BYTES_MAX: u64 = 1 << 44;
 
-/// Smaller partitions that a client has placed do not count. Otherwise any tenant could drive the
-/// others' replicas and leaders off a broker at no cost.
+/// A manually assigned partition below this size is ignored when brokers are compared. Otherwise a
+/// tenant could create empty partitions on a broker to push other tenants' replicas and leaders off
+/// it.
 const BALLAST_BYTES: u64 = 1 << 20;
 
 /// The `ottla.balancer.*` configs in effect.
@@ -58,7 +60,7 @@ pub struct Usage {
     /// The part of `usable_bytes` in directories that accept no replica: cordoned, full, stalled or
     /// demoted.
     pub closed_bytes: u64,
-    /// The most usable bytes in any one of the other directories.
+    /// The largest free space in any single directory that accepts replicas.
     pub largest_free_bytes: u64,
     pub has_failed_disk: bool,
     /// The replicas that are not empty, sorted by topic and partition.
@@ -98,13 +100,15 @@ impl Balancer {
         usage.filter(|usage| usage.broker_epoch == broker.epoch)
     }
 
-    /// Returns whether no other broker reaches this one. It can copy partitions, but none that it
-    /// leads would be available. False while all moves still wait for the broker.
+    /// Returns whether no other broker can connect to this broker. It can still follow, but no
+    /// follower could replicate from it. False during the first [`super::USAGE_WAIT`] of the
+    /// broker.
     pub(super) fn is_unreachable(&self, image: &Image, id: BrokerId, now: Duration) -> bool {
         !self.is_new(id, now) && self.paths.is_cut_off(image, id)
     }
 
-    /// Returns the copies that each broker in service is making from a leader.
+    /// Returns, for each broker in service, the replicas that a reassignment is copying to it, with
+    /// their reported sizes.
     pub(super) fn copies(&self, image: &Image) -> BTreeMap<BrokerId, Copies> {
         let mut copies = BTreeMap::<_, Copies>::new();
         for (id, record) in image.partitions() {
@@ -122,7 +126,8 @@ impl Balancer {
         copies
     }
 
-    /// Returns, for each broker, the others that could not follow it.
+    /// Returns, for each broker, the brokers that cannot connect to it and so could not be its
+    /// followers.
     pub(super) fn cut_followers(&self, now: Duration) -> BTreeMap<BrokerId, Vec<BrokerId>> {
         let mut cut = BTreeMap::<_, Vec<_>>::new();
         for link in self
@@ -156,7 +161,8 @@ impl Balancer {
         sizes
     }
 
-    /// Without `repairs`, a lost broker keeps its replicas.
+    /// Returns the brokers as input for the planner. Unless `repairs` is set, a lost broker keeps
+    /// its replicas.
     pub(super) fn brokers<'a>(
         &self,
         image: &'a Image,
@@ -167,7 +173,8 @@ impl Balancer {
             let usage = self.usage_of(record);
             let has_disk =
                 usage.is_none_or(|usage| usage.total_bytes == 0 || usage.largest_free_bytes > 0);
-            // A broker that restarts keeps its share, which would otherwise be copied twice.
+            // A restarting broker still counts as a target. Otherwise its share of replicas would
+            // be copied to other brokers first, and then moved again.
             !self.is_unfit(record, now)
                 && record.flags.is_empty()
                 && has_disk
@@ -195,7 +202,8 @@ impl Balancer {
             .collect()
     }
 
-    /// Replicas with a disk fault since `repair_cutoff` are to be replaced.
+    /// Returns one partition as input for the planner. Replicas that have had a disk fault since
+    /// `repair_cutoff` are marked for replacement.
     pub(super) fn partition(
         &self,
         image: &Image,
@@ -207,11 +215,13 @@ impl Balancer {
         let reports = record.replicas().iter();
         let reports = reports.filter_map(|broker| self.usage.get(broker)?.of(id));
         let reports = reports.chain(self.moved.get(&id).map(|(_, earlier)| *earlier));
-        // A replica that has been catching up is too small, and has been written too fast.
+        // Take the largest size and the lowest write rate: a replica that is catching up is
+        // smaller, and grows faster, than the partition.
         let usage = reports.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)));
         let (bytes, bytes_per_second) = usage.unwrap_or_default();
         let mut replicas = record.target_replicas();
-        // A move that has filled another replica cannot be cancelled, so it gets a new target.
+        // A move in which another added replica has already caught up cannot be cancelled, so only
+        // the abandoned target is replaced.
         let is_abandoned = |id: &BrokerId| {
             let is_pending = record.adding_replicas().contains(id) && !record.isr().contains(id);
             is_pending
@@ -234,7 +244,8 @@ impl Balancer {
             unfit.contains(id) || image.broker(*id).is_some_and(BrokerRecord::is_leaving)
         };
         let is_settled = lagging.is_empty() && !record.is_reassigning();
-        // A reassignment that keeps a replica which must go may never complete.
+        // Plan again during a reassignment whose target includes a leaving or unfit replica,
+        // because that reassignment may never complete.
         let is_busy = record.is_reassigning() && !is_stuck && !replicas.iter().any(leaves);
         Partition {
             mobility: if record.leader().is_none() || is_busy {

@@ -6,7 +6,8 @@ use super::{Balancer, view::View};
 use crate::{BrokerRecord, PartitionRecord};
 
 impl Balancer {
-    /// Returns `None` unless the broker has replicas and is waiting to be declared lost.
+    /// Describes when and whether the replicas of a broker that is down will be rebuilt. Returns
+    /// `None` unless the broker has replicas and is waiting to be declared lost.
     pub(super) fn outlook(&self, view: &View<'_>, broker: &BrokerRecord) -> Option<String> {
         let image = view.image;
         let id = broker.broker_id;
@@ -46,7 +47,8 @@ impl Balancer {
     }
 }
 
-/// Rounds up to minutes, so that the text stays true while a survey is reused.
+/// Formats a remaining time as "within N min". It is rounded up, so that the text stays true while
+/// a cached status is served.
 pub(super) fn within(time: Duration) -> String {
     format!("within {} min", time.as_secs().div_ceil(60).max(1))
 }

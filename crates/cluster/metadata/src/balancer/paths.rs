@@ -9,8 +9,8 @@ use ottla_types::BrokerId;
 
 use crate::Image;
 
-/// A move gets another target once a demotion or a link has held it up for this long. A shorter
-/// fault is not worth the bytes that have been copied.
+/// A move gets another target once it has been blocked this long by a demoted target or a failing
+/// network link. A shorter fault does not justify discarding the bytes already copied.
 const OBSTRUCTION_WAIT: Duration = Duration::from_secs(15);
 
 /// One direction of the replication path between two brokers. A follower calls its leader.
@@ -23,7 +23,8 @@ pub struct Link {
 #[derive(Debug, Default)]
 pub(super) struct Paths {
     pub(super) working: BTreeSet<Link>,
-    /// The other links between brokers in service, and since when they have not worked.
+    /// The links between brokers in service that do not work, each with the time since which it has
+    /// failed.
     failing: BTreeMap<Link, Duration>,
     /// Since when each broker has been demoted as a whole.
     demoted: BTreeMap<BrokerId, Duration>,
@@ -58,7 +59,8 @@ impl Paths {
         self.failing.contains_key(&link)
     }
 
-    /// Returns whether other brokers are in service, and none of them reaches this one.
+    /// Returns whether other brokers are in service, and none of them can connect to the broker
+    /// `to`.
     pub(super) fn is_cut_off(&self, image: &Image, to: BrokerId) -> bool {
         let serving = image.brokers.values().filter(|broker| broker.in_service());
         let others = serving.map(|broker| broker.broker_id);
@@ -66,8 +68,8 @@ impl Paths {
         others.peek().is_some() && others.all(|from| self.fails(Link { from, to }))
     }
 
-    /// Returns whether a copy over this link has waited long enough for the link, or for the end of
-    /// its target's demotion.
+    /// Returns whether the link has been failing, or the follower at its start has been demoted,
+    /// for [`OBSTRUCTION_WAIT`].
     pub(super) fn is_overdue(&self, link: Link, now: Duration) -> bool {
         let began = [self.failing.get(&link), self.demoted.get(&link.from)];
         began

@@ -1,4 +1,4 @@
-//! Notices the brokers whose copies do not grow, whatever the cause.
+//! Detects brokers whose incoming replica copies have stopped growing, whatever the cause.
 //!
 //! All copies to one broker count together, because they share a throttle and may take turns.
 
@@ -6,9 +6,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ottla_types::{BrokerId, PartitionId};
 
-/// Copies are stalled once none has changed its size for this long.
+/// A broker's incoming replica copies count as stalled once none has changed its size for this
+/// long.
 const STALL_WAIT: Duration = Duration::from_secs(60);
-/// The wait grows by this for each partition, as the interval between usage reports does.
+/// The time added to [`STALL_WAIT`] for each partition in the cluster, because brokers report their
+/// usage less often in a large cluster.
 const STALL_WAIT_PER_PARTITION: Duration = Duration::from_millis(2);
 
 /// The reported size of each replica that one broker has yet to bring into the ISR.

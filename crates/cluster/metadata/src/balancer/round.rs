@@ -12,10 +12,11 @@ use super::{
 use crate::elections::electable;
 use crate::{BalanceCommand, BrokerFlag, BrokerRecord, Image, PartitionRecord, PlannedMove};
 
-/// Leveling starts when two brokers differ by the first percentage of the mean, and continues to
-/// the second.
+/// Load balancing starts when two brokers differ by 10 % of the mean, and continues until they
+/// differ by at most 5 %.
 const TOLERANCE_PERCENT: [u64; 2] = [10, 5];
-/// Bounds the size of a command, and the leaders that change at once.
+/// The maximum number of moves in one command. It limits the command's size, and how many leaders
+/// change at once.
 const MOVES_PER_ROUND_MAX: usize = 1_000;
 
 impl Balancer {
@@ -159,8 +160,9 @@ impl Balancer {
         commands.collect()
     }
 
-    /// Cancels the reassignments that wait for a broker which will not catch up. An operator's are
-    /// cancelled only if that broker is leaving.
+    /// Returns cancellations for the reassignments that wait for a broker which will not catch up.
+    /// A reassignment that an operator started is cancelled only if that broker is lost or
+    /// decommissioning.
     fn cancellations(&self, view: &View<'_>, now: Duration) -> Vec<PlannedMove> {
         let is_stuck = |record: &PartitionRecord| {
             record
@@ -185,7 +187,8 @@ impl Balancer {
         mut slots: Slots<'_>,
         now: Duration,
     ) -> Vec<PlannedMove> {
-        // Leaders change last, because copies move leaders too.
+        // Balance leaders only when no replica is being copied, because moving replicas changes
+        // leaders too.
         let is_copying =
             !slots.is_empty() || moves.iter().any(|step| step.reason < Reason::Leaders);
         let moves = moves.iter();

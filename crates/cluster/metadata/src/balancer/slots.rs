@@ -1,5 +1,5 @@
-//! Limits the replicas that each broker copies at a time, and shares them among the topics' owners
-//! (guarantee `tenant-fairness`).
+//! Limits how many replicas each broker copies at a time, and shares that limit among the tenants
+//! that own the topics (guarantee `tenant-fairness`).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::{BrokerRecord, Image, PartitionRecord};
 pub(super) struct Slots<'a> {
     image: &'a Image,
     unused: Ledger,
-    /// The copies to each broker: all of them, and the repairs, which do not wait for leveling.
+    /// The copies in progress, by target broker. The key `false` counts all copies and `true` only
+    /// the repairs, so that a repair never waits for a load balancing move.
     copies: BTreeMap<(BrokerId, bool), Ledger>,
 }
 
@@ -70,8 +71,8 @@ impl<'a> Slots<'a> {
 }
 
 impl PartitionRecord {
-    /// Returns the brokers that are copying this partition for the balancer. Without a leader none
-    /// is, and the move may never end.
+    /// Returns the brokers that are copying this partition for the balancer. Empty if the partition
+    /// has no leader, because nothing is copied then.
     pub fn balancer_targets(&self) -> impl Iterator<Item = BrokerId> {
         self.pending_replicas()
             .filter(|_| self.balancing() && self.leader().is_some())

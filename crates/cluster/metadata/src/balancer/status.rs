@@ -14,12 +14,14 @@ const LISTED_MAX: usize = 1_000;
 /// A broker's call to the balancer of the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The response is an empty [`Status`].
+    /// Reports a broker's disk usage. The response is an empty [`Status`].
     Report(Usage),
     Describe(Scope),
-    /// Like `Describe`, after [`Balancer::start_now`].
+    /// Starts load balancing without its delay ([`Balancer::start_now`]), and describes the
+    /// cluster.
     Start,
-    /// The response has only [`Status::sizes`].
+    /// Asks for the sizes of the partitions that this broker must copy. The response has only
+    /// [`Status::sizes`].
     Sizes(BrokerId),
 }
 
@@ -42,13 +44,13 @@ pub struct Status {
     pub is_paused: bool,
     pub brokers: Vec<BrokerBalance>,
     pub totals: Totals,
-    /// The first partitions in each state.
+    /// The first 1,000 partitions of each state: blocked, moving and planned.
     pub partitions: Vec<PartitionBalance>,
     /// See [`Balancer::sizes`].
     pub sizes: BTreeMap<TopicId, Vec<(PartitionIndex, u64)>>,
 }
 
-/// Numbers of partitions.
+/// How many partitions are blocked, moving or planned to move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub blocked: u64,
@@ -56,7 +58,8 @@ pub struct Totals {
     pub planned: u64,
     /// The bytes that the moving and planned partitions copy, including those already copied.
     pub bytes: u64,
-    /// The partitions of the whole cluster that optional moves leave alone.
+    /// The number of partitions in the whole cluster that load balancing skips, for example because
+    /// a client assigned their replicas.
     pub unmanaged: u64,
 }
 
@@ -65,13 +68,15 @@ pub struct Totals {
 pub struct BrokerBalance {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
-    /// Those of [`BrokerRecord::conditions`], and those that only the balancer knows.
+    /// The broker's [`BrokerRecord::conditions`], plus conditions that only the balancer knows,
+    /// such as `Drained`.
     pub conditions: Vec<BrokerCondition>,
     pub replicas: u64,
     pub leaders: u64,
     pub bytes: u64,
     pub disk_percent: Option<u64>,
-    /// What will become of its replicas, if it is down and not lost yet.
+    /// A sentence about when the broker's replicas will be rebuilt, if it is down and not declared
+    /// lost yet.
     pub outlook: Option<String>,
 }
 
@@ -81,7 +86,7 @@ pub struct PartitionBalance {
     pub id: PartitionId,
     pub state: MoveState,
     pub replicas: Vec<BrokerId>,
-    /// Empty if it is blocked before it has begun.
+    /// The replicas after the move. Empty if the move is blocked before it has begun.
     pub target: Vec<BrokerId>,
     /// The bytes to copy.
     pub bytes: u64,
@@ -96,8 +101,9 @@ pub struct Survey {
     brokers: Vec<BrokerBalance>,
     unmanaged: u64,
     rows: Vec<Row>,
-    /// The rows as if nothing were held. Only the whole cluster's status shows them, because a wait
-    /// for a broker or a topic must not count moves that do not start.
+    /// The moves that would be planned without any [`Hold`]. Only the status of the whole cluster
+    /// shows them, because a command that waits for a broker or a topic must not wait for moves
+    /// that do not start.
     preview: Option<Vec<Row>>,
 }
 
@@ -121,9 +127,9 @@ enum Cause {
     BelowMinIsr,
     TargetDown(BrokerId),
     TargetDemoted(BrokerId),
-    /// A replica of the target is out of sync on a demoted disk.
+    /// A target replica on this broker is out of sync, and its disk is demoted.
     DiskDemoted(BrokerId),
-    /// From a new replica to the leader.
+    /// A new replica's broker cannot connect to the leader.
     Unreachable(Link),
     NoProgress(BrokerId),
     /// A replica is rebuilt because its disk has been demoted for the repair delay.
@@ -236,7 +242,8 @@ impl Survey {
             })
         };
         let states = [MoveState::Blocked, MoveState::Moving, MoveState::Planned];
-        // The other holds do not delay a decommission or a change of the replication factor.
+        // Only `Hold::Starting` delays a decommission or a change of the replication factor, so the
+        // status of a broker or topic shows no other hold.
         let hold = self
             .hold
             .filter(|hold| scope == Scope::Cluster || matches!(hold, Hold::Starting(_)));
@@ -281,7 +288,8 @@ fn planned(image: &Image, record: &PartitionRecord, reason: Reason) -> Cause {
     }
 }
 
-/// The metadata marks the replicas of a demoted disk as it marks those of a full one.
+/// Returns whether the replica's disk is demoted. The partition's record shows that as
+/// `DiskFault::Full`, so the broker's demotions must tell the two apart.
 fn is_on_demoted_disk(image: &Image, record: &PartitionRecord, id: BrokerId) -> bool {
     record.is_full_on(id) && image.broker(id).is_some_and(BrokerRecord::has_demoted_disk)
 }
@@ -316,7 +324,8 @@ fn obstruction(balancer: &Balancer, view: &View<'_>, record: &PartitionRecord) -
     })
 }
 
-/// Returns what keeps a partition from a change that the planner does not see.
+/// Returns why a partition cannot move, for causes that the planner does not know: no leader, a
+/// target that is down, too few in-sync targets, or no successor for a leader in maintenance.
 fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
     let Some(leader) = record.leader() else {
         let leaves = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRecord::is_leaving);
@@ -326,7 +335,8 @@ fn standstill(image: &Image, record: &PartitionRecord) -> Option<Cause> {
         return must_move.then_some(Cause::Offline);
     };
     if record.is_reassigning() {
-        // The balancer cancels its own moves to such a broker.
+        // Only an operator's reassignment stays blocked by an offline target: the balancer cancels
+        // its own.
         let mut added = record
             .adding_replicas()
             .iter()

@@ -21,7 +21,8 @@ pub(super) struct View<'a> {
 }
 
 impl View<'_> {
-    /// Returns the move, unless the controllers would skip it.
+    /// Returns the move of the partition at index `at`, or `None` if applying it would be skipped
+    /// as invalid or unsafe.
     pub(super) fn checked(
         &self,
         at: usize,

@@ -31,7 +31,7 @@ enum RecordRun<'a> {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PackedImage {
-    /// Its topics have no partitions.
+    /// The image, with the partitions of all topics removed.
     image: Image,
     states: Vec<Arc<PartitionRecord>>,
     partitions: BTreeMap<TopicId, StateNumbers>,
@@ -60,7 +60,7 @@ impl<'a> PackedRecords<'a> {
         packed
     }
 
-    /// Returns `None` if a state is missing.
+    /// Returns the records, or `None` if a partition refers to a state that is not in the table.
     pub(super) fn unpack(self) -> Option<Vec<Record>> {
         let mut records = Vec::new();
         for run in self.runs {
@@ -107,7 +107,8 @@ impl PackedImage {
         }
     }
 
-    /// Returns `None` if a state or the partitions of a topic are missing.
+    /// Returns the image, or `None` if a topic has no partition list or a partition refers to a
+    /// state that is not in the table.
     pub(super) fn unpack(mut self) -> Option<Image> {
         for topic in self.image.topics.values_mut() {
             let numbers = self.partitions.remove(&topic.topic_id)?.into_iter();

@@ -6,7 +6,7 @@ use ottla_types::{BrokerId, PartitionEpoch, PartitionId, TopicId};
 
 use crate::BrokerFlag;
 
-/// Each can be repeated without harm.
+/// An operator's request to the balancer, or a step of the balancer. Each command is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum BalanceCommand {
@@ -15,7 +15,8 @@ pub enum BalanceCommand {
         flag: BrokerFlag,
         is_set: bool,
     },
-    /// Begins a decommission, and lowers the factor of [`crate::Image::stranded_without`].
+    /// Begins a decommission, and lowers the replication factor of the partitions for which too few
+    /// brokers would remain ([`crate::Image::stranded_without`]).
     ForceDecommission(BrokerId),
     /// Stores the replication factor that the balancer then gives to each partition of a topic.
     SetReplicationFactor {
@@ -23,7 +24,8 @@ pub enum BalanceCommand {
         factor: u16,
         validate_only: bool,
     },
-    /// Lets the balancer move the partitions of these topics, wherever they were assigned.
+    /// Lets the balancer move the partitions of these topics, even if a client assigned their
+    /// replicas.
     Adopt(Vec<TopicId>),
     /// Starts or cancels reassignments. A move that is outdated or unsafe is skipped.
     Move(Vec<PlannedMove>),

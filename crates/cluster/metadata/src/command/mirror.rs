@@ -8,7 +8,7 @@ use ottla_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, WallClo
 use super::CreateTopic;
 use crate::{Bounds, DeleteDelay, Gap, MirrorOptions, MirrorState, Setting, SettingValue};
 
-/// Each changes the mirror with this name and id, and can be repeated.
+/// An idempotent change to the mirror with this name and id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirrorCommand {
@@ -24,32 +24,36 @@ pub struct MirrorCommand {
 pub enum MirrorChange {
     Create(MirrorOptions),
     SetOptions(MirrorOptions),
-    /// Any state but `Promoted`, and only before it.
+    /// Sets any state except `Promoted`. Refused if the mirror is already promoted.
     SetState(MirrorState),
-    /// Also deletes the copied topics and settings, unless they were promoted.
+    /// Deletes the mirror. Unless it was promoted, also deletes the copied topics and settings.
     Delete(Option<DeleteDelay>),
     /// Creates or grows topics. The outcome is that of [`crate::Command::CreatePartitions`].
     AddTopics(Vec<SourceTopic>),
-    /// Moves partitions past records that the source has deleted, or leader epochs that it has reached.
+    /// For each partition, skips to the source's log start offset (if given) and raises the leader
+    /// epoch above the source's.
     Advance(Vec<(PartitionId, Option<Offset>, LeaderEpoch)>),
     /// Adds to [`crate::MirroredTopic::gaps`].
     AddGap(TopicId, Gap),
     /// Clears [`crate::MirroredTopic::gaps`] of all topics.
     AcceptGaps,
-    /// Applies the source's values of these settings. `None` removes one.
+    /// Applies the source's values of these settings. A value of `None` removes the setting.
     Sync(Vec<(Setting, Option<SettingValue>)>),
-    /// Refused unless the cut still has the version `replaces`. Unlisted topics keep their bounds.
+    /// Stores a new consistent cut: one end offset per partition, with every transaction whole or
+    /// absent. Refused unless the current cut has the version `replaces`. Unlisted topics keep
+    /// their bounds.
     Cut {
         replaces: u64,
         time: Option<WallClockMs>,
         bounds: Vec<(TopicId, Vec<Bounds>)>,
     },
-    /// Makes all topics writable, if the mirror is in this state and its cut has this version.
+    /// Makes all mirrored topics writable, if the mirror is in `state` and its consistent cut has
+    /// `version`.
     Promote {
         state: MirrorState,
         version: u64,
         committed: Vec<(PartitionId, ProducerId)>,
-        /// The highest that the source is known to have issued.
+        /// The highest producer id that the source is known to have issued.
         producer_id: Option<ProducerId>,
     },
 }
@@ -58,7 +62,8 @@ pub enum MirrorChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceTopic {
-    /// Its id is used only if the source has none, or this cluster has had the source's before.
+    /// The request that creates the copy. Its topic id is used only if the source topic has no id,
+    /// or this cluster has used the source's id before.
     pub topic: CreateTopic,
     pub source_name: String,
     pub source_id: Option<TopicId>,

@@ -33,8 +33,9 @@ pub enum RemoteCommand {
         replaces: u64,
         log: RemoteLog,
     },
-    /// Like `Commit`, for a remote log that a quorum recovery has lost. It stays unverified, and the
-    /// leadership begins anew, so that a shorter local log continues at its end.
+    /// Like `Commit`, for a remote log that was found in the bucket after a quorum recovery lost
+    /// its metadata. The log stays unverified. The leader epoch is raised, so that a leader with a
+    /// shorter local log continues at the end of the remote log.
     Adopt {
         id: PartitionId,
         replaces: u64,
@@ -49,10 +50,11 @@ pub enum RemoteCommand {
     RestoreTopic {
         topic: CreateTopic,
         source: RestoreSource,
-        /// No record of the source has a higher epoch.
+        /// The highest leader epoch of any record in the restored topic.
         last_epoch: LeaderEpoch,
     },
-    /// A broker has durably downloaded these partitions, and leads those that still have no leader.
+    /// Reports that a broker has durably downloaded these partitions. It becomes the leader of each
+    /// that still has none.
     Downloaded {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,

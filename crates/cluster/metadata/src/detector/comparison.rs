@@ -1,31 +1,33 @@
 //! Decides whether one reading is bad, by comparing it with the same reading of other brokers.
 //!
 //! # Invariant
-//! Nothing is found on absolute figures alone: if all are slow, none is (guarantee
-//! `slow-nodes-demoted`).
+//! No reading is bad by its absolute value alone: if all brokers are slow, none is found slow
+//! (guarantee `slow-nodes-demoted`).
 
 use ottla_mutants::{Mutant, active};
 
 use super::gauge::{Reading, Recent};
 
-/// How many times slower than the others something must be.
+/// How many times slower than on the other brokers a disk or link must be to count as slow.
 pub(super) const FACTOR: u64 = 3;
 
 /// The limits for one kind of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// Below this, nothing counts as slow, however fast the others are.
+    /// A latency below this never counts as slow, however fast the other brokers are.
     pub floor_ms: u64,
-    /// A probe that has waited for this long hangs.
+    /// A probe that has not completed after this long counts as hung.
     pub hang_ms: u64,
 }
 
-/// Whether the subject of a reading has its roles.
+/// Whether the broker or disk that a reading belongs to is demoted, which decides how strictly it
+/// is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It is slow only if its best recent probes are far behind the others' worst.
+    /// Not demoted. It counts as slow only if its fastest recent probes are far slower than the
+    /// other brokers' slowest.
     Trusted,
-    /// It stays slow while its usual probes are far behind the others' usual ones.
+    /// Demoted. It still counts as slow while its median is far above the other brokers' medians.
     Demoted,
 }
 
@@ -37,10 +39,12 @@ pub enum Finding {
 }
 
 impl Thresholds {
-    /// Compares `own` with the readings of others that are not suspects themselves.
+    /// Compares the reading `own` with the same reading of other brokers that are not suspected
+    /// themselves.
     ///
-    /// It hangs if at least half of the others make progress. It is slow only in comparison with all
-    /// of them, because a busy broker is also slower than an idle one.
+    /// `own` counts as hung if at least half of the others make progress. It counts as slow only if
+    /// it is far slower than all the others, because a busy broker is also slower than an idle
+    /// broker.
     pub fn judge(self, own: Reading, standing: Standing, others: &[Reading]) -> Option<Finding> {
         let waiting_ms = own.waiting_ms;
         if waiting_ms >= self.hang_ms {
@@ -75,7 +79,8 @@ impl Thresholds {
     }
 }
 
-/// Leaves out the present probe: on a busy machine, one late probe would restart the healthy period.
+/// Returns the latency by which a reading is judged. The probe in progress is left out: on a busy
+/// machine, one late probe would otherwise restart the healthy period.
 fn own_ms(own: Reading, standing: Standing) -> u64 {
     own.recent.map_or(0, |recent| match standing {
         Standing::Trusted => recent.least_ms,

@@ -1,4 +1,4 @@
-//! Finds the brokers and disks that hold up the others, from one set of reports. It has no memory.
+//! Finds slow or hung brokers and disks in one set of reports. It keeps no state between rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::Demotion;
 /// A broker, or one of its several log directories.
 pub(super) type Subject = (BrokerId, Option<Uuid>);
 
-/// Why a subject should be demoted.
+/// Why a broker or disk should be demoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Symptom {
     pub(super) cause: DemotionCause,
@@ -28,7 +28,7 @@ pub(super) struct Symptom {
 pub(crate) struct Report<'a> {
     pub(crate) broker_id: BrokerId,
     pub(crate) probes: &'a Probes,
-    /// As committed.
+    /// The broker's demotions in the committed metadata.
     pub(crate) demotions: &'a [Demotion],
 }
 
@@ -37,7 +37,8 @@ pub(super) struct Diagnosis<'a> {
     pub(super) reports: &'a [Report<'a>],
     pub(super) disks: Thresholds,
     pub(super) links: Thresholds,
-    /// The node of the active controller, which is spared if the blame is even.
+    /// The node of the active controller. If two brokers are equally to blame for a bad link, the
+    /// other one is demoted.
     pub(super) controller: Option<BrokerId>,
 }
 
@@ -49,12 +50,12 @@ struct Link {
     reading: Reading,
 }
 
-/// One broker's part in the bad links.
+/// The slow or dead network links that start or end at one broker.
 #[derive(Default)]
 struct Blame {
-    /// The brokers at their other ends.
+    /// The brokers at the other ends of this broker's bad links.
     peers: BTreeSet<BrokerId>,
-    /// The number of those that call this one in vain.
+    /// The number of brokers whose calls to this broker are slow or unanswered.
     callers: usize,
 }
 
@@ -73,14 +74,16 @@ impl Report<'_> {
         }
     }
 
-    /// Returns what is demoted for a disk: a single disk stands for its broker.
+    /// Returns the directory to demote for a slow disk, or `None` to demote the whole broker if
+    /// this is its only disk.
     fn directory(&self, disk: &DiskReading) -> Option<Uuid> {
         (self.probes.disks.len() > 1).then_some(disk.directory_id)
     }
 }
 
 impl Diagnosis<'_> {
-    /// Returns each subject's gravest symptom. A hung disk also blocks the shards, so it comes first.
+    /// Returns the most serious symptom of each broker and disk. A hung disk also blocks the
+    /// shards, so disks are checked first.
     pub(super) fn symptoms(&self) -> BTreeMap<Subject, Symptom> {
         let mut found = Vec::new();
         if self.reports.len() > 1 {
@@ -118,7 +121,8 @@ impl Diagnosis<'_> {
                 let path = &disk.path;
                 let symptom = match self.disks.judge(disk.reading, standing, &others) {
                     None => continue,
-                    // A demoted disk has more to write only because it has fallen behind.
+                    // Load excuses only a disk that is not demoted: a demoted disk has more to
+                    // write only because it has fallen behind.
                     Some(Finding::Slow { own_ms, others_ms })
                         if standing == Standing::Trusted
                             && (self.is_saturated(report, disk, own_ms)
@@ -148,7 +152,7 @@ impl Diagnosis<'_> {
         let mut others = self
             .others(report.broker_id)
             .flat_map(|other| &other.probes.disks);
-        // A lack of CPU time delays the probe of the shards about as much.
+        // If a lack of CPU time delays the disk probe, it delays the shard probe about as much.
         let shards_ms = report
             .probes
             .shards
@@ -158,7 +162,8 @@ impl Diagnosis<'_> {
             || (shards_ms >= probe_ms / FACTOR && self.is_busiest(report, NodeLoad::cpu_exceeds))
     }
 
-    /// Disks at the same limit get equally much done, and differ only in how many operations wait.
+    /// Returns whether the disk is slower only because more operations are queued on it, while the
+    /// other brokers' disks are at their limit too.
     fn has_only_deeper_queue(&self, disk: &DiskReading, own_ms: u64, others_ms: u64) -> bool {
         let service_ms = disk.load.queued_service_ms(own_ms);
         service_ms.is_some_and(|service_ms| others_ms >= service_ms.max(self.disks.floor_ms))
@@ -176,8 +181,8 @@ impl Diagnosis<'_> {
                 || self.is_busiest(report, NodeLoad::network_exceeds))
     }
 
-    /// A demoted disk must not hide a second one that becomes slow, as long as at least half of the
-    /// brokers would keep their roles.
+    /// Returns the disk readings of the other brokers. Demoted disks are left out, so that they do
+    /// not hide a second slow disk, as long as at least half of the brokers would stay undemoted.
     fn disks_to_compare(&self, broker_id: BrokerId) -> Vec<Reading> {
         let mut readings = Vec::new();
         let trusted = self
@@ -215,7 +220,8 @@ impl Diagnosis<'_> {
         }
     }
 
-    /// A bad link has two ends. Blames the broker with the most bad links, and repeats without it.
+    /// Finds the brokers that cause slow or dead links. Either end of a link may be at fault, so
+    /// this blames the broker with the most bad links, and repeats without that broker.
     fn find_links(&self, found: &mut Vec<(Subject, Symptom)>) {
         let is_reported = |id| self.reports.iter().any(|report| report.broker_id == id);
         let mut links = Vec::new();
@@ -246,13 +252,14 @@ impl Diagnosis<'_> {
         }
     }
 
-    /// Readings of one fault arrive at different times, so a link is bad before it convicts.
+    /// Returns whether a link counts as dead when assigning blame. The limit is half of the hang
+    /// limit, because the brokers' reports of one fault arrive at different times.
     fn is_dead(&self, reading: Reading) -> bool {
         reading.waiting_ms >= self.links.hang_ms / 2
     }
 
-    /// Of two brokers with one bad link between them, this picks the one that cannot be called: it can
-    /// still follow the other.
+    /// Returns the broker with the most bad links. Of two brokers with one bad link between them,
+    /// it picks the broker that cannot be called, because that broker can still follow the other.
     fn most_to_blame(
         &self,
         links: &[Link],

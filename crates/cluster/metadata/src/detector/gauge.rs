@@ -8,11 +8,13 @@ use ottla_types::{BrokerId, MonotonicMs};
 
 use super::load::{DiskLoad, NodeLoad};
 
-/// Something is slow only if this many slots in a row are.
+/// A disk or link counts as slow only if this many consecutive time slots (a run) were slow.
 const RUN_SLOTS: usize = 7;
-/// The number of slots by which it serves as a comparison for others.
+/// The number of time slots that a gauge keeps, as the baseline against which other brokers are
+/// compared.
 const HISTORY_SLOTS: usize = 2 * RUN_SLOTS;
-/// A long probe fills several slots, but one alone never makes a run.
+/// The maximum number of time slots that one long probe fills. It is below [`RUN_SLOTS`], so that a
+/// single slow probe causes no demotion.
 const PROBE_SLOTS_MAX: u64 = 4;
 
 /// What a broker reports in each heartbeat about its own progress.
@@ -48,12 +50,13 @@ pub struct Reading {
 /// Statistics of the last completed probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recent {
-    /// The lowest of the last seven slots, or of the seven before the newest if that is more; zero while
-    /// there are fewer.
+    /// The latency that seven consecutive time slots all reached: the minimum of the last seven, or
+    /// of the seven before the newest if that is higher. Zero while there are fewer than seven.
     pub least_ms: u64,
-    /// The median of the last seven slots.
+    /// The median latency of the last seven time slots.
     pub median_ms: u64,
-    /// The second highest of the last fourteen slots; the highest while there are few.
+    /// The second highest latency of the last fourteen time slots; the highest while there are
+    /// fewer than seven.
     pub high_ms: u64,
 }
 
@@ -72,7 +75,8 @@ impl Reading {
 #[derive(Clone, Debug)]
 pub struct Gauge {
     slot_ms: u64,
-    /// The newest first. A slot in which no probe ran is left out.
+    /// The slowest probe of each time slot in milliseconds, newest first. A slot in which no probe
+    /// ran is left out.
     slots: VecDeque<u64>,
     /// The number of the newest slot, counted from the clock's origin.
     newest: Option<u64>,
@@ -107,7 +111,8 @@ impl Gauge {
         let number = now.0 / self.slot_ms;
         let began_in = began.0 / self.slot_ms;
         let previous = self.newest.replace(number);
-        // It counts where it began too. Stops that end near the boundaries would otherwise skip slots.
+        // Count the probe also in the time slot in which it began. Otherwise regular pauses that
+        // end near slot boundaries would leave some slots looking fast.
         if previous == Some(began_in) && took_ms > self.slots[0] {
             self.slots[0] = took_ms;
             self.recent = self.summarize();
@@ -116,7 +121,8 @@ impl Gauge {
             return;
         }
         let passed = number.saturating_sub(previous.unwrap_or(began_in));
-        // A slow probe also stands for the slots in which it kept any other from ending.
+        // A slow probe also fills the time slots that it spanned, in which no other probe could
+        // complete.
         let covered = passed.min(1 + 2 * took_ms / self.slot_ms);
         for _ in 0..covered.clamp(1, PROBE_SLOTS_MAX) {
             self.slots.push_front(took_ms);
@@ -145,7 +151,8 @@ impl Gauge {
     fn summarize(&self) -> Option<Recent> {
         let mut all = Vec::from_iter(self.slots.iter().copied());
         let mut run = all[..all.len().min(RUN_SLOTS)].to_vec();
-        // The newest slot may have its slow probe still to come, so a run may also end before it.
+        // The newest time slot is incomplete and may still get a slow probe, so also consider the
+        // seven slots before it.
         let runs = all.windows(RUN_SLOTS).take(2);
         let least_ms = runs.filter_map(|run| run.iter().min().copied()).max();
         all.sort_unstable();
@@ -177,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_in_every_second_makes_a_run() {
+    fn a_pause_in_every_second_makes_all_slots_slow() {
         let second = [200, 0, 0, 0];
         assert_eq!(after(second.repeat(6)).least_ms, 0);
         assert_eq!(after(second.repeat(7)).least_ms, 200);
     }
 
     #[test]
-    fn so_does_one_that_ends_on_either_side_of_the_slots_boundaries() {
+    fn pauses_that_end_near_slot_boundaries_make_all_slots_slow() {
         let mut gauge = Gauge::new(1_000);
         for second in 1..=8 {
             let resumed_ms = second * 1_000 + if second % 2 == 0 { 1_010 } else { 990 };
@@ -200,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_lasts_between_the_stops_wherever_they_lie_in_the_slots() {
+    fn a_regular_pause_keeps_the_reading_slow_wherever_it_falls_in_the_slot() {
         for phase_ms in (0..1_000).step_by(50) {
             let mut gauge = Gauge::new(1_000);
             let mut now = MonotonicMs(0);
@@ -216,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn one_long_probe_makes_no_run_but_two_do() {
+    fn one_long_probe_does_not_make_the_reading_slow_but_two_do() {
         let well = [1; 50];
         assert_eq!(after([&well[..], &[60_000]].concat()).least_ms, 1);
         assert_eq!(after([&well[..], &[4_000, 4_000]].concat()).least_ms, 4_000);
     }
 
     #[test]
-    fn slow_probes_make_a_run_in_about_seven_slots_whatever_they_take() {
+    fn slow_probes_of_any_duration_make_the_reading_slow_in_about_seven_slots() {
         for took_ms in [500_u64, 950, 1_400, 1_900, 2_900] {
             let slow = vec![took_ms; usize::try_from(7_000_u64.div_ceil(took_ms + 200)).unwrap()];
             let recent = after([&[1; 50][..], &slow].concat());
@@ -232,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn one_hiccup_is_no_comparison_but_two_are() {
+    fn the_high_latency_ignores_one_slow_probe_but_not_two() {
         let well = [1; 20];
         assert_eq!(after([&well[..], &[90], &well].concat()).high_ms, 1);
         assert_eq!(after([&well[..], &[90], &well, &[80]].concat()).high_ms, 80);
     }
 
     #[test]
-    fn a_retry_waits_since_the_first_attempt() {
+    fn the_wait_of_a_retried_probe_counts_from_the_first_attempt() {
         let mut gauge = Gauge::new(1_000);
         gauge.begin(MonotonicMs(1_000));
         gauge.begin(MonotonicMs(2_000));

@@ -1,16 +1,18 @@
 //! The work that a broker does, and whether that explains why it is slower than its peers (ADR 66).
 //!
 //! # Invariant
-//! Load excuses a broker only if it gets clearly more done than every other, and than it did itself
-//! before it became slow. Whoever does as much and stays fast shows that the load is not the cause.
-//! Where other disks are slow too, a deeper queue is an excuse as well.
+//! Load explains a broker's slowness only if the broker does clearly more work than every other
+//! broker, and than it did itself before it became slow. Another broker that does as much and stays
+//! fast shows that load is not the cause. If the other disks are slow too, a deeper queue also
+//! explains a slower disk.
 
-/// Smaller differences saturate no working device.
+/// The minimum differences in load, per second, that can explain slowness. A smaller difference
+/// saturates no healthy device.
 const DISK_BYTES_MIN: u64 = 2 << 20;
 const OPERATIONS_MIN: u64 = 50;
 const NETWORK_BYTES_MIN: u64 = 8 << 20;
 const CPU_MS_MIN: u64 = 30;
-/// The operations in progress from which a disk's queue is deep.
+/// A disk's queue counts as deep from this many operations in progress.
 const QUEUE_DEPTH_MIN: u64 = 8;
 /// A thread that is runnable for this long in each second lacks CPU time.
 const RUNNABLE_MS_MIN: u64 = 600;
@@ -26,18 +28,18 @@ pub struct Work {
 /// The work of one log directory in the last seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskLoad {
-    /// Written, or read and not found in the page cache.
+    /// The bytes written to the disk, or read from it because they were not in the page cache.
     pub bytes: Work,
-    /// Syncs, and changes of directories.
+    /// The syncs, and the directory operations such as creating or deleting a file.
     pub operations: Work,
 }
 
 /// The work of a broker's process in the last seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeLoad {
-    /// The records that it has received and sent.
+    /// The bytes of records that the broker has received and sent.
     pub network_bytes: Work,
-    /// The CPU time of all its threads.
+    /// The CPU time of all threads of the process, in milliseconds per second.
     pub cpu_ms_per_s: u64,
     /// The time in which one network thread ran or waited for a CPU.
     pub runnable_ms_per_s: u64,
@@ -54,8 +56,8 @@ impl Work {
 }
 
 impl DiskLoad {
-    /// Returns the time between two completed operations if they take `latency_ms` in a deep queue,
-    /// whose depth is their rate times their latency (Little's law). Otherwise `None`.
+    /// Returns the disk's service time per operation if its queue is deep, and otherwise `None`.
+    /// The queue depth is the operation rate times `latency_ms` (Little's law).
     pub(crate) fn queued_service_ms(self, latency_ms: u64) -> Option<u64> {
         let per_s = self.operations.per_s;
         let depth = per_s.saturating_mul(latency_ms) / 1_000;
@@ -74,7 +76,7 @@ impl NodeLoad {
             .exceeds(other.network_bytes, NETWORK_BYTES_MIN)
     }
 
-    /// True only if this broker also lacks CPU time.
+    /// Returns whether this broker lacks CPU time, and uses clearly more of it than `other`.
     pub(crate) fn cpu_exceeds(self, other: NodeLoad) -> bool {
         self.runnable_ms_per_s >= RUNNABLE_MS_MIN
             && exceeds(self.cpu_ms_per_s, other.cpu_ms_per_s, CPU_MS_MIN)

@@ -1,4 +1,4 @@
-//! Tests of who is demoted and when it returns, on clusters whose probes feed real gauges.
+//! Tests of which brokers are demoted and when demotions end, on simulated probes and real gauges.
 
 use ottla_types::{DemotionCause, MonotonicMs};
 use uuid::Uuid;
@@ -33,7 +33,8 @@ type Delay<'a> = &'a mut dyn FnMut(i32, Target, u64) -> u64;
 struct Probe {
     gauge: Gauge,
     began_ms: u64,
-    /// Drawn when the probe begins. A fault that ends also ends the probes that it holds.
+    /// The probe's duration, chosen when it begins. A probe that a fault blocks ends with the
+    /// fault.
     takes_ms: u64,
     next_ms: u64,
 }
@@ -41,7 +42,7 @@ struct Probe {
 struct Cluster {
     probes: BTreeMap<(i32, Target), Probe>,
     demotions: BTreeMap<BrokerId, Vec<Demotion>>,
-    /// Of the brokers that are not idle.
+    /// The load of each broker that is not idle.
     disk_loads: BTreeMap<i32, DiskLoad>,
     node_loads: BTreeMap<i32, NodeLoad>,
     /// Registered brokers that are fenced.
@@ -52,7 +53,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Returns a cluster that has been well for a while. Broker 1 has the active controller.
+    /// Returns a cluster that has been healthy for a while. Broker 1 has the active controller.
     #[allow(clippy::disallowed_methods, reason = "only differences to it are used")]
     fn new(brokers: i32, disks: u128) -> Cluster {
         let mut probes = BTreeMap::new();
@@ -229,7 +230,7 @@ fn a_blocked_shard_demotes_its_broker() {
 }
 
 #[test]
-fn if_all_are_slow_nobody_leaves() {
+fn no_broker_is_demoted_if_all_are_slow() {
     for ms in [50, 300, 2_500, 8_000, NEVER] {
         let mut cluster = Cluster::new(3, 1);
         assert_eq!(cluster.run(60_000, &mut |_, _, _| ms), None, "{ms} ms");
@@ -238,7 +239,7 @@ fn if_all_are_slow_nobody_leaves() {
 }
 
 #[test]
-fn half_of_the_brokers_may_be_busy_while_the_others_idle() {
+fn no_broker_is_demoted_if_half_are_busy_and_the_others_idle() {
     let mut busy = |id, _, _| if id <= 3 { 80 } else { 1 };
     assert_eq!(Cluster::new(6, 1).run(60_000, &mut busy), None);
 }
@@ -264,7 +265,7 @@ fn ten_minutes_of_random_hiccups_demote_nobody() {
 }
 
 #[test]
-fn every_set_of_cuts_leaves_two_connected_brokers_their_roles() {
+fn any_set_of_dead_links_leaves_two_connected_brokers_undemoted() {
     const CALLS: [(i32, i32); 6] = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
     for bits in 1..64 {
         let cuts = Vec::from_iter(
@@ -275,7 +276,7 @@ fn every_set_of_cuts_leaves_two_connected_brokers_their_roles() {
         let is_connected = |without: i32| cuts.iter().all(|(a, b)| *a == without || *b == without);
         let mut cluster = Cluster::new(3, 1);
         let demoted_after = cluster.run(3_000, &mut cut(&cuts));
-        // Without a connected pair, a second broker may follow the first.
+        // If no two brokers are connected, a second broker may be demoted after the first.
         let second = cluster.run(1_000, &mut cut(&cuts));
         assert_eq!(cluster.run(10_000, &mut cut(&cuts)), None, "{cuts:?}");
         if (1..=3).any(is_connected) {
@@ -312,7 +313,7 @@ fn a_dead_link_is_found_among_slow_ones() {
 }
 
 #[test]
-fn a_second_cut_moves_the_blame_without_a_wait() {
+fn a_second_dead_link_moves_the_demotion_to_the_broker_with_both() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(
         3,
@@ -329,7 +330,7 @@ fn a_second_cut_moves_the_blame_without_a_wait() {
 }
 
 #[test]
-fn the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
+fn the_healthy_period_doubles_with_each_repeated_demotion_and_later_resets() {
     let mut cluster = Cluster::new(3, 1);
     for (well_before_ms, period_ms) in [(0, 5_000), (0, 10_000), (0, 20_000), (200_000, 5_000)] {
         assert_eq!(cluster.run(well_before_ms, &mut well), None);
@@ -343,7 +344,7 @@ fn the_healthy_period_doubles_with_each_relapse_and_is_forgotten() {
 }
 
 #[test]
-fn hiccups_that_all_brokers_have_do_not_delay_a_return() {
+fn latency_spikes_on_all_brokers_do_not_prolong_a_demotion() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 10_000, &mut slow_disk(2, 200));
     let mut busy = |_, target, now_ms: u64| match target {
@@ -355,7 +356,7 @@ fn hiccups_that_all_brokers_have_do_not_delay_a_return() {
 }
 
 #[test]
-fn a_healthy_broker_returns_at_once_if_another_is_down() {
+fn a_recovered_brokers_demotion_ends_at_once_if_another_broker_is_down() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
     cluster.probes.retain(|(id, _), _| *id != 3);
@@ -367,7 +368,7 @@ fn a_healthy_broker_returns_at_once_if_another_is_down() {
 }
 
 #[test]
-fn a_demoted_broker_returns_when_the_others_become_as_slow() {
+fn a_demotion_ends_when_the_other_brokers_become_as_slow() {
     let mut cluster = Cluster::new(3, 1);
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
     assert!(cluster.run(10_000, &mut |_, _, _| 50).is_some());
@@ -386,26 +387,26 @@ fn writing(mebibytes: u64) -> DiskLoad {
 }
 
 #[test]
-fn load_excuses_a_slow_disk_only_while_no_peer_does_as_much() {
+fn a_slow_disk_is_not_demoted_while_it_has_more_load_than_every_other() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads = [(1, writing(20)), (2, writing(25))].into();
     assert_eq!(cluster.run(60_000, &mut slow_disk(2, 500)), None);
     cluster.disk_loads.insert(3, writing(24));
     cluster.expect(2, DemotionCause::SlowDisk, 1_000, &mut slow_disk(2, 500));
-    // Catching up does not end the demotion.
+    // The extra load of catching up does not end the demotion.
     cluster.disk_loads.insert(2, writing(50));
     assert_eq!(cluster.run(60_000, &mut slow_disk(2, 500)), None);
 }
 
 #[test]
-fn the_load_that_a_disk_has_had_all_along_is_no_excuse() {
+fn a_disk_that_slows_down_under_its_usual_load_is_demoted() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads.insert(2, writing(5));
     cluster.expect(2, DemotionCause::SlowDisk, 4_000, &mut slow_disk(2, 50));
 }
 
 #[test]
-fn a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
+fn a_slow_disk_with_a_deep_queue_is_spared_only_if_the_others_are_at_their_limit() {
     let is_demoted = |per_s, others_ms| {
         let mut cluster = Cluster::new(3, 1);
         let operations = Work {
@@ -434,7 +435,7 @@ fn a_deep_queue_excuses_a_slow_disk_only_beside_others_at_their_limit() {
 }
 
 #[test]
-fn load_excuses_no_hang() {
+fn a_hung_disk_is_demoted_whatever_its_load() {
     let mut cluster = Cluster::new(3, 1);
     cluster.disk_loads.insert(2, writing(25));
     cluster.expect(2, DemotionCause::HungDisk, 3_000, &mut slow_disk(2, NEVER));
@@ -458,7 +459,7 @@ fn with_busy_cpu(runnable_ms_per_s: u64) -> Cluster {
 }
 
 #[test]
-fn a_lack_of_cpu_time_excuses_only_the_delay_that_it_causes() {
+fn a_lack_of_cpu_time_prevents_a_demotion_only_for_the_delay_that_it_causes() {
     let mut late = |id, target, _| match id == 2 || target == Target::Peer(2) {
         true => 150,
         false => 1,

@@ -3,8 +3,8 @@
 //! `leader-completeness`).
 //!
 //! # Invariants
-//! * An absent log has every committed record: it was in the ISR or ELR when its directory was
-//!   replaced, and the partition has had no leader since.
+//! * An absent log has every committed record: its replica was in the ISR or ELR when the directory
+//!   was replaced, and the partition has had no leader since.
 //! * A broker has at most one absent log per partition, because only a leader adds to the ISR.
 
 use ottla_types::{BrokerEpoch, BrokerId};
@@ -15,14 +15,16 @@ use super::replicas::{Replica, Standing};
 use crate::{BrokerRecord, Registration};
 
 impl AbsentLog {
-    /// Returns whether the registering broker runs on this directory. The directory id does not
-    /// suffice, because an older copy has the same id and may since have recorded a later epoch.
+    /// Returns whether the registering broker runs on the directory of this absent log again. The
+    /// directory id does not suffice, because an older copy has the same id and may since have
+    /// stored a later broker epoch.
     pub(crate) fn is_back(&self, registration: &Registration) -> bool {
         self.epoch_in(registration)
             .is_some_and(|found| found == self.recorded || found == Some(self.registered))
     }
 
-    /// Returns the broker epoch in the registration's directory with this id, if it has one.
+    /// Returns the broker epoch stored in the absent log's directory, or `None` if the registration
+    /// does not include that directory.
     fn epoch_in(&self, registration: &Registration) -> Option<Option<BrokerEpoch>> {
         if self.broker_id != registration.broker_id {
             None
@@ -54,8 +56,8 @@ pub(super) fn remember(record: &mut PartitionRecord, former: &BrokerRecord) {
     }
 }
 
-/// Ties an absent log to the registration with which its directory came back, or forgets the log if
-/// it has lost records meanwhile.
+/// If the directory of an absent log is back in this registration, notes the new broker epoch in
+/// the absent log. Forgets the absent log instead if `lost_records` is set.
 pub(super) fn recognize(
     record: &mut PartitionRecord,
     registration: &Registration,
@@ -75,16 +77,17 @@ pub(super) fn recognize(
         .update_absent_logs(|logs| logs.retain_mut(is_kept));
 }
 
-/// Returns a recognized log to the ELR when its broker is unfenced. Only then has the directory
-/// recorded an epoch that marks the directory used in between as an older copy (guarantee
-/// `stale-disks-detected`).
+/// Puts a replica whose absent directory is back into the ELR, when its broker is unfenced. Only
+/// then has the directory stored a new broker epoch, by which the directory used in between is
+/// recognized as outdated (guarantee `stale-disks-detected`).
 pub(super) fn reinstate(record: &mut PartitionRecord, broker: &BrokerRecord) {
     if broker.in_service() && broker.directory_epoch.will_record {
         restore(record, broker.broker_id, broker.epoch);
     }
 }
 
-/// Gives a log that was recognized in this broker epoch the standing that it had.
+/// Restores the replica state of an absent log whose directory came back in this broker epoch: an
+/// ELR member, or an election candidate after a quorum recovery.
 pub(super) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: BrokerEpoch) {
     let is_back = |log: &AbsentLog| log.broker_id == broker_id && log.registered == epoch;
     let Some(at) = record.absent_logs().iter().position(is_back) else {

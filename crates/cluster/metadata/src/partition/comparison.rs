@@ -1,14 +1,16 @@
 //! Compares logs after an outage, before any replica truncates (guarantee `safe-truncation`, ADR
 //! 52).
 //!
-//! A leader that takes over within a live ISR has held its log all along. Any other may have read it
-//! from a disk that lost files or was restored, so a follower with more records may be right. If its
-//! log contains the leader's, it challenges the leader. The controller then ends the leadership, so
-//! that the log stops growing, and elects the challenger if the leader reports the same log again.
+//! A leader that takes over within a live ISR has held its log all along. Any other new leader may
+//! have read its log from a disk that lost files or was restored, so a follower with more records
+//! may be right. If the follower's log contains the leader's, the follower becomes the candidate of
+//! a log comparison. The controller then ends the leadership, so that the log stops growing, and
+//! elects the candidate if the leader reports the same log again.
 //!
 //! # Invariants
-//! * A challenger is elected only if it has every record of the final log of the last leader.
-//! * A challenge waits only for that leader's report, and only while both brokers are electable.
+//! * A candidate is elected only if it has every record of the last leader's final log.
+//! * A log comparison waits only for the last leader's report, and only while both brokers are
+//!   electable.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, Level};
@@ -17,13 +19,13 @@ use super::PartitionRecord;
 use super::context::Electable;
 use crate::{ComparedLog, LogComparison, MissedOutage};
 
-/// Returns whether logs are compared at this level.
+/// Returns whether logs are compared after an outage at this feature level.
 pub(super) fn is_enabled(level: Level) -> bool {
     level >= Level::V2 && !active(Mutant::TailNotCompared)
 }
 
-/// Updates the comparisons for a change of a partition. `before` is `None` for a new or
-/// undeleted one.
+/// Records in `after` which replicas have missed an outage, and so must compare their log with the
+/// leader's. `before` is `None` for a new or undeleted partition.
 pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecord) {
     let replicas = after.replicas().to_vec();
     let isr = after.isr().to_vec();
@@ -45,7 +47,8 @@ pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecor
             });
         }
     }
-    // A replica that has copied its log from the leader does not confirm that log.
+    // A witness is a replica whose own log from before the outage agrees with the leader's. A
+    // replica that copied its log from the leader proves nothing.
     let is_witness = |id: &&BrokerId| {
         before.is_some_and(|before| {
             before.missed_outage(**id).is_some()
@@ -62,7 +65,8 @@ pub(super) fn track(before: Option<&PartitionRecord>, after: &mut PartitionRecor
     });
 }
 
-/// Ends the leadership for a follower whose log contains `leader_log`, if it may challenge.
+/// Starts a log comparison for a follower whose log contains `leader_log`, which ends the
+/// leadership. Does nothing unless the follower has missed an outage.
 pub(super) fn begin(record: &mut PartitionRecord, candidate: BrokerId, leader_log: ComparedLog) {
     if record.missed_outage(candidate).is_some()
         && !record.recovering
@@ -79,8 +83,8 @@ pub(super) fn begin(record: &mut PartitionRecord, candidate: BrokerId, leader_lo
     }
 }
 
-/// Returns whether the election must wait for the challenged leader's report. Drops a challenge
-/// that has lost either replica.
+/// Returns whether the election must wait for the last leader's report in a log comparison. Cancels
+/// the comparison if that leader or the candidate can no longer be elected.
 pub(super) fn is_pending(record: &mut PartitionRecord, electable: &Electable) -> bool {
     let is_pending = record.log_comparison().is_some_and(|log_comparison| {
         record.isr().contains(&log_comparison.leader)

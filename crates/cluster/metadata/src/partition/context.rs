@@ -54,7 +54,8 @@ pub(crate) struct Electable {
     pub(crate) full: BTreeSet<BrokerId>,
     /// All demoted brokers. The slow ones are elected before those with a full disk.
     pub(crate) demoted: BTreeSet<BrokerId>,
-    /// Brokers in maintenance, which are elected before all of the above.
+    /// Brokers in maintenance. They are elected after healthy brokers, but before demoted, full or
+    /// stuck brokers.
     pub(crate) in_maintenance: BTreeSet<BrokerId>,
     /// Brokers in service without a heartbeat stream. They will soon reconnect or be fenced.
     pub(crate) disconnected: BTreeSet<BrokerId>,
@@ -81,7 +82,8 @@ impl Electable {
         electable
     }
 
-    /// Adds what is known about the disks of one partition's replicas.
+    /// Returns the electable brokers for one partition: a replica on a full disk counts as full,
+    /// and a replica on an offline disk is removed.
     pub(super) fn for_partition(&self, record: &PartitionRecord) -> Cow<'_, Electable> {
         let mut electable = Cow::Borrowed(self);
         for (id, fault) in record.disk_faults() {
@@ -93,14 +95,16 @@ impl Electable {
         electable
     }
 
-    /// Returns how unfit a broker is to lead: zero for most, and highest if it is stuck.
+    /// Returns a broker's penalty in elections: 0 if healthy, 1 in maintenance, 2 if demoted, 3 if
+    /// full, 4 if stuck. The lowest penalty wins.
     pub(crate) fn handicap(&self, broker: BrokerId) -> usize {
         let grades = [&self.in_maintenance, &self.demoted, &self.full, &self.stuck];
         let worst = grades.iter().rposition(|grade| grade.contains(&broker));
         worst.map_or(0, |worst| worst + 1)
     }
 
-    /// Returns the first of the fittest electable brokers in `members`.
+    /// Returns the electable broker in `members` with the lowest penalty, and the first in case of
+    /// a tie.
     pub(crate) fn first_of(&self, members: &[BrokerId]) -> Option<BrokerId> {
         let members = in_order(members);
         let electable = members.iter().filter(|id| self.brokers.contains(id));

@@ -46,8 +46,8 @@ pub(super) fn on_request(record: &mut PartitionRecord, election: Election, cx: C
 }
 
 impl PartitionRecord {
-    /// Returns the preferred replica if it can take over: it is in sync and in service, and the
-    /// leadership would not move to a less fit broker.
+    /// Returns the preferred replica if it can take over: it is in sync and in service, and its
+    /// election penalty (demoted, full, in maintenance) is no higher than the leader's.
     pub(crate) fn preferred_successor(&self, electable: &Electable) -> Option<BrokerId> {
         let electable = electable.for_partition(self);
         self.replicas().first().copied().filter(|id| {
@@ -89,8 +89,8 @@ fn awaits_report(record: &PartitionRecord, cx: Context<'_>) -> bool {
 /// Elects a leader for a leaderless partition, if any replica qualifies.
 ///
 /// Tries the ISR, the ELR, a log that contains all others after a stale leader, the longest log in
-/// the last known ELR and, if `unclean` is set, any replica. Within each group, brokers with free
-/// disk space come first, then assignment order.
+/// the last known ELR and, if `unclean` is set, any replica. Within each group, the broker with the
+/// lowest penalty comes first, then assignment order.
 pub(super) fn elect_with(record: &mut PartitionRecord, cx: Context<'_>, unclean: bool) {
     if record.leadership.vacancy().is_none() {
         return;
@@ -110,14 +110,15 @@ pub(super) fn elect_with(record: &mut PartitionRecord, cx: Context<'_>, unclean:
     } else if let Some(leader) = electable.first_of(&record.elr().to_vec()) {
         lead_alone(record, leader, min_isr);
     } else if let Some(leader) = electable.first_of(&complete_logs(record)) {
-        // No replica has to truncate, so followers keep protecting their committed records
-        // (guarantee `safe-truncation`).
+        // This log contains all others, so no replica has to truncate. The election is therefore
+        // clean, and followers keep protecting their committed records (guarantee
+        // `safe-truncation`).
         lead_alone(record, leader, min_isr);
         record.possible_loss = true;
     } else if let Some(leader) = electable.first_of(&longest_logs(record)) {
         if record.awaits_all_logs() {
-            // A clean election, so that no follower gives up committed records for it (guarantee
-            // `safe-truncation`).
+            // After a quorum recovery, mark the election as clean, so that no follower truncates
+            // committed records to match this leader (guarantee `safe-truncation`).
             lead_alone(record, leader, min_isr);
         } else {
             lead_uncleanly(record, leader);
@@ -140,8 +141,9 @@ fn awaits_member(record: &PartitionRecord, electable: &Electable) -> bool {
     members.any(|member| electable.disconnected.contains(member))
 }
 
-/// Elects an offline replica, which starts with an empty or outdated log. Only an operator may do
-/// that: `unclean.leader.election.enable` waits for the disk (guarantee `stale-disks-detected`).
+/// Elects a replica whose disk is offline, so that the partition starts with an empty or outdated
+/// log. Only an operator's request does this: with `unclean.leader.election.enable` alone, the
+/// partition waits for the disk (guarantee `stale-disks-detected`).
 fn give_up_disk(record: &mut PartitionRecord, cx: Context<'_>) {
     let mut offline = record.replicas().to_vec();
     offline.retain(|id| record.may_give_up_disk_on(*id));
@@ -157,8 +159,9 @@ fn give_up_disk(record: &mut PartitionRecord, cx: Context<'_>) {
     }
 }
 
-/// Moves the leadership from a full disk (guarantee `full-disk-tolerance`), or from a broker that
-/// is demoted (guarantee `slow-nodes-demoted`) or in maintenance, to a fitter ISR member.
+/// Moves the leadership to an ISR member with a lower penalty, if the leader's disk is full
+/// (guarantee `full-disk-tolerance`), or its broker is demoted (guarantee `slow-nodes-demoted`) or
+/// in maintenance.
 pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &Electable) {
     let electable = electable.for_partition(record);
     if let Some(leader) = record.leader()
@@ -193,7 +196,8 @@ pub(super) fn replace_stuck_leader(record: &mut PartitionRecord, cx: Context<'_>
     }
 }
 
-/// Gives the leadership to the fittest of these ISR members. Returns `None` if none is electable.
+/// Gives the leadership to the ISR member in `members` with the lowest penalty. Returns `None` if
+/// none is electable.
 pub(super) fn hand_over(
     record: &mut PartitionRecord,
     members: &[BrokerId],

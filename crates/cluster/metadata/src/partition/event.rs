@@ -1,5 +1,5 @@
-//! The one transition function of a partition: it applies an event, and then moves the epochs
-//! (guarantee `ids-never-reused`).
+//! The only transition function of a partition: it applies an event, and then bumps the leader and
+//! partition epochs as needed (guarantee `ids-never-reused`).
 
 use ottla_types::{BrokerId, LeaderEpoch, Level, PartitionEpoch};
 
@@ -13,14 +13,15 @@ use super::replicas::Replica;
 use super::restart::{self, FoundLog, Restart};
 use super::{PartitionRecord, comparison};
 
-/// The number of changes to one partition that the survivor of a quorum may have missed. Beyond
-/// that, starting brokers still report the epochs in their logs.
+/// The assumed maximum number of changes to one partition that the surviving controller of a quorum
+/// recovery has missed. The recovery raises the partition's epochs by this much. If more were
+/// missed, starting brokers report the epochs in their logs.
 pub const MISSED_CHANGES_MAX: i32 = 1_000_000;
 
 /// Everything that can change a partition.
 pub(crate) enum Event<'a> {
     Replica(BrokerId, ReplicaEvent<'a>, Context<'a>),
-    /// A broker has registered again while the topic is deleted.
+    /// A broker has registered again while the topic is soft-deleted.
     RestartedWhileSoftDeleted(&'a Restart<'a>, FoundLog<'a>),
     Election(Election, Context<'a>),
     Move(MoveEvent<'a>, Context<'a>),
@@ -30,29 +31,32 @@ pub(crate) enum Event<'a> {
     MinIsrChanged(Context<'a>),
     /// The controller quorum was recovered from one survivor (guarantee `safe-quorum-recovery`).
     QuorumRecovered(Level),
-    /// Earlier leader epochs may be in use elsewhere (guarantee `ids-never-reused`, ADR 50).
+    /// The leader epoch jumps to this value, because lower epochs may already be in use, for
+    /// example in a mirror's source or before a controller restore (guarantee `ids-never-reused`,
+    /// ADR 50).
     LeaderEpochRaised(LeaderEpoch),
-    /// The record is about to be committed, and is to note who missed an outage (guarantee
-    /// `safe-truncation`).
+    /// The record is about to be committed. This last step notes which replicas have missed an
+    /// outage (guarantee `safe-truncation`).
     Committing {
-        /// `None` for a new or undeleted partition.
+        /// The partition's previous state; `None` for a new or undeleted partition.
         replaces: Option<&'a PartitionRecord>,
         level: Level,
     },
 }
 
-/// How an event moves the epochs.
+/// How an event changes the leader epoch and the partition epoch.
 #[derive(Clone, Copy)]
 enum Fencing {
-    /// As far as the change requires.
+    /// Each epoch is bumped only if the change requires it.
     AsNeeded,
     /// The partition epoch moves even without a change. This fences an earlier proposal whose
     /// outcome the leader does not know (guarantee `isr-completeness`).
     Proposals,
-    /// Both move even without a change, which voids all acknowledgements (guarantee
-    /// `safe-reassignment`).
+    /// Both epochs are set even if nothing else changes, which invalidates all earlier
+    /// acknowledgements of followers (guarantee `safe-reassignment`).
     To(LeaderEpoch, PartitionEpoch),
-    /// No replica acts on the change yet: the record is not committed, or its topic is deleted.
+    /// Neither epoch is bumped, because no replica acts on the change yet: the record is not
+    /// committed, or its topic is soft-deleted.
     Nothing,
 }
 
@@ -117,7 +121,8 @@ impl PartitionRecord {
             new_leader.is_none_or(|leader| next.isr().contains(&leader)),
             "consistent-metadata: a leader was elected outside the ISR: {self:?} to {next:?}"
         );
-        // The first epoch of an inherited log is what its command says.
+        // `Fencing::Nothing` is exempt, because an import or restore sets the first leader epoch
+        // from its command.
         assert!(
             matches!(fencing, Fencing::Nothing)
                 || (next.leader_epoch >= self.leader_epoch
@@ -133,7 +138,8 @@ impl PartitionRecord {
             Event::Replica(_, ReplicaEvent::ProposedIsr { .. }, _) => Fencing::Proposals,
             Event::Replica(_, ReplicaEvent::Damaged | ReplicaEvent::FoundLeaderStale, _)
             | Event::Inherit(InheritEvent::Undeleted(..)) => to(self.leader_epoch.next()),
-            // After a skipped epoch a leader begins anew, and drops its pending requests (ADR 50).
+            // Skip a leader epoch, which makes the leader reinitialize its state and drop its
+            // pending requests (ADR 50).
             Event::Inherit(InheritEvent::Promoted(_)) => to(self.leader_epoch.next().next()),
             Event::LeaderEpochRaised(epoch) => to(*epoch),
             Event::QuorumRecovered(_) => {
@@ -159,7 +165,8 @@ impl PartitionRecord {
         }
     }
 
-    /// Moves the epochs of `next`. Returns `None` if there is nothing to commit.
+    /// Sets the leader and partition epochs of `next`. Returns `None` if there is nothing to
+    /// commit.
     fn fence(&self, mut next: PartitionRecord, fencing: Fencing) -> Option<PartitionRecord> {
         match fencing {
             Fencing::To(leader_epoch, partition_epoch) => {
@@ -182,16 +189,18 @@ impl PartitionRecord {
         if self.leader() != next.leader() || !removed.is_empty() {
             next.leader_epoch = self.leader_epoch.next();
         }
-        // Without this evidence, a replica that may have more than its leader becomes a stray
-        // (guarantee `safe-truncation`).
+        // Record no removal for a replica that missed an outage and may have more records than the
+        // leader. Its broker then keeps the log as a stray instead of deleting it (guarantee
+        // `safe-truncation`).
         removed.retain(|id| self.missed_outage(*id).is_none() || self.adding_replicas.contains(id));
         next.removals
             .extend(removed.into_iter().map(|id| (id, next.leader_epoch)));
         next.partition_epoch = self.partition_epoch.next();
     }
 
-    /// Returns whether the change to `after` must bump the partition epoch. Replication ignores who
-    /// is refilling, so a change of only that must not invalidate the leader's ISR proposal.
+    /// Returns whether the change to `after` must bump the partition epoch. Replication ignores
+    /// which replicas are marked as re-replicating, so a change of only that mark must not
+    /// invalidate the leader's ISR proposal.
     pub(crate) fn needs_new_epoch(&self, after: &PartitionRecord) -> bool {
         if self.rereplicating() == after.rereplicating() {
             return self != after;

@@ -1,5 +1,5 @@
-//! How a partition comes by a log that it did not write itself: by an import, an undelete, a
-//! restore or the promotion of a mirror.
+//! How a partition takes over an existing log: by an import, an undelete, a restore or the
+//! promotion of a mirror.
 
 use uuid::Uuid;
 
@@ -17,8 +17,8 @@ use super::restart::end_doubted_restore;
 use super::{PartitionRecord, Placement};
 use crate::{MissedMarker, Promotion, RestoreSource};
 
-/// What a partition's log has inherited. The facts add up, because an imported topic may be deleted,
-/// undeleted and then restored.
+/// What a partition's log took over from an import, undelete, restore or promotion. Several can
+/// apply, because an imported topic may be deleted, undeleted and then restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inherited {
     /// The stray directory that the first leader takes as its log, if the partition was imported.
@@ -31,9 +31,10 @@ pub struct Inherited {
     /// Whether the partition was undeleted, so that no ISR member may start with an empty log
     /// (guarantee `complete-undelete`).
     pub undeleted: bool,
-    /// The markers of transactions that ended while the partition was deleted, oldest first.
+    /// The markers of transactions that ended while the partition was soft-deleted, oldest first.
     pub missed_markers: Vec<MissedMarker>,
-    /// Set for good if the partition was mirrored.
+    /// Where the copied records end, if the partition was mirrored and promoted. It is never
+    /// cleared.
     pub promotion: Option<Box<Promotion>>,
 }
 
@@ -54,8 +55,8 @@ impl Inherited {
 
 /// A step by which a partition inherits a log.
 pub(crate) enum InheritEvent<'a> {
-    /// A new partition takes a stray directory of `leader`, which replaces the replica at this
-    /// position of the assignment.
+    /// A new partition takes a stray directory on the broker `leader` as its log. That broker
+    /// replaces the replica at index `replaces` of the assignment.
     Imported {
         leader: BrokerId,
         replaces: usize,
@@ -68,12 +69,12 @@ pub(crate) enum InheritEvent<'a> {
         source: RestoreSource,
         last_epoch: LeaderEpoch,
     },
-    /// This broker is the first to have downloaded it.
+    /// This broker is the first to have downloaded the restored log.
     Downloaded(BrokerId),
-    /// A transaction has ended while the partition is deleted.
+    /// A transaction has ended while the partition is soft-deleted.
     MarkerMissed(MissedMarker),
     Undeleted(Undelete<'a>, Context<'a>),
-    /// The copy of a mirrored partition ends.
+    /// The partition stops being mirrored, and becomes writable.
     Promoted(Promotion),
 }
 
@@ -88,7 +89,9 @@ pub(crate) struct Undelete<'a> {
 }
 
 impl PartitionRecord {
-    /// Returns whether the partition is being restored, according to metadata that went back in time.
+    /// Returns whether the partition is being restored according to metadata that may be outdated,
+    /// after a quorum recovery or a controller restore. The partition may then have been in service
+    /// already.
     pub fn restore_may_have_ended(&self) -> bool {
         self.restoring().is_some_and(|source| source.may_have_ended)
     }
@@ -121,7 +124,8 @@ impl PartitionRecord {
     }
 }
 
-/// Returns `None` if the event does not apply.
+/// Applies an import, restore, undelete or promotion event. Returns `None` if the event does not
+/// apply.
 pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) -> Option<()> {
     let mut inherited = record.inherited().clone();
     match event {
@@ -149,8 +153,8 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
             record.leadership = Leadership::Restoring(Box::new(source));
             record.replicas.update_known(Replica::demote);
             record.leader_epoch = last_epoch.next();
-            // The producers of the source may go on, and write to this topic too (guarantee
-            // `ids-never-reused`).
+            // The producers of the restored topic may still be running, and may write to this topic
+            // too (guarantee `ids-never-reused`).
             inherited.imported_epoch = Some(last_epoch);
         }
         InheritEvent::Downloaded(broker_id) => {
@@ -180,7 +184,8 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
     Some(())
 }
 
-/// Gives an undeleted partition its leader. One that was waiting for an election waits again.
+/// Elects the leader of an undeleted partition. A partition that was waiting for an election when
+/// it was deleted waits again.
 fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>) {
     start(record, undelete.intact, cx.electable);
     for &member in undelete.intact {
@@ -210,7 +215,8 @@ fn resume(record: &mut PartitionRecord, undelete: Undelete<'_>, cx: Context<'_>)
     if let Some(leader) = record.leader()
         && comparison::is_enabled(undelete.level)
     {
-        // Any of the logs may be from a snapshot, so the others join after a comparison (guarantee
+        // Start with only the leader in the ISR. Any of the logs may be from an older disk
+        // snapshot, so the other replicas join after a log comparison (guarantee
         // `safe-truncation`).
         replace_isr(record, &[leader], cx.rules.min_isr_of(record));
     }

@@ -17,8 +17,8 @@ pub(super) enum Leadership {
     /// No replica has downloaded the records of a restored partition yet (guarantee
     /// `consistent-restore`).
     Restoring(Box<RestoreSource>),
-    /// The record of a deleted topic goes on naming its last leader, but nothing is appended. It is
-    /// `Led` until a log goes absent.
+    /// A soft-deleted partition with an absent log. Its record still names the last leader,
+    /// although nothing is appended. A soft-deleted partition without absent logs is `Led`.
     SoftDeleted {
         last_leader: BrokerId,
         /// Never empty.
@@ -26,20 +26,21 @@ pub(super) enum Leadership {
     },
 }
 
-/// What is known about a partition without a leader. Its causes can coincide: a quorum recovery
-/// may follow a stale leader or a challenge.
+/// What is known about a partition without a leader. Several causes can apply at once: a quorum
+/// recovery may follow a stale leader or a log comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Vacancy {
-    /// Ordered by broker id. In flush mode `page`, the longest log is elected once all of the last
-    /// known ELR have reported (guarantee `leader-completeness`).
+    /// The reported log ends, ordered by broker id. For a topic without fsync, the longest log is
+    /// elected once the whole last known ELR has reported (guarantee `leader-completeness`).
     pub(super) reported_logs: Vec<ReportedLog>,
-    /// In the order in which they went absent.
+    /// The complete logs in directories that their brokers no longer run on, oldest first.
     pub(super) absent_logs: Vec<AbsentLog>,
-    /// After a quorum recovery, the former ISR and then ELR members that still have their log.
-    /// Meanwhile all replicas are in the last known ELR (guarantee `safe-quorum-recovery`).
+    /// After a quorum recovery, the former ISR members and then the former ELR members that still
+    /// have their log. While this list is not empty, all replicas are in the last known ELR
+    /// (guarantee `safe-quorum-recovery`).
     pub(super) recovered_isr: Vec<BrokerId>,
-    /// If set, a newer leader epoch does not imply a more complete log (guarantees
-    /// `safe-truncation`, `stale-disks-detected`).
+    /// Whether the last leader lacked committed records. A newer leader epoch then does not imply a
+    /// more complete log (guarantees `safe-truncation`, `stale-disks-detected`).
     pub(super) leader_was_stale: bool,
     /// See [`super::PartitionRecord::was_found_unwritten`].
     pub(super) was_found_unwritten: bool,
@@ -97,14 +98,14 @@ impl Leadership {
         }
     }
 
-    /// Ends the leadership if this broker has it.
+    /// Makes the partition leaderless if this broker is its leader.
     pub(super) fn depose(&mut self, broker_id: BrokerId) {
         if self.leader() == Some(broker_id) {
             self.vacate();
         }
     }
 
-    /// Changes the vacancy, if there is one.
+    /// Applies `change` if the partition is waiting for an election.
     pub(super) fn update_vacancy(&mut self, change: impl FnOnce(&mut Vacancy)) {
         if let Leadership::Vacant(vacancy) = self {
             change(vacancy);
@@ -147,14 +148,15 @@ pub struct ReportedLog {
     /// The leader epoch of the log's last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
     pub log_end_offset: Offset,
-    /// The reported ends of the other logs that are a prefix of this one (guarantee
-    /// `leader-completeness`).
+    /// The ends, as reported by other replicas, of the logs that are a prefix of this log
+    /// (guarantee `leader-completeness`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub contains: BTreeSet<LogEnd>,
     /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
-    /// From level 2 on, unless the log has never had a record.
+    /// What the replica knows to be committed. `None` below feature level 2, or if the log has
+    /// never had a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<KnownCommits>,
 }
@@ -185,13 +187,13 @@ impl ReportedLog {
 #[serde(deny_unknown_fields)]
 pub struct AbsentLog {
     pub broker_id: BrokerId,
-    /// The directory ids of the broker's last registration on it.
+    /// The directory ids in the broker's last registration that had this log.
     pub directory_ids: Vec<Uuid>,
-    /// The broker epoch that the directory holds, unless it holds `registered`.
+    /// The broker epoch stored in the directory, unless the broker managed to store `registered`.
     pub recorded: Option<BrokerEpoch>,
     /// The broker epoch of the last registration on the directory.
     pub registered: BrokerEpoch,
-    /// Whether it was in sync only as far as the survivor of a quorum recovery knew (guarantee
-    /// `safe-quorum-recovery`).
+    /// Whether the replica was in the ISR or ELR only according to the possibly outdated metadata
+    /// of a quorum recovery (guarantee `safe-quorum-recovery`).
     pub is_recovered: bool,
 }

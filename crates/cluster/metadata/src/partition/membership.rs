@@ -7,26 +7,29 @@ use super::PartitionRecord;
 use super::context::Context;
 use super::replicas::{Replica, Standing};
 
-/// Why a replica stops serving, which decides what its log is still worth.
+/// Why a replica stops serving, which decides whether it can still be elected cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Departure {
-    /// Its log is intact.
+    /// The broker stopped, and the replica's log is intact.
     Stopped,
-    /// It may have lost data (guarantee `leader-completeness`).
+    /// The replica may have lost data (guarantee `leader-completeness`).
     Unclean,
-    /// It is known to have lost durable records (guarantee `stale-disks-detected`).
+    /// The replica is known to have lost durable records (guarantee `stale-disks-detected`).
     Damaged(FlushMode),
-    /// Its log directory has failed (guarantee `disk-failure-isolation`).
+    /// The replica's log directory has failed (guarantee `disk-failure-isolation`).
     DiskFailed(FlushMode),
-    /// It has no log, which may never have been created (guarantee `acked-records-survive`).
+    /// The replica has no log, perhaps because the log was never created (guarantee
+    /// `acked-records-survive`).
     Missing { compares_logs: bool },
-    /// It has no log, and its disks know of no record in it (ADR 63).
+    /// The replica has no log, and the broker's disks show that it never had a record (ADR 63).
     Unwritten,
-    /// Its disk was replaced by an empty one or an older copy (guarantee `stale-disks-detected`).
+    /// The replica's disk was replaced by an empty disk or an older copy (guarantee
+    /// `stale-disks-detected`).
     Replaced,
 }
 
-/// Ends a replica's leadership, and gives it the standing that its log deserves.
+/// Ends a replica's leadership, and updates its replica state according to what its log may have
+/// lost.
 pub(super) fn leave(
     record: &mut PartitionRecord,
     broker_id: BrokerId,
@@ -35,8 +38,9 @@ pub(super) fn leave(
 ) {
     record.leadership.depose(broker_id);
     if leaves_no_live_member(record, broker_id, cx) {
-        // The leader is probably down too, and is only fenced later. While it leads it could commit
-        // without this replica, which would then not be eligible if the leader never came back.
+        // The leader has no live session, so it is probably down too and will be fenced later. End
+        // its leadership now: otherwise it could commit without this replica, which would then not
+        // be electable if the leader never came back.
         record.leadership.vacate();
     }
     let is_only_copy = record.complete_replicas().iter().all(|id| *id == broker_id);
@@ -54,8 +58,9 @@ pub(super) fn leave(
         Departure::Damaged(mode) => {
             distrust(record, broker_id, cx);
             if is_only_copy && record.last_known_elr().contains(&broker_id) {
-                // Even a replica that fell out of sync may have more, so all become candidates: for
-                // the longest-log election in flush mode `page`, and for an operator's otherwise.
+                // Even a replica that fell out of sync may have more records than the damaged one,
+                // so all replicas become candidates. Without fsync the longest log is elected
+                // automatically; with fsync an operator must request the election.
                 match mode {
                     FlushMode::PageCache => record.replicas.set_all_last_known(),
                     FlushMode::Fsync => record.replicas.set_last_known(&[]),
@@ -67,14 +72,15 @@ pub(super) fn leave(
         }
         Departure::DiskFailed(mode) => {
             record.leadership.forget_report(broker_id);
-            // In flush mode `ack`, the acknowledged records are on the disk and may come back.
+            // With fsync, the acknowledged records are on the failed disk, which may come back. So
+            // the only complete replica stays in the ISR or ELR.
             if !(is_only_copy && mode == FlushMode::Fsync) {
                 distrust(record, broker_id, cx);
             }
         }
-        // The partition must come online without an operator. So all replicas report their logs, as
-        // after a stale leader (guarantee `leader-completeness`), or else the replica stays a
-        // member.
+        // The only complete replica has no log, and the partition must come online without an
+        // operator. If logs can be compared, all replicas report their logs, as after a stale
+        // leader (guarantee `leader-completeness`). Otherwise the replica stays in the ISR or ELR.
         Departure::Missing { compares_logs } if is_only_copy => {
             if compares_logs && record.is_complete_on(broker_id) {
                 record
@@ -86,8 +92,10 @@ pub(super) fn leave(
                     .update_vacancy(|vacancy| vacancy.leader_was_stale = true);
             }
         }
-        // A volume snapshot from before the topic looks the same as a crash that kept the log from being
-        // created. So the first such replica gives way to any other, and the second is believed.
+        // A volume snapshot from before the topic existed looks the same as a crash before the log
+        // was created. So the first replica that reports an unwritten log is treated as having lost
+        // data. If a second replica reports the same, the log really is empty, and that replica
+        // stays electable.
         Departure::Unwritten if is_only_copy || record.was_found_unwritten() => {
             leave(record, broker_id, Departure::Stopped, cx);
         }
@@ -98,7 +106,7 @@ pub(super) fn leave(
                 .update_vacancy(|vacancy| vacancy.was_found_unwritten = is_witness);
             leave(record, broker_id, Departure::Replaced, cx);
         }
-        // It also leaves the last known ELR, because any other replica may have more data.
+        // The replica also leaves the last known ELR, because any other replica may have more data.
         Departure::Missing { .. } | Departure::Replaced => {
             record.replicas.update(broker_id, |replica| {
                 replica.standing = Standing::Rereplicating;
@@ -166,8 +174,8 @@ pub(super) fn clear_elr_at_min_isr(record: &mut PartitionRecord, min_isr: usize)
     }
 }
 
-/// Replaces the assignment. The brokers that it drops lose their standing and their part in the
-/// next election.
+/// Replaces the assignment. The dropped brokers leave the ISR, ELR and last known ELR, and their
+/// log reports are discarded.
 pub(super) fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     let stays = |id: &BrokerId| replicas.contains(id);
     record.replicas.update_known(|replica| {

@@ -29,7 +29,7 @@ impl PartitionRecord {
         }
     }
 
-    /// Returns whether the replica is offline, and its broker may end that by reporting
+    /// Returns whether the replica is offline, and its broker may bring it online by reporting
     /// [`ReplicaCondition::Lost`] and copying the log from the leader.
     pub fn may_rebuild_on(&self, broker_id: BrokerId) -> bool {
         match self.disk_fault(broker_id) {
@@ -38,8 +38,8 @@ impl PartitionRecord {
         }
     }
 
-    /// Returns whether the replica is offline, and an operator's unclean election may end that and
-    /// make it the leader, with whatever log it has.
+    /// Returns whether the replica is offline, and an operator's unclean election may make it the
+    /// leader anyway, with whatever log it has.
     pub(super) fn may_give_up_disk_on(&self, broker_id: BrokerId) -> bool {
         match self.disk_fault(broker_id) {
             Some(DiskFault::Offline { .. }) => true,
@@ -48,20 +48,22 @@ impl PartitionRecord {
     }
 
     /// Returns whether an undelete may start from the replica if its broker finds the log intact.
-    /// That ends the replica's mark.
+    /// The undelete then clears the replica's disk fault.
     pub(crate) fn may_undelete_on(&self, broker_id: BrokerId) -> bool {
         match self.disk_fault(broker_id) {
             Some(DiskFault::Offline { .. } | DiskFault::Full) | None => true,
         }
     }
 
-    /// Returns whether the replica's disk is full or stalled, whatever the broker's others are.
+    /// Returns whether the replica's disk is full or stalled, regardless of the broker's other
+    /// disks.
     pub(crate) fn is_full_on(&self, broker_id: BrokerId) -> bool {
         self.disk_fault(broker_id) == Some(&DiskFault::Full)
     }
 }
 
-/// Applies a broker's report about the disk of its replica. Returns `None` if it no longer applies.
+/// Applies a broker's report about the disk of its replica. Returns `None` if the report no longer
+/// applies.
 pub(super) fn on_report(
     record: &mut PartitionRecord,
     broker: &BrokerRecord,
@@ -76,13 +78,15 @@ pub(super) fn on_report(
         ReplicaCondition::Failed(_) | ReplicaCondition::Full | ReplicaCondition::Writable => false,
     };
     if is_offline && !may_end_mark {
-        // An earlier mark stays, because no log has been current since.
+        // Keep the existing offline fault: the replica has had no current log since that fault was
+        // recorded.
         return None;
     }
     let fault = match condition {
         ReplicaCondition::Failed(directory) => {
             leave(record, broker_id, Departure::DiskFailed(mode), cx);
-            // A move may have left the log in any of the directories.
+            // The log may have been moved between disks, so any of the broker's directories may
+            // hold it.
             let directories = broker.directory_ids.iter().copied().chain([directory]);
             Some(DiskFault::Offline {
                 directories: directories.collect(),
@@ -117,12 +121,14 @@ pub(super) fn on_report(
     Some(())
 }
 
-/// How the directories of a registration differ from those of the previous one.
+/// How the log directories in a broker's registration differ from those in its previous
+/// registration.
 pub(crate) struct DirectoryChange {
     /// Directories that the controllers have never known. An operator may have moved logs there.
     added: Vec<Uuid>,
     /// Unknown directories that were in use before the previous registration, and are no older than
-    /// the known ones. They are outdated, unless a recovered quorum has missed their addition.
+    /// the known directories. Their logs are outdated, unless a quorum recovery lost the
+    /// registration that added them.
     unrecorded: Vec<Uuid>,
     has_absent: bool,
     /// Whether a known directory is back after an absence, or is an older copy (guarantee
@@ -183,7 +189,8 @@ impl DirectoryChange {
             .iter()
             .find(|log| log.is_back(registration));
         let fault = match (record.disk_fault(broker_id), returned) {
-            // The partition has had no leader since, so the directories used meanwhile got nothing.
+            // The partition has had no leader since the absent log left, so the directories used
+            // meanwhile received no records.
             (Some(DiskFault::Offline { .. } | DiskFault::Full) | None, Some(log)) => {
                 DiskFault::Offline {
                     directories: log.directory_ids.iter().copied().chain(added).collect(),
@@ -224,14 +231,15 @@ impl DirectoryChange {
     }
 }
 
-/// Returns whether the partition has had no leader since the metadata went back in time, and will
-/// elect the longest of all its logs (guarantee `safe-quorum-recovery`).
+/// Returns whether the partition has had no leader since a quorum recovery or controller restore,
+/// and will elect the longest of all its logs (guarantee `safe-quorum-recovery`).
 fn elects_by_length(record: &PartitionRecord) -> bool {
     record.awaits_all_logs() || record.restore_may_have_ended()
 }
 
-/// Updates a replica's mark for a new registration: the broker reports a full disk again, and an
-/// older copy of a directory does not count as that directory, while the original does again.
+/// Updates a replica's disk fault when its broker registers again. `Full` is cleared, because the
+/// broker reports it again. For `Offline`, an older copy of an expected directory stops being
+/// expected, and the original is expected again when it returns.
 pub(super) fn on_registration(
     record: &mut PartitionRecord,
     former: &BrokerRecord,

@@ -21,20 +21,24 @@ use super::{PartitionRecord, Placement};
 /// A change of a partition's assignment.
 #[derive(Clone, Copy)]
 pub(crate) enum MoveEvent<'a> {
-    /// A client starts a reassignment to `target`, or without one cancels the one in progress.
+    /// A client starts a reassignment to `target`, or cancels the reassignment in progress if
+    /// `target` is `None`.
     Requested {
         target: Option<&'a [BrokerId]>,
-        /// Returns whether a replication factor pins the replicas (guarantee
+        /// Returns whether this replication factor is below what an internal topic could have. The
+        /// controller then stops adding replicas automatically (guarantee
         /// `no-unrequested-deletion`).
         pins: &'a dyn Fn(usize) -> bool,
     },
-    /// The same from the balancer.
+    /// The balancer starts a reassignment to these replicas, or cancels the reassignment in
+    /// progress with `None`.
     Planned(Option<&'a [BrokerId]>),
     /// An internal topic grows to these replicas (guarantee `no-unrequested-deletion`).
     Grown(&'a [BrokerId]),
 }
 
-/// A change of who decides about a partition's replicas, and of how many it is to have.
+/// A change to whether the balancer manages a partition, or to the partition's intended replication
+/// factor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlacementEvent {
     /// The balancer may move the replicas from now on.
@@ -69,10 +73,11 @@ impl PartitionRecord {
             .filter(|id| !self.isr().contains(id))
     }
 
-    /// Returns whether a reassignment needs this demoted replica in the ISR. The leader would leave it
-    /// out in favour of replicas that are about to go, and the reassignment would then never complete,
-    /// or end with a single copy (guarantee `slow-nodes-demoted`). The balancer finds another
-    /// broker for one that it is adding.
+    /// Returns whether a reassignment needs this demoted replica in the ISR. Otherwise the leader
+    /// would keep the replica out in favour of replicas that are being removed, and the
+    /// reassignment would never complete, or end with a single copy (guarantee
+    /// `slow-nodes-demoted`). If the balancer is adding the demoted replica, it picks another
+    /// broker instead.
     pub fn reassignment_needs(&self, id: BrokerId, is_demoted: impl Fn(BrokerId) -> bool) -> bool {
         if !self.is_reassigning() || self.removing_replicas.contains(&id) {
             return false;
@@ -110,7 +115,7 @@ impl PartitionRecord {
     }
 }
 
-/// Returns `None` if the move is refused.
+/// Starts, replaces or cancels a reassignment. Returns `None` if the move is refused.
 pub(super) fn on_move(
     record: &mut PartitionRecord,
     event: MoveEvent<'_>,
@@ -195,8 +200,8 @@ pub(super) fn complete(record: &mut PartitionRecord, cx: Context<'_>) {
     let added = |id: &BrokerId| in_sync.contains(id);
     let mut least = cx.rules.min_isr(target.len());
     if record.balancing() {
-        // The ISR may not end up smaller than before its last member joined (guarantee
-        // `safe-reassignment`).
+        // A move of the balancer must not shrink the ISR below the size that it had before the last
+        // new replica joined (guarantee `safe-reassignment`).
         least = least.max(record.isr().len().saturating_sub(1).min(target.len()));
     }
     if in_sync.len() < least || !record.adding_replicas.iter().all(added) {
@@ -216,7 +221,8 @@ fn finish(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     forget_finished_move(record);
 }
 
-/// Clears what the balancer keeps only until the replicas are in place.
+/// Clears the balancer's flag, and a target replication factor that has been reached, once no
+/// reassignment is in progress.
 pub(super) fn forget_finished_move(record: &mut PartitionRecord) {
     if !record.is_reassigning() {
         let factor = record.replicas().len();
@@ -228,10 +234,13 @@ pub(super) fn forget_finished_move(record: &mut PartitionRecord) {
     }
 }
 
-/// Starts a move of the balancer, or without a `target` cancels a reassignment. Returns `None` if
-/// there is no leader, or if the replicas that remain would have fewer in-sync ones, other than by a
-/// lower replication factor (guarantee `safe-reassignment`). A move never changes the factor that
-/// the partition is to have, and gives up no copy for a target that is below it.
+/// Starts a move of the balancer, or cancels a reassignment if `target` is `None`. A move never
+/// changes the intended replication factor.
+///
+/// Returns `None` (guarantee `safe-reassignment`) if:
+/// * the partition has no leader,
+/// * fewer replicas would be in sync afterwards, unless the replication factor is being lowered, or
+/// * the target has too few replicas and would drop an existing copy.
 fn balance(
     record: &mut PartitionRecord,
     target: Option<&[BrokerId]>,
@@ -255,15 +264,16 @@ fn balance(
     if is_short && !without(record.replicas(), target).iter().all(is_unfilled) {
         return None;
     }
-    // A replica that an earlier move has filled stays until its successor is in sync.
+    // A replica that caught up in an earlier move stays until its replacement is in sync.
     record
         .adding_replicas
         .retain(|id| target.contains(id) || !isr.contains(id));
     begin(record, target, cx);
     record.placement.is_balancing = true;
-    // The replica list cannot tell the factor if the target is short of brokers, or if a
-    // cancellation would keep such a filled replica. An operator's change of the factor is not
-    // recorded, because a cancellation must undo it.
+    // Store the intended replication factor if the replica list no longer shows it: the target has
+    // too few brokers, or a cancellation would keep an extra replica that has caught up. A factor
+    // change by an operator's reassignment is not stored, because a cancellation must undo that
+    // change.
     let has_surplus = originals.len() == factor && record.original_replicas().len() > factor;
     if is_short || has_surplus {
         record.placement.wanted_replicas = factor.try_into().ok();

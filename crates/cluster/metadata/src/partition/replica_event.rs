@@ -16,41 +16,43 @@ use crate::{BrokerRecord, ComparedLog, ReplicaCondition};
 
 /// An event that concerns one broker's replica.
 pub(crate) enum ReplicaEvent<'a> {
-    /// Its broker was fenced, or is shutting down.
+    /// The replica's broker was fenced, or is shutting down.
     Stopped,
-    /// Its broker has registered again.
+    /// The replica's broker has registered again.
     Restarted(&'a Restart<'a>, FoundLog<'a>),
-    /// Its broker is ready.
+    /// The replica's broker is ready, and was unfenced.
     Unfenced(&'a BrokerRecord),
-    /// All of its broker's log directories have failed (guarantee `disk-failure-isolation`).
+    /// All log directories of the replica's broker have failed (guarantee
+    /// `disk-failure-isolation`).
     StorageFailed(FlushMode),
-    /// Its broker reports on one of several disks (ADR 47).
+    /// The replica's broker has several disks, and reports on the disk of this replica (ADR 47).
     DiskReported {
         broker: &'a BrokerRecord,
         condition: ReplicaCondition,
         mode: FlushMode,
     },
-    /// Its broker has become more or less fit to lead, by disk space, demotion or maintenance
+    /// The broker's election penalty has changed, because of disk space, a demotion or maintenance
     /// (guarantees `full-disk-tolerance`, `slow-nodes-demoted`).
     FitnessChanged,
-    /// Its running broker found the log damaged (guarantee `corruption-detected`).
+    /// The running broker found the replica's log damaged (guarantee `corruption-detected`).
     Damaged,
-    /// As a follower, it found that the leader lacks committed records (guarantee
+    /// The replica is a follower, and found that the leader lacks committed records (guarantee
     /// `safe-truncation`).
     FoundLeaderStale,
-    /// It reports its log end for an election (guarantee `leader-completeness`).
+    /// The replica reports its log end for an election (guarantee `leader-completeness`).
     LogEnd(ReportedLog),
-    /// It challenges the leader, or answers a challenge, with the leader's log (guarantee
-    /// `safe-truncation`).
+    /// The replica reports the leader's log bounds: as a follower to start a log comparison, or as
+    /// the last leader to decide it (guarantee `safe-truncation`).
     Compared(ComparedLog),
-    /// As the leader, it proposes an ISR that the caller has validated (KIP-497).
+    /// The replica is the leader, and proposes an ISR that the caller has validated (KIP-497).
     ProposedIsr {
         isr: &'a [BrokerId],
         is_recovered: bool,
     },
 }
 
-/// Returns `None` if the event does not apply.
+/// Applies an event of one replica, and elects a leader if needed. Returns `None` if the event does
+/// not apply.
 pub(super) fn on_event(
     record: &mut PartitionRecord,
     broker_id: BrokerId,
@@ -143,7 +145,8 @@ fn on_damage(record: &mut PartitionRecord, damaged: BrokerId, cx: Context<'_>) -
     Some(())
 }
 
-/// Removes a leader that lacks committed records. Returns `None` unless `reporter` follows one.
+/// Removes a leader that lacks committed records. Returns `None` if the partition has no leader, or
+/// `reporter` is not one of its followers.
 fn on_stale_leader(
     record: &mut PartitionRecord,
     reporter: BrokerId,
@@ -172,7 +175,7 @@ fn on_stale_leader(
     Some(())
 }
 
-/// Begins or decides a challenge. Returns `None` if the report does neither.
+/// Starts or decides a log comparison. Returns `None` if the report does neither.
 fn on_comparison(
     record: &mut PartitionRecord,
     reporter: BrokerId,

@@ -1,4 +1,4 @@
-//! The assignment of a partition, and the one state of each of its replicas.
+//! The assignment of a partition, and the state of each of its replicas.
 
 use std::fmt;
 
@@ -11,12 +11,12 @@ use crate::{DiskFault, MissedOutage};
 pub(super) enum Standing {
     /// In the ISR.
     InSync,
-    /// In the ELR: it left the ISR, and nothing has been committed since (KIP-966).
+    /// In the ELR: the replica left the ISR, and nothing has been committed since (KIP-966).
     Eligible,
-    /// It may lack committed records.
+    /// The replica may lack committed records.
     Behind,
-    /// It has lost its log or durable records, and has not been in the ISR since (guarantee
-    /// `safe-rolling-restart`).
+    /// The replica has lost its log or durable records, and has not been in the ISR since
+    /// (guarantee `safe-rolling-restart`).
     Rereplicating,
 }
 
@@ -35,8 +35,8 @@ impl Standing {
 pub(super) struct Replica {
     pub(super) broker_id: BrokerId,
     pub(super) standing: Standing,
-    /// Whether it is in the last known ELR. That can be so in any standing, because a complete log
-    /// may come back after all replicas have become candidates.
+    /// Whether the replica is in the last known ELR. This is independent of `state`, because a
+    /// complete log may come back after all replicas have become candidates.
     pub(super) is_last_known: bool,
     pub(super) disk_fault: Option<Box<DiskFault>>,
     pub(super) missed_outage: Option<Box<MissedOutage>>,
@@ -76,7 +76,8 @@ impl Replica {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replicas {
     assigned: Vec<BrokerId>,
-    /// Ordered by broker id and without new replicas, so that equal states compare equal.
+    /// The replicas whose state differs from `Replica::new`, ordered by broker id, so that equal
+    /// states compare equal.
     states: Vec<Replica>,
 }
 
@@ -86,7 +87,7 @@ impl Replicas {
         &self.assigned
     }
 
-    /// Replaces the assignment. The caller has reset the standing of the replicas that it drops.
+    /// Replaces the assignment. The caller must have reset the state of the dropped replicas.
     pub(super) fn assign(&mut self, brokers: Vec<BrokerId>) {
         self.assigned = brokers;
     }
@@ -103,7 +104,8 @@ impl Replicas {
         self.states.iter()
     }
 
-    /// `is_member` must be false for a new replica.
+    /// Returns the replicas for which `is_member` is true. It must be false for `Replica::new`,
+    /// because replicas in that state are not stored.
     #[inline]
     pub(super) fn members(&self, is_member: fn(&Replica) -> bool) -> Members<'_> {
         Members {

@@ -1,5 +1,5 @@
-//! What a replica is still worth after its broker has restarted, or after the controller quorum was
-//! recovered from one survivor.
+//! Decides whether a replica can still be elected cleanly after its broker has restarted, or after
+//! the controller quorum was recovered from one survivor.
 
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode, Level};
@@ -26,12 +26,14 @@ pub(crate) enum DataState {
 
 /// What a new registration says about all of a broker's replicas.
 pub(crate) struct Restart<'a> {
-    /// `None` if the broker was not registered. It then has replicas only in deleted topics.
+    /// The broker's previous registration. `None` if it was not registered, in which case it has
+    /// replicas only in soft-deleted topics.
     pub(crate) former: Option<&'a BrokerRecord>,
     pub(crate) registration: &'a Registration,
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) data: DataState,
-    /// Set if each replica is judged by the one of several directories that holds it (ADR 47).
+    /// Set if the broker has or had several log directories, so that data loss is decided per
+    /// replica (ADR 47).
     pub(crate) change: Option<DirectoryChange>,
     pub(crate) level: Level,
 }
@@ -71,7 +73,8 @@ pub(super) fn on_restart(
             change.mark(record, former, registration);
         }
     }
-    // What an offline replica is worth does not depend on the directories in use.
+    // An offline replica's log is in a directory that is not in use, so a replaced or unclean
+    // directory does not affect it.
     let is_offline = record.is_offline_on(broker_id);
     let is_replaced = restart.data == DataState::Replaced && !is_offline;
     let lost_records = (registration.unclean && !is_offline) || log.has_lost_records(registration);
@@ -87,7 +90,8 @@ pub(super) fn on_restart(
         absent::remember(record, former);
     }
     if record.restore_may_have_ended() {
-        // The metadata may be from before the broker's first start.
+        // Outdated metadata may be from before the broker's first start, and so list no directory
+        // to compare with.
         let is_other_disk = match restart.former {
             Some(former) if !former.directory_ids.is_empty() => is_replaced,
             Some(_) | None => registration.directory_epoch.recorded.is_none(),
@@ -100,7 +104,8 @@ pub(super) fn on_restart(
         return;
     }
     if record.awaits_all_logs() {
-        // The replica stays a candidate: its report will show what it has.
+        // The replica stays an election candidate, because its log report will show which records
+        // it has.
         if is_replaced {
             record
                 .replicas
@@ -131,9 +136,9 @@ pub(super) fn on_restart(
     leave(record, broker_id, departure, cx);
 }
 
-/// Stops relying on a deleted topic's log that a restarted broker may have lost records of
-/// (guarantee `leader-completeness`). If the broker runs on another directory, they may come back
-/// (guarantee `leader-completeness`).
+/// Removes a restarted broker from the ISR and ELR of a soft-deleted partition, if it may have lost
+/// records. If the broker now runs on another log directory, the previous directory is remembered
+/// in case it returns (guarantee `leader-completeness`).
 pub(super) fn on_restart_while_soft_deleted(
     record: &mut PartitionRecord,
     restart: &Restart<'_>,
@@ -173,7 +178,8 @@ pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
         if !vacancy.recovered_isr.is_empty() {
             vacancy.absent_logs.clear();
         } else if level >= Level::V2 {
-            // The survivor may have missed the return of these logs, and what was committed since.
+            // The surviving controller may have missed that these absent logs came back, and that
+            // more records were committed since.
             for log in &mut vacancy.absent_logs {
                 log.is_recovered = true;
             }
@@ -187,19 +193,22 @@ pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
     }
 }
 
-/// Notes that the metadata went back in time, and may have missed the end of a restore.
+/// Notes that the metadata may be outdated, so that a restore which it shows as running may have
+/// completed.
 pub(super) fn doubt_restore(record: &mut PartitionRecord) {
     if let Leadership::Restoring(source) = &mut record.leadership
         && !std::mem::replace(&mut source.may_have_ended, true)
     {
-        // From now on, a refilling replica is one that may have lost newer records than the point's.
+        // Clear the re-replicating marks. From now on the mark means that the replica may have lost
+        // records that were written after the restore.
         record.replicas.update_known(Replica::end_rereplication);
     }
 }
 
-/// Ends a restore that may have ended before, now that `broker_id` has the point. The longest log will
-/// lead, or an operator must elect if every replica has lost its log (guarantee
-/// `safe-quorum-recovery`). Returns `None` while a replica that has kept its log can still report.
+/// Ends a restore that may already have completed according to lost metadata, now that `broker_id`
+/// has downloaded the restore point. The longest log will lead, or an operator must elect if every
+/// replica has lost its log (guarantee `safe-quorum-recovery`). Returns `None` while a replica that
+/// has kept its log can still report.
 pub(super) fn end_doubted_restore(record: &mut PartitionRecord, broker_id: BrokerId) -> Option<()> {
     let lost = record.rereplicating().to_vec();
     if lost.contains(&broker_id) && lost.len() < record.replicas().len() {

@@ -1,8 +1,8 @@
 //! The form in which a partition's state is stored and sent, with a list for each kind of member.
 //!
 //! # Invariants
-//! * Encoding a decoded record gives the same bytes. A stored record that the state cannot hold
-//!   exactly is rejected; no controller produces one.
+//! * Encoding a decoded record gives the same bytes. A stored record that the in-memory state
+//!   cannot represent exactly is rejected; no controller produces such a record.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -84,7 +84,7 @@ fn elections_prefer_the_isr_to_the_elr() {
 }
 
 #[test]
-fn an_eligible_replica_leads_where_the_last_in_sync_one_cannot() {
+fn an_elr_member_is_elected_if_the_last_isr_member_is_unavailable() {
     let mut record = partition(&[3], &[2], None);
     elect_with(&mut record, min_isr_2(&set(&[1, 2])), false);
     assert_eq!(record.leader(), Some(BrokerId(2)));
@@ -125,7 +125,7 @@ fn an_unclean_restart_moves_the_last_member_to_the_last_known_elr() {
 }
 
 #[test]
-fn only_a_new_leader_moves_the_leader_epoch() {
+fn only_a_leader_change_bumps_the_leader_epoch() {
     let stop = |record: &PartitionRecord, broker, live: &[i32]| {
         let broker_id = BrokerId(broker);
         let live = set(live);
@@ -144,7 +144,7 @@ fn only_a_new_leader_moves_the_leader_epoch() {
 }
 
 #[test]
-fn rare_states_are_stored_as_they_were_read() {
+fn rare_partition_states_survive_a_round_trip_through_the_stored_form() {
     let absent = |broker| AbsentLog {
         broker_id: BrokerId(broker),
         directory_ids: Vec::new(),

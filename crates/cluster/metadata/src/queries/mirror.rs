@@ -20,7 +20,8 @@ impl Image {
         own.map(|(id, topic)| (*id, &**topic))
     }
 
-    /// Returns `None` unless the partition is read-only, because it is mirrored.
+    /// Returns the offset bounds of a mirrored partition, or `None` if the partition is not
+    /// mirrored.
     pub fn mirror_bounds(&self, id: PartitionId) -> Option<Bounds> {
         let bounds = &self.mirrored.get(&id.topic_id)?.bounds;
         bounds
@@ -28,7 +29,7 @@ impl Image {
             .copied()
     }
 
-    /// Returns this cluster's value.
+    /// Returns this cluster's current value of a config, ACL, quota or user that a mirror may copy.
     pub fn setting(&self, key: &Setting) -> Option<SettingValue> {
         Some(match key {
             Setting::Config(resource, key) => {

@@ -5,20 +5,21 @@ use ottla_types::{PartitionId, ProducerId, TopicId};
 use crate::{Image, PartitionRecord, RemoteLog};
 
 impl RemoteLog {
-    /// Returns whether the records are known to be those of the partition's current leader. An
-    /// unclean election or a quorum recovery ends that until the new leader has committed a version.
+    /// Returns whether the remote log is known to match the log of the partition's current leader.
+    /// After an unclean election or a quorum recovery this is false, until the new leader has
+    /// committed a new version of the remote log.
     pub fn is_verified(&self, partition: &PartitionRecord) -> bool {
         !self.may_be_outdated && !self.predates_unclean_election(partition)
     }
 
-    /// Returns whether it may have records that an unclean election has given up.
+    /// Returns whether the remote log may contain records that an unclean election has discarded.
     pub fn predates_unclean_election(&self, partition: &PartitionRecord) -> bool {
         self.manifest.is_some() && Some(self.leader_epoch) < partition.last_unclean_epoch()
     }
 }
 
 impl Image {
-    /// Returns the remote log of a partition, also if its topic can still be undeleted.
+    /// Returns the remote log of a partition, also if its topic is soft-deleted.
     pub fn remote_log(&self, id: PartitionId) -> Option<RemoteLog> {
         self.remote_logs
             .get(&id.topic_id)?

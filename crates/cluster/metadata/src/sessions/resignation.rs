@@ -1,8 +1,8 @@
 //! Decides when the active controller hands its role to another voter (ADR 58).
 //!
 //! # Invariant
-//! Brokers that are really gone are fenced in the end: a controller that has just resigned, and is
-//! elected again, keeps its role.
+//! Brokers that are really down are eventually fenced: a controller that has just resigned, and is
+//! elected again, does not resign again for a while.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -14,11 +14,11 @@ use super::{Limits, session::Session};
 /// For how many session timeouts after a resignation a controller does not resign again.
 const PAUSE_SESSIONS: u32 = 6;
 
-/// The node of the active controller.
+/// The node of the active controller, with what it needs to decide on a resignation.
 #[derive(Clone, Copy, Debug)]
 pub struct ControllerNode {
     pub node_id: BrokerId,
-    /// When this process last handed over the role.
+    /// When this process last resigned as the active controller.
     pub resigned_at: Option<Instant>,
 }
 
@@ -31,8 +31,9 @@ impl ControllerNode {
                 .is_none_or(|at| now >= at + limits.session * PAUSE_SESSIONS)
     }
 
-    /// Returns the brokers that this node has lost, if the fault is likely to be its own: they are most
-    /// of its peers, or several that others still reach, which could be most replicas of a partition.
+    /// Returns the brokers that this controller has lost contact with, if the fault is probably its
+    /// own. That is the case if they are most of the other brokers, or if at least two of them
+    /// still answer their peers. Fencing those could take most replicas of a partition offline.
     pub(super) fn lost_majority(
         self,
         brokers: &BTreeMap<BrokerId, Session>,
@@ -53,7 +54,8 @@ impl ControllerNode {
             }
             peers += 1;
             let is_lost = match session.is_live(limits, now) {
-                // The detector has already blamed the other end of a demoted broker's links.
+                // Ignore the bad links of a demoted broker: the detector has already blamed that
+                // broker for them.
                 true => session.demotion().is_none() && is_cut_off(id, session),
                 false => session.is_missed(limits, now),
             };
@@ -64,12 +66,14 @@ impl ControllerNode {
             lost.extend((testimony != Testimony::Gone).then_some(id));
             reached += usize::from(testimony == Testimony::Reached);
         }
-        // One lost broker alone says nothing about which end is at fault.
+        // If only one broker is lost and no peer reaches it, either end may be at fault, so do not
+        // resign.
         let is_most = 2 * lost.len() > peers && (lost.len() > 1 || reached > 0);
         (is_most || reached > 1).then_some(lost)
     }
 
-    /// Returns what the brokers on other nodes report about a broker.
+    /// Returns whether the live brokers on other nodes get responses to their pings of the broker
+    /// `id`.
     pub(super) fn testimony(
         self,
         id: BrokerId,
@@ -91,11 +95,11 @@ impl ControllerNode {
     }
 }
 
-/// What third parties know about a broker that the controller has lost.
+/// What other brokers report about a broker that the controller has lost contact with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Testimony {
     None,
     Reached,
-    /// One of them has lost it too.
+    /// At least one other broker gets no response from that broker either.
     Gone,
 }

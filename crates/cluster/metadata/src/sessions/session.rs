@@ -32,16 +32,18 @@ pub(super) struct Session {
     pub(super) vanished: Option<Instant>,
     /// Whether the broker has no stream, although its address accepted the latest probe.
     pub(super) is_listening: bool,
-    /// Whether this controller last fenced the broker for a silence that nobody else has confirmed.
+    /// Whether this controller last fenced the broker for missed heartbeats, without any other
+    /// broker confirming the failure.
     pub(super) is_fencing_doubtful: bool,
     pub(super) beat: Option<Beat>,
-    /// `None` until a heartbeat has reported them.
+    /// The broker's latest probe results; `None` until a heartbeat has reported them.
     pub(super) probes: Option<Probes>,
     /// Whether any probe in `probes` is slow enough to matter to the detector.
     pub(super) has_slow_probe: bool,
-    /// As committed.
+    /// The broker's demotions in the committed metadata.
     pub(super) demotions: Vec<Demotion>,
-    /// The demotions that it should have, if the detector's latest round has judged it.
+    /// The demotions that the broker should have, if the detector's latest round has judged the
+    /// broker.
     pub(super) verdict: Option<Vec<Demotion>>,
     /// The log directories that the metadata lists as healthy.
     pub(super) healthy: BTreeSet<Uuid>,
@@ -193,13 +195,14 @@ impl Session {
         self.streams > 0 && now < self.last_heartbeat + limits.quiet()
     }
 
-    /// Returns whether the broker should be sending heartbeats. A doubtful fencing does not end
-    /// that, because the fault may be this controller's.
+    /// Returns whether the broker should be sending heartbeats. That includes a broker that was
+    /// fenced without confirmation by its peers, because the fault may be this controller's.
     pub(super) fn is_expected(&self) -> bool {
         !self.stopping && (!self.fenced || self.is_fencing_doubtful)
     }
 
-    /// Returns whether the heartbeats have stopped without evidence that the process has.
+    /// Returns whether the broker's heartbeats have stopped, without evidence that its process has
+    /// died.
     pub(super) fn is_missed(&self, limits: &Limits, now: Instant) -> bool {
         let is_silent = now >= self.last_heartbeat + limits.quiet() + self.excused;
         let is_shut_out =

@@ -116,7 +116,7 @@ fn fences(due: &[Due]) -> Vec<(BrokerId, FenceReason)> {
 }
 
 #[test]
-fn a_broken_stream_fences_after_the_grace_unless_another_opens() {
+fn a_broken_stream_fences_the_broker_after_the_grace_period_unless_it_reconnects() {
     let now = start();
     let mut sessions = two(now);
     sessions.closed(BrokerId(1), epoch(5), now);
@@ -140,7 +140,7 @@ fn a_broken_stream_fences_after_the_grace_unless_another_opens() {
 }
 
 #[test]
-fn a_broken_stream_and_a_refusing_address_are_a_dead_process() {
+fn a_broker_with_a_broken_stream_that_refuses_connections_is_fenced_early() {
     let now = start();
     let mut sessions = two(now);
     sessions.closed(BrokerId(1), epoch(5), now);
@@ -159,7 +159,7 @@ fn a_broken_stream_and_a_refusing_address_are_a_dead_process() {
 }
 
 #[test]
-fn silence_fences_only_after_a_session_under_this_controller() {
+fn a_silent_broker_is_fenced_only_a_session_timeout_after_the_controller_became_active() {
     let now = start();
     let mut sessions = Sessions::new(LIMITS, now);
     sessions.sync(&image([broker(1, 5, false)]), 10, now);
@@ -184,7 +184,7 @@ fn silence_fences_only_after_a_session_under_this_controller() {
 }
 
 #[test]
-fn an_address_that_refuses_for_the_whole_grace_is_a_broken_stream() {
+fn a_broker_that_keeps_refusing_connections_is_fenced_before_the_session_timeout() {
     let now = start();
     let mut sessions = Sessions::new(LIMITS, now);
     sessions.sync(&image([broker(1, 5, false), broker(2, 6, false)]), 10, now);
@@ -274,7 +274,7 @@ fn shutdown_completes_once_all_brokers_know_the_new_leaders() {
 }
 
 #[test]
-fn a_returning_stream_asks_for_an_election_when_partitions_have_no_leader() {
+fn a_reconnecting_broker_triggers_an_election_if_partitions_have_no_leader() {
     let now = start();
     let mut sessions = two(now);
     sessions.closed(BrokerId(1), epoch(5), now);
@@ -312,7 +312,7 @@ fn a_broker_that_misses_heartbeats_is_not_elected() {
 }
 
 #[test]
-fn a_broker_whose_node_was_lost_is_fenced_once_its_address_accepts_nothing_for_the_grace() {
+fn a_broker_on_a_lost_node_is_fenced_once_it_is_unreachable_for_the_grace_period() {
     let now = start();
     let mut sessions = Sessions::new(LIMITS, now);
     sessions.sync(&image([broker(1, 5, false), broker(2, 6, false)]), 10, now);
@@ -386,7 +386,7 @@ fn a_fenced_broker_with_a_failed_directory_is_not_unfenced_first() {
 }
 
 #[test]
-fn a_change_of_space_is_proposed_when_it_changes() {
+fn a_full_disk_is_proposed_only_when_the_reported_state_changes() {
     let now = start();
     let mut sessions = two(now);
     let full = Beat {
@@ -459,7 +459,7 @@ fn shutdown_after_a_controller_failover_waits_for_other_brokers() {
 }
 
 #[test]
-fn only_a_changed_or_late_heartbeat_is_news() {
+fn a_heartbeat_triggers_a_check_only_if_it_is_late_or_reports_a_change() {
     let now = start();
     let mut sessions = two(now);
     let mut is_news = |index, at| {

@@ -204,7 +204,7 @@ fn the_default_replication_factor_counts_fenced_brokers() {
 }
 
 #[test]
-fn a_deleted_topic_takes_its_configs_with_it() {
+fn deleting_a_topic_removes_its_configs() {
     let mut world = World::with_brokers(1);
     create_one(&mut world, named(1, "a")).unwrap();
     world.set_topic_config("a", "retention.ms", "5");
@@ -237,7 +237,7 @@ fn a_deleted_topic_takes_its_configs_with_it() {
 }
 
 #[test]
-fn a_topic_grows_and_never_shrinks() {
+fn a_topics_partition_count_can_rise_but_not_fall() {
     let mut world = World::with_brokers(3);
     let topic = CreateTopic {
         partitions: Some(2),

@@ -202,7 +202,7 @@ fn refusal(outcome: Outcome) -> String {
 }
 
 #[test]
-fn a_new_broker_is_filled_after_the_delay_and_explicit_assignments_stay() {
+fn a_new_broker_gets_replicas_after_the_delay_and_manual_assignments_stay() {
     let mut site = Site::new(3, 24);
     let explicit = site.world.create_on(2, &[1, 2, 3]);
     assert_eq!(site.settle(10 * MINUTE).totals.planned, 0);
@@ -311,7 +311,7 @@ fn a_drain_survives_a_failover_a_dead_target_a_dead_source_and_a_deletion() {
 }
 
 #[test]
-fn a_cancelled_drain_ends_its_moves() {
+fn cancelling_a_decommission_cancels_its_moves() {
     let mut site = Site::new(4, 8);
     site.flag(4, Decommissioning, true);
     site.round();
@@ -388,7 +388,7 @@ fn the_replication_factor_changes_within_the_limit_even_when_paused() {
 }
 
 #[test]
-fn maintenance_moves_leaders_forbids_no_election_and_outlasts_the_disk() {
+fn maintenance_moves_leaders_away_allows_elections_and_survives_a_disk_replacement() {
     let mut site = Site::new(3, 1);
     let id = site.world.create_on(2, &[1, 2]);
     site.flag(1, Maintenance, true);
@@ -459,7 +459,7 @@ fn a_partition_makes_at_most_four_optional_moves_a_day() {
 }
 
 #[test]
-fn topics_from_level_1_need_adoption() {
+fn topics_created_at_level_1_are_not_balanced_until_adopted() {
     let mut site = Site::new(3, 1);
     site.world = World::with_brokers(1);
     let topic = CreateTopic {

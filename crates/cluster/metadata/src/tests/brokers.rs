@@ -23,7 +23,7 @@ fn a_process_with_the_same_directory_supersedes_the_former_immediately() {
 }
 
 #[test]
-fn a_copy_never_replaces_a_broker_that_sends_heartbeats() {
+fn a_process_on_a_copied_directory_never_replaces_a_broker_that_sends_heartbeats() {
     let mut world = World::with_brokers(1);
     for is_recovering in [false, true] {
         if is_recovering {
@@ -61,7 +61,7 @@ fn a_process_with_another_directory_or_address_waits_until_the_former_is_fenced(
 }
 
 #[test]
-fn a_registration_that_comes_late_replaces_no_newer_one() {
+fn a_delayed_registration_does_not_replace_a_newer_registration() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1]);
     let late = Registration {
@@ -189,7 +189,7 @@ fn a_broker_without_a_live_stream_is_not_elected() {
 }
 
 #[test]
-fn a_controlled_shutdown_moves_what_it_can_and_clears_the_rest() {
+fn a_controlled_shutdown_moves_leaderships_or_leaves_partitions_leaderless() {
     let mut world = World::with_brokers(2);
     let shared = world.create_on(1, &[1, 2]);
     let alone = world.create_on(2, &[1]);

@@ -40,7 +40,7 @@ impl Cluster {
         cluster
     }
 
-    /// Exchanges heartbeats for longer than a vote lasts.
+    /// Exchanges heartbeats until all earlier clock readings have expired.
     fn run(&mut self) {
         for _ in 0..10 {
             self.now = self.now.plus_ms(500);
@@ -99,7 +99,7 @@ fn one_wrong_clock_of_three_is_outvoted_even_on_the_controller() {
 }
 
 #[test]
-fn of_two_clocks_the_earlier_expires_and_no_timestamp_is_early() {
+fn with_two_clocks_expiry_follows_the_earlier_and_no_timestamp_is_early() {
     let mut cluster = Cluster::start(&[Some(0), Some(0)]);
     cluster.restart(1, 30);
     assert_eq!(cluster.errors(), [(0, 0), (0, 30)]);
@@ -116,7 +116,7 @@ fn a_node_that_starts_alone_expires_nothing() {
     assert_eq!(cluster.errors(), [(UNKNOWN, 30)]);
     cluster.restart(1, 0);
     assert!(cluster.errors().iter().all(|(expiry, _)| *expiry == 0));
-    // The agreed time outlasts the node that supplied it.
+    // The agreed time stays in effect after the node that supplied it has stopped.
     cluster.nodes[1] = None;
     cluster.run();
     assert_eq!(cluster.errors()[0].0, 0);
@@ -133,7 +133,7 @@ fn forward_jumps_expire_nothing_even_if_every_node_jumps() {
 }
 
 #[test]
-fn a_period_that_starts_after_a_sleep_is_not_cut_short_by_a_restart() {
+fn a_waiting_period_that_starts_after_a_suspend_is_not_shortened_by_a_restart() {
     let mut cluster = Cluster::start(&[Some(-2)]);
     cluster.jump(0, 0);
     let (_, clock) = cluster.nodes[0].unwrap();
@@ -142,7 +142,7 @@ fn a_period_that_starts_after_a_sleep_is_not_cut_short_by_a_restart() {
 }
 
 #[test]
-fn a_wrong_node_does_not_confirm_a_jump_while_a_third_is_down() {
+fn a_wrong_clock_does_not_confirm_a_forward_jump_while_a_third_node_is_down() {
     let mut cluster = Cluster::start(&[Some(30), Some(0), None]);
     cluster.jump(1, 30);
     assert!(cluster.errors().iter().all(|(expiry, _)| *expiry == 0));

@@ -19,7 +19,7 @@ fn stopped(replicas: &[i32]) -> (World, PartitionId) {
     (world, id)
 }
 
-/// After an outage, broker 3 challenges leader 1, whose log ends at offset 5.
+/// After an outage, broker 3 starts a log comparison with leader 1, whose log ends at offset 5.
 fn challenged() -> (World, PartitionId, LeaderEpoch) {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
@@ -47,7 +47,7 @@ fn compare(world: &mut World, broker: i32, id: PartitionId, leader_epoch: Leader
 }
 
 #[test]
-fn a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
+fn a_replica_that_missed_an_outage_is_marked_until_it_rejoins_the_isr() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=3).for_each(|broker| world.start(broker));
     assert_eq!(
@@ -70,7 +70,7 @@ fn a_replica_is_uncompared_from_an_outage_until_it_is_in_sync() {
 }
 
 #[test]
-fn a_rereplicated_replica_is_no_witness() {
+fn a_replica_that_copied_the_leaders_log_does_not_confirm_that_log() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
     restart_without(&mut world, 2, id);
@@ -87,7 +87,7 @@ fn a_rereplicated_replica_is_no_witness() {
 }
 
 #[test]
-fn a_challenger_wins_unless_the_leaders_log_has_grown() {
+fn a_follower_with_a_longer_log_is_elected_unless_the_leaders_log_has_grown() {
     for (final_end, leader) in [(5, 3), (6, 1)] {
         let (mut world, id, led_in) = challenged();
         world.start(2);
@@ -104,7 +104,7 @@ fn a_challenger_wins_unless_the_leaders_log_has_grown() {
 }
 
 #[test]
-fn a_challenge_ends_when_either_broker_stops() {
+fn a_log_comparison_ends_when_either_broker_stops() {
     let (mut world, id, _) = challenged();
     world.fence(3);
     assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
@@ -116,7 +116,7 @@ fn a_challenge_ends_when_either_broker_stops() {
 }
 
 #[test]
-fn a_reassignment_deletes_no_uncompared_log() {
+fn a_reassignment_does_not_delete_a_log_that_missed_an_outage() {
     let (mut world, id) = stopped(&[1, 2, 3]);
     (1..=2).for_each(|broker| world.start(broker));
     world.set_isr(id, &[1, 2]).unwrap();

@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn lists_are_appended_to_and_subtracted_from() {
+fn list_configs_support_append_and_subtract() {
     let mut world = World::with_brokers(1);
     assert_eq!(world.create(vec![new_topic(1)]), vec![Ok(())]);
     let topic = || ConfigResource::Topic("t1".to_owned());
@@ -45,7 +45,7 @@ fn lists_are_appended_to_and_subtracted_from() {
 }
 
 #[test]
-fn all_changes_of_a_resource_are_made_or_none() {
+fn all_config_changes_of_a_resource_are_applied_or_none() {
     let mut world = World::with_brokers(1);
     assert_eq!(world.create(vec![new_topic(1)]), vec![Ok(())]);
     let topic = ConfigResource::Topic("t1".to_owned());
@@ -119,7 +119,7 @@ fn min_isr_is_the_same_for_every_broker() {
 }
 
 #[test]
-fn the_controllers_file_allows_unclean_elections_where_no_dynamic_config_says_otherwise() {
+fn the_controllers_static_config_allows_unclean_elections_unless_a_dynamic_config_is_set() {
     let mut world = World::with_brokers(2);
     let key = "unclean.leader.election.enable";
     let set = |value: &str| AlterConfigOp::Set(value.to_owned());
@@ -219,7 +219,7 @@ fn partitions_and_large_configs_are_charged_to_the_creator_of_the_topic() {
 }
 
 #[test]
-fn one_command_changes_a_bounded_amount_of_lists() {
+fn one_command_may_change_only_a_limited_size_of_list_configs() {
     let mut world = World::with_brokers(1);
     world.create((1..=40).map(new_topic).collect());
     let base = "a,".repeat(8_000);

@@ -39,7 +39,7 @@ fn a_demoted_broker_leads_only_where_no_other_can() {
 }
 
 #[test]
-fn a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
+fn a_stuck_leader_that_is_alone_in_the_isr_is_replaced_from_the_elr() {
     let mut world = at_level_2();
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(3);
@@ -58,7 +58,7 @@ fn a_stuck_leader_that_is_alone_in_the_isr_gives_way_to_the_elr() {
 }
 
 #[test]
-fn a_slow_leader_keeps_what_only_it_has() {
+fn a_slow_leader_keeps_leading_if_it_is_the_only_isr_member() {
     let mut world = at_level_2();
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_isr(id, &[1]).unwrap();

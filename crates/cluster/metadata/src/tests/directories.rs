@@ -70,7 +70,7 @@ fn only_a_directory_with_all_committed_records_leads_on_its_return() {
 }
 
 #[test]
-fn an_older_copy_never_passes_for_the_absent_directory() {
+fn an_older_copy_is_never_mistaken_for_the_absent_directory() {
     let (mut world, id, disks, mut copy) = stopped();
     let mut real = disks[0];
     for _ in 0..3 {
@@ -127,7 +127,7 @@ fn backlog(world: &World, broker: i32) -> Option<Backlog> {
 }
 
 #[test]
-fn without_a_leader_only_a_broker_that_lost_its_directory_waits() {
+fn a_leaderless_partition_delays_readiness_only_on_a_broker_that_lost_its_directory() {
     let (mut world, id, disks, _) = stopped();
     start(&mut world, 3, disks[2]);
     assert_eq!(backlog(&world, 3), None, "a cold start continues");
@@ -142,7 +142,7 @@ fn without_a_leader_only_a_broker_that_lost_its_directory_waits() {
 }
 
 #[test]
-fn a_broker_waits_once_and_only_for_what_it_can_fetch() {
+fn readiness_waits_only_until_the_first_catch_up_and_only_for_replicas_that_can_fetch() {
     let mut world = World::with_brokers(2);
     let [first, second] = [1, 2].map(|number| world.create_on(number, &[1, 2]));
     world.create_on(3, &[2]);
@@ -170,7 +170,7 @@ fn a_broker_waits_once_and_only_for_what_it_can_fetch() {
 }
 
 #[test]
-fn a_damaged_log_is_a_backlog_while_another_replica_may_have_its_records() {
+fn a_damaged_log_delays_readiness_while_another_replica_may_have_its_records() {
     let mut world = World::with_brokers(2);
     let [shared, alone] = [world.create_on(1, &[1, 2]), world.create_on(2, &[1])];
     world.fence(2);
@@ -194,7 +194,7 @@ fn a_deleted_topic_can_be_undeleted_once_its_directory_is_back() {
 }
 
 #[test]
-fn a_directory_counts_again_after_a_quorum_recovery() {
+fn an_absent_directory_is_electable_when_it_returns_after_a_quorum_recovery() {
     let mut world = World::with_brokers(1);
     let disk = start(&mut world, 1, empty(1));
     let id = world.create_on(1, &[1]);

@@ -8,7 +8,7 @@ use super::world::{World, ids};
 use crate::{AlterPartitionError, Command, ElectionKind, Outcome, Registration};
 
 #[test]
-fn a_failed_directory_costs_leaderships_and_memberships_in_one_command() {
+fn a_failed_directory_ends_leaderships_and_isr_memberships_in_one_command() {
     let mut world = World::with_brokers(3);
     let led = world.create_on(1, &[1, 2, 3]);
     let followed = world.create_on(2, &[2, 3, 1]);
@@ -66,7 +66,7 @@ fn the_last_member_leads_again_only_once_its_directory_is_healthy() {
 }
 
 #[test]
-fn a_failed_directory_costs_a_page_topic_its_unflushed_tail() {
+fn without_fsync_a_replica_on_a_failed_directory_is_not_elected_cleanly() {
     // After a failed fsync, unflushed records may be lost from the page cache too.
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
@@ -88,7 +88,7 @@ fn a_failed_directory_costs_a_page_topic_its_unflushed_tail() {
 }
 
 #[test]
-fn unknown_directories_and_former_registrations_fail_nothing() {
+fn a_failure_report_for_an_unknown_directory_or_old_broker_epoch_changes_nothing() {
     let mut world = World::with_brokers(2);
     let id = world.create_on(1, &[1, 2]);
     let before = world.record(id);
@@ -173,8 +173,8 @@ fn a_new_isr_member_with_space_replaces_a_full_leader() {
     assert_eq!(record.leader_epoch().get(), 1);
 }
 
-/// Returns a partition in flush mode `page` whose three replicas lost power, with brokers 2 and 3
-/// in the last known ELR.
+/// Returns a partition without fsync whose three replicas lost power, with brokers 2 and 3 in the
+/// last known ELR.
 fn all_lost_power() -> (World, ottla_types::PartitionId) {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -189,8 +189,8 @@ fn all_lost_power() -> (World, ottla_types::PartitionId) {
     (world, id)
 }
 
-/// Returns a partition in flush mode `page`, led by broker 1, whose replicas all lost power before
-/// any was fenced.
+/// Returns a partition without fsync, led by broker 1, whose replicas all lost power before any was
+/// fenced.
 fn all_lost_power_at_once() -> (World, ottla_types::PartitionId) {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -389,7 +389,7 @@ fn a_restart_discards_a_log_report_and_the_election_waits_for_the_longest_log() 
 }
 
 #[test]
-fn a_topic_that_flushes_before_it_acknowledges_is_left_to_the_operator() {
+fn with_fsync_only_an_operator_elects_a_replica_that_lost_data() {
     let mut world = World::with_brokers(1);
     let id = world.create_on(1, &[1]);
     world.restart_unclean(1);

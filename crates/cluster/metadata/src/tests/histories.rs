@@ -208,7 +208,7 @@ pub(super) fn run(steps: &[Step]) -> World {
                 Command::RegisterBroker(Registration { broker_id, .. }),
                 Outcome::Registered { .. },
             ) if lost => Some(*broker_id),
-            // In flush mode `page`, a failed directory may lose acknowledged records.
+            // Without fsync, a failed directory may lose acknowledged records.
             (Command::FailDirectories { broker_id, .. }, Outcome::Done)
                 if before
                     .image()
@@ -257,7 +257,7 @@ proptest! {
 }
 
 #[test]
-fn ten_thousand_partitions_change_hands_in_one_command() {
+fn fencing_moves_the_leaders_of_ten_thousand_partitions_in_one_command() {
     let mut world = World::with_brokers(3);
     let topics: Vec<_> = (0..10u128)
         .map(|number| CreateTopic {

@@ -80,7 +80,7 @@ fn destroy(world: &mut World) -> Vec<Result<(), CommandError>> {
 }
 
 #[test]
-fn destructive_changes_need_the_override_that_the_error_names() {
+fn destructive_changes_to_an_internal_topic_need_the_override_that_the_error_names() {
     let mut world = with_internal_topic(1);
     for result in destroy(&mut world) {
         assert!(
@@ -138,7 +138,7 @@ fn defaults_and_earlier_configs_do_not_apply_to_a_protected_topic() {
 }
 
 #[test]
-fn the_replication_factor_follows_the_cluster_up_to_three() {
+fn an_internal_topics_replication_factor_grows_with_the_cluster_up_to_three() {
     let mut world = with_internal_topic(1);
     let id = part(1, 0);
     let ordinary = world.create_on(2, &[1]);
@@ -154,7 +154,7 @@ fn the_replication_factor_follows_the_cluster_up_to_three() {
 }
 
 #[test]
-fn added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
+fn an_internal_topic_grows_into_other_racks_and_skips_a_factor_equal_to_min_isr() {
     let mut world = with_internal_topic(1);
     let id = part(1, 0);
     world.set_topic_config("t1", "min.insync.replicas", "2");
@@ -171,7 +171,7 @@ fn added_replicas_prefer_other_racks_and_never_need_both_of_two_brokers() {
 }
 
 #[test]
-fn a_configured_factor_and_an_operators_reassignment_stand() {
+fn an_internal_topic_keeps_a_configured_factor_and_an_operators_reassignment() {
     let mut world = with_internal_topic(1);
     let id = part(1, 0);
     declare(&mut world, 1, Some(1));
@@ -185,7 +185,7 @@ fn a_configured_factor_and_an_operators_reassignment_stand() {
     world.start(2);
     assert_eq!(world.record(id).replicas(), ids(&[1]));
 
-    // The operator only made room to remove broker 2.
+    // The operator lowered the replication factor only to remove broker 2.
     world.fence(2);
     world.apply(Command::UnregisterBroker {
         broker_id: BrokerId(2),

@@ -39,7 +39,7 @@ const NEW: Levels = Levels {
 };
 
 #[test]
-fn finalizing_and_rolling_back_exclude_each_other() {
+fn a_level_is_not_finalized_with_an_older_broker_and_no_older_broker_registers_after() {
     let mut world = World::with_brokers(0);
     register(&mut world, 1, NEW);
     register(&mut world, 2, NEW);
@@ -134,7 +134,7 @@ fn hash(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn brokers_get_equal_partition_states_once() {
+fn the_encoding_for_brokers_stores_equal_partition_states_once() {
     let mut world = super::world::World::with_brokers(3);
     super::balancer::finalize(&mut world);
     let first = world.create_on(1, &[1, 2, 3]);

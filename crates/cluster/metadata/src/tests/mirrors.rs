@@ -1,4 +1,4 @@
-//! Mirrors: their topics, cuts, settings and promotion.
+//! Tests of mirrors: their topics, consistent cuts, settings and promotion.
 
 use uuid::Uuid;
 
@@ -62,7 +62,7 @@ fn cut(world: &World, end: i64) -> MirrorChange {
 }
 
 #[test]
-fn a_promotion_takes_the_last_cut_and_needs_one() {
+fn a_promotion_needs_a_consistent_cut_and_uses_the_last_one() {
     let mut world = mirroring();
     let id = part(7, 0);
     assert!(!accepts(&mut world, MirrorChange::SetState(FORCED)));
@@ -104,7 +104,7 @@ fn a_promotion_takes_the_last_cut_and_needs_one() {
 }
 
 #[test]
-fn a_deleted_copy_ends_the_cut_when_it_comes_back_with_another_id() {
+fn recopying_a_deleted_topic_under_another_id_invalidates_the_consistent_cut() {
     let mut world = mirroring();
     let first = cut(&world, 10);
     assert!(accepts(&mut world, first));
@@ -119,7 +119,7 @@ fn a_deleted_copy_ends_the_cut_when_it_comes_back_with_another_id() {
 }
 
 #[test]
-fn a_mirror_leaves_alone_what_it_has_not_created() {
+fn a_mirror_does_not_change_topics_or_settings_that_it_has_not_created() {
     let mut world = World::with_brokers(1);
     finalize(&mut world);
     world.create_on(1, &[1]);
@@ -151,7 +151,7 @@ fn a_mirror_leaves_alone_what_it_has_not_created() {
 }
 
 #[test]
-fn a_mirror_goes_with_its_settings_but_not_during_a_promotion() {
+fn deleting_a_mirror_removes_its_settings_and_is_refused_during_a_promotion() {
     let mut world = mirroring();
     let key = Setting::Config(
         ConfigResource::Group("g".to_owned()),
@@ -175,7 +175,7 @@ fn a_mirror_goes_with_its_settings_but_not_during_a_promotion() {
 }
 
 #[test]
-fn a_gap_stays_until_it_is_accepted_and_a_quorum_recovery_may_have_lost_one() {
+fn a_mirror_gap_stays_until_accepted_and_a_quorum_recovery_adds_an_unknown_gap() {
     let mut world = mirroring();
     let gaps = |world: &World| Vec::from_iter(world.folded.mirrored[&topic_id(7)].gaps.clone());
     assert!(accepts(

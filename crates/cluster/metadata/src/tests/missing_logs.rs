@@ -35,14 +35,14 @@ fn a_replica_without_a_directory_waits_for_an_intact_one() {
 }
 
 #[test]
-fn a_log_counts_as_never_written_once_two_replicas_say_so() {
+fn a_log_counts_as_never_written_once_two_replicas_report_that() {
     let mut world = World::with_brokers(3);
     world.apply(Command::UpdateFeatures {
         levels: [(Level::FEATURE.to_owned(), Level::V3.0)].into(),
         validate_only: false,
     });
     let id = world.create_on(1, &[3, 1, 2]);
-    // All have crashed, and broker 3 stays away.
+    // All brokers have crashed, and broker 3 does not come back.
     world.live.clear();
     for (broker, leader) in [(1, None), (2, Some(BrokerId(2)))] {
         let registration = Registration {

@@ -56,7 +56,7 @@ fn start_empty(world: &mut World, broker: i32, id: PartitionId) {
 }
 
 #[test]
-fn counters_continue_beyond_the_lost_tail() {
+fn a_quorum_recovery_skips_the_ids_and_epochs_that_lost_entries_may_have_issued() {
     let mut survivor = World::with_brokers(3);
     let id = survivor.create_on(1, &[1, 2, 3]);
     survivor.apply(Command::Activate { id: Uuid::max() });
@@ -86,7 +86,7 @@ fn counters_continue_beyond_the_lost_tail() {
 }
 
 #[test]
-fn the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
+fn after_a_quorum_recovery_the_longest_log_leads_even_if_it_was_out_of_sync() {
     let (mut world, id) = recovered(&[1, 2]);
     world.start(1);
     report(&mut world, 1, id, Some(0), 50);
@@ -108,7 +108,7 @@ fn the_longest_log_leads_even_if_the_survivor_saw_it_out_of_sync() {
 }
 
 #[test]
-fn of_equal_logs_one_leads_that_has_applied_the_deletions() {
+fn among_equally_long_logs_the_highest_log_start_offset_is_elected() {
     let mut world = World::with_brokers(3);
     super::balancer::finalize(&mut world);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -169,7 +169,7 @@ fn an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
 }
 
 #[test]
-fn without_a_replica_that_was_in_sync_only_an_operator_elects() {
+fn after_a_quorum_recovery_only_an_operator_elects_if_all_in_sync_logs_are_lost() {
     let (mut world, id) = recovered(&[1, 2]);
     world.start(3);
     report(&mut world, 3, id, Some(0), 5);
@@ -181,7 +181,7 @@ fn without_a_replica_that_was_in_sync_only_an_operator_elects() {
 }
 
 #[test]
-fn a_broker_that_saw_a_recovery_joins_only_its_descendants() {
+fn a_broker_that_joined_a_recovered_quorum_is_refused_by_quorums_without_that_recovery() {
     let old = World::with_brokers(1);
     let [mut ours, mut other] = [old.clone(), old.clone()];
     recover(&mut ours, 1);
@@ -200,7 +200,7 @@ fn a_broker_that_saw_a_recovery_joins_only_its_descendants() {
 }
 
 #[test]
-fn the_last_request_for_a_node_overrides_the_configuration() {
+fn the_last_add_or_remove_voter_request_overrides_the_configured_voters() {
     let mut world = World::with_brokers(0);
     let mut request = |id, add: bool| {
         let node_id = BrokerId(id);

@@ -134,7 +134,7 @@ fn partition_limit() -> World {
         "ottla.partitions.max",
         "16",
     );
-    // These cross the owners' shares one partition at a time.
+    // These commands exceed the tenants' shares of the partition limit, one partition at a time.
     (10..=14).for_each(|count| grow(&mut world, 1, count));
     (2..=6).for_each(|count| grow(&mut world, 2, count));
     world.create(vec![owned(3, 1, "c"), owned(4, 1, "d"), owned(5, 2, "")]);
@@ -142,7 +142,7 @@ fn partition_limit() -> World {
     world.create(vec![owned(6, 5, "a")]);
     world.apply(Command::PurgeTopics(vec![deletion]));
     world.create(vec![owned(6, 5, "a")]);
-    // With its key, this value costs exactly one partition.
+    // Together with its key, this config value is charged as exactly one partition.
     let large = "x".repeat((8 << 10) - 1);
     for (key, value) in [
         ("a", &large[1..]),
@@ -210,7 +210,7 @@ fn configs() -> World {
             value,
         );
     }
-    // Only a change that enlarges a group's configs takes them over.
+    // A group's configs get a new owner only by a change that enlarges them.
     for (owner, key, value) in [
         ("a", "k", Some("1")),
         ("b", "k", Some("2")),
@@ -295,7 +295,7 @@ fn protection() -> World {
     world
 }
 
-/// The cluster's default overrides the controller's file.
+/// The cluster's dynamic default overrides the controller's static config.
 fn unclean_defaults() -> World {
     let mut world = World::with_brokers(2);
     for (number, resource, value) in [

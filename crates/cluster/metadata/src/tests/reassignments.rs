@@ -49,7 +49,7 @@ fn a_reassignment_ends_when_every_added_replica_is_in_sync() {
 }
 
 #[test]
-fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
+fn dropping_a_replica_bumps_the_leader_epoch_even_if_the_leader_stays() {
     // A removed replica may return with an empty log, so its old acknowledgements must be fenced.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
@@ -70,7 +70,7 @@ fn a_leader_that_stays_leads_on_in_a_new_epoch_once_a_replica_is_dropped() {
 }
 
 #[test]
-fn another_order_takes_effect_immediately_and_a_smaller_set_too() {
+fn reordering_or_shrinking_the_replicas_completes_immediately() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.reassign(id, Some(&[3, 2, 1])).unwrap();
@@ -92,7 +92,7 @@ fn another_order_takes_effect_immediately_and_a_smaller_set_too() {
 }
 
 #[test]
-fn min_isr_does_not_rise_before_the_replicas_are_there() {
+fn min_isr_does_not_rise_before_the_added_replicas_are_in_sync() {
     // Producers must not be rejected while the replication factor grows from one to three.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1]);
@@ -112,7 +112,7 @@ fn min_isr_does_not_rise_before_the_replicas_are_there() {
 }
 
 #[test]
-fn a_reassignment_waits_for_as_many_in_sync_as_the_target_needs() {
+fn a_reassignment_waits_until_min_isr_target_replicas_are_in_sync() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -130,7 +130,7 @@ fn a_reassignment_waits_for_as_many_in_sync_as_the_target_needs() {
 }
 
 #[test]
-fn a_reassignment_without_a_live_successor_ends_with_the_next_stream() {
+fn a_reassignment_without_a_live_successor_completes_when_a_target_reconnects() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 2])).unwrap();
@@ -144,7 +144,7 @@ fn a_reassignment_without_a_live_successor_ends_with_the_next_stream() {
 }
 
 #[test]
-fn a_lower_min_isr_ends_a_reassignment_that_waited_for_it() {
+fn lowering_min_isr_completes_a_reassignment_that_lacked_in_sync_replicas() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3]);
     world.fence(2);
@@ -157,7 +157,7 @@ fn a_lower_min_isr_ends_a_reassignment_that_waited_for_it() {
 }
 
 #[test]
-fn a_cancelled_reassignment_goes_back_to_where_it_began() {
+fn a_cancelled_reassignment_restores_the_original_replicas() {
     let mut world = World::with_brokers(5);
     let id = world.create_on(1, &[1, 2]);
     let idle = Err(CommandError::NoReassignmentInProgress);
@@ -231,7 +231,7 @@ fn a_cancel_may_fall_back_on_eligible_replicas() {
 }
 
 #[test]
-fn a_cancel_does_not_drop_the_only_one_that_can_lead() {
+fn a_cancel_does_not_drop_the_only_replica_that_can_lead() {
     let mut world = World::with_brokers(5);
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_topic_config("t1", "min.insync.replicas", "2");
@@ -250,7 +250,7 @@ fn a_cancel_does_not_drop_the_only_one_that_can_lead() {
 }
 
 #[test]
-fn a_new_reassignment_takes_the_place_of_the_one_under_way() {
+fn a_new_reassignment_replaces_the_reassignment_in_progress() {
     let mut world = World::with_brokers(6);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[3, 4])).unwrap();
@@ -291,7 +291,7 @@ fn a_new_reassignment_keeps_added_replicas_that_the_isr_needs() {
 }
 
 #[test]
-fn a_dropped_replica_may_not_be_proposed_again() {
+fn a_replica_dropped_by_a_reassignment_is_refused_in_an_isr_proposal() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2]);
     world.reassign(id, Some(&[1, 3])).unwrap();

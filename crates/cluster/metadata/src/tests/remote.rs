@@ -27,7 +27,7 @@ fn commit(id: PartitionId, leader_epoch: LeaderEpoch, version: u64, end: i64) ->
 }
 
 #[test]
-fn only_the_leader_commits_and_only_the_next_version() {
+fn only_the_leader_changes_a_remote_log_and_only_from_its_current_version() {
     let mut world = World::with_brokers(2);
     finalize(&mut world);
     let id = world.create_on(1, &[1, 2]);
@@ -95,10 +95,11 @@ fn downloaded(broker: i32, broker_epoch: BrokerEpoch) -> RemoteCommand {
 }
 
 #[test]
-fn controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
+fn controllers_restored_from_a_backup_end_a_topic_restore_by_electing_the_longest_log() {
     let mut world = restoring();
     let id = part(2, 0);
-    // Not even that elects the first to report, which may have half of the point.
+    // Even this does not elect the first replica to report, which may have downloaded only half of
+    // the restore point.
     world.set_topic_config("t2", "unclean.leader.election.enable", "true");
     world.fence(1);
     let mut registration = world.registration(1);
@@ -114,7 +115,7 @@ fn controllers_from_an_old_copy_end_a_restore_with_the_longest_log() {
 }
 
 #[test]
-fn a_download_to_an_empty_disk_does_not_show_that_no_record_followed_the_restore() {
+fn a_download_to_an_empty_disk_does_not_end_a_restore_that_may_have_completed_before() {
     for emptied in [&[1][..], &[1, 2, 3]] {
         let mut world = restoring();
         let id = part(2, 0);

@@ -9,7 +9,7 @@ use crate::{AlterPartitionError, CommandError, ElectionKind, Registration, Store
 
 #[test]
 fn the_last_isr_member_is_not_elected_after_losing_unflushed_records() {
-    // The ISR shrinks to one, which then loses its unflushed tail in a power cut.
+    // The ISR shrinks to one replica, which then loses its unflushed tail in a power loss.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_topic_config("t1", "flush.messages", "10000");
@@ -67,8 +67,8 @@ fn damage_at_restart_affects_only_the_damaged_replica() {
 }
 
 #[test]
-fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
-    // In flush mode `ack`, a power loss on all brokers is followed by a clean election (guarantee
+fn with_fsync_a_power_loss_is_followed_by_a_clean_election() {
+    // With fsync, a power loss on all brokers is followed by a clean election (guarantee
     // `acked-records-survive`).
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -83,7 +83,7 @@ fn a_power_cut_costs_topics_that_flush_before_acknowledging_nothing() {
 }
 
 #[test]
-fn an_operator_need_not_wait_for_the_logs_of_a_page_topic() {
+fn an_operators_unclean_election_does_not_wait_for_log_reports_without_fsync() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     for broker in 1..=3 {
@@ -162,7 +162,7 @@ fn the_only_in_sync_replica_is_kept_and_leads_again_in_a_new_epoch() {
 }
 
 #[test]
-fn a_join_that_raced_with_a_wipe_is_rejected() {
+fn an_isr_join_is_rejected_if_the_broker_lost_its_disk_after_catching_up() {
     // The leader saw broker 3 catch up; then broker 3 lost its disk and registered again.
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
@@ -285,7 +285,7 @@ fn proposing_the_committed_isr_fences_earlier_proposals() {
 }
 
 #[test]
-fn a_leader_that_shrinks_below_min_isr_leaves_eligible_replicas_behind() {
+fn replicas_that_leave_the_isr_below_min_isr_enter_the_elr() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let record = world.set_isr(id, &[1]).unwrap();
@@ -308,7 +308,7 @@ fn a_leader_that_shrinks_below_min_isr_leaves_eligible_replicas_behind() {
 }
 
 #[test]
-fn a_lower_min_isr_ends_the_eligibility_that_rested_on_it() {
+fn lowering_min_isr_clears_the_elr_if_the_isr_then_suffices() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     world.set_isr(id, &[1]).unwrap();
@@ -375,7 +375,7 @@ fn an_unclean_election_waits_for_a_member_whose_stream_has_just_broken() {
 }
 
 #[test]
-fn elections_on_request_answer_as_kafka_does() {
+fn requested_elections_return_kafkas_error_codes() {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     let named: &[(&str, i32)] = &[("t1", 0), ("t1", 1), ("t9", 0)];

@@ -1,5 +1,5 @@
-//! Controllers that go back in time: brokers notice (guarantee `safe-quorum-recovery`), and no id
-//! or epoch repeats (guarantee `ids-never-reused`).
+//! Tests of controllers that are restored from a backup: brokers notice (guarantee
+//! `safe-quorum-recovery`), and no id or epoch repeats (guarantee `ids-never-reused`).
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ fn has_passed(state: &ClusterState, position: Position) -> bool {
 }
 
 #[test]
-fn a_restored_history_lacks_every_later_position_however_far_it_gets() {
+fn restored_controllers_never_accept_a_position_from_after_their_backup() {
     let mut backup = ClusterState::default();
     activate(&mut backup, 1);
     let barriers = |state: &mut _| (0..3).for_each(|_| apply(state, 0, &Command::Barrier));

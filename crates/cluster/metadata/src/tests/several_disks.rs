@@ -121,7 +121,7 @@ fn adding_or_reordering_directories_takes_nothing_offline() {
 }
 
 #[test]
-fn a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it() {
+fn a_directory_unknown_to_a_recovered_quorum_is_accepted_if_the_broker_returns_with_it() {
     for is_late in [false, true] {
         let mut rig = Rig::new();
         let survivor = rig.world.clone();
@@ -138,7 +138,7 @@ fn a_directory_that_the_survivor_missed_counts_if_the_broker_returns_with_it() {
 }
 
 #[test]
-fn a_forgotten_old_disk_does_not_stand_in_for_an_absent_one_after_a_recovery() {
+fn after_a_quorum_recovery_an_old_disk_does_not_replace_an_absent_disk() {
     let mut rig = Rig::new();
     rig.recorded.insert(C, BrokerEpoch::saturating(1));
     recover(&mut rig.world, 1);
@@ -192,7 +192,7 @@ fn the_last_copy_waits_for_its_disk_through_restarts_and_is_elected_cleanly() {
 }
 
 #[test]
-fn a_broker_that_had_several_directories_makes_no_empty_leader_on_another() {
+fn a_broker_that_had_several_directories_does_not_lead_with_an_empty_log_on_a_new_one() {
     for wrong in [B, C] {
         let mut rig = Rig::new();
         let enable = AlterConfigOp::Set("true".to_owned());
@@ -210,7 +210,7 @@ fn a_broker_that_had_several_directories_makes_no_empty_leader_on_another() {
 }
 
 #[test]
-fn a_log_that_was_rescued_onto_a_new_directory_counts() {
+fn a_log_copied_to_a_new_directory_brings_its_offline_replica_online() {
     let mut rig = Rig::new();
     rig.report(Failed(B), rig.only);
     for _ in 0..2 {
@@ -221,7 +221,7 @@ fn a_log_that_was_rescued_onto_a_new_directory_counts() {
 }
 
 #[test]
-fn a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
+fn a_returning_directory_is_not_trusted_for_a_replica_that_was_rebuilt() {
     let mut rig = Rig::new();
     rig.start(&[A, B, C]);
     rig.report(Failed(B), rig.shared);
@@ -229,7 +229,8 @@ fn a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
     rig.world.set_isr(rig.shared, &[1, 2, 3]).unwrap();
     rig.world.fence(2);
     rig.world.fence(3);
-    // It holds the same broker epoch as the others, and a second start must not forget the first.
+    // The old disk stores the same broker epoch as the other disks, and a second start must not
+    // forget what the first start found.
     for _ in 0..2 {
         rig.start(&[B, C]);
         assert!(rig.report(Found(B), rig.shared));
@@ -240,7 +241,7 @@ fn a_returning_directory_does_not_count_for_a_replica_that_was_rebuilt() {
 }
 
 #[test]
-fn an_older_copy_of_one_directory_does_not_count() {
+fn an_older_copy_of_one_of_several_directories_is_not_trusted() {
     for is_absent_first in [false, true] {
         let mut rig = Rig::new();
         let old = rig.recorded[&B];
@@ -256,7 +257,7 @@ fn an_older_copy_of_one_directory_does_not_count() {
 }
 
 #[test]
-fn a_directory_counts_again_after_an_older_copy_ran_in_its_place() {
+fn a_directory_is_trusted_again_after_an_older_copy_ran_in_its_place() {
     for is_absent_first in [false, true] {
         let mut rig = Rig::new();
         let old = rig.recorded[&B];
@@ -301,7 +302,7 @@ fn an_absent_log_wins_when_it_returns_next_to_its_replacement() {
 }
 
 #[test]
-fn a_delayed_report_does_not_end_a_later_mark() {
+fn a_delayed_disk_report_does_not_clear_a_later_disk_fault() {
     let mut rig = Rig::new();
     rig.start(&[A, C]);
     let delayed = rig.command(Found(A), rig.only);
@@ -328,7 +329,7 @@ fn an_operator_can_give_up_the_disk_of_the_last_copy() {
 }
 
 #[test]
-fn a_full_disk_gives_up_only_its_own_leaderships() {
+fn one_full_disk_of_several_moves_only_the_leaderships_on_that_disk() {
     let mut rig = Rig::new();
     let other = rig.world.create_on(3, &[1, 2]);
     rig.report(Full, rig.shared);

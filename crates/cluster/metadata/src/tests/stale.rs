@@ -42,7 +42,7 @@ pub(super) fn report(world: &mut World, reporter: i32, id: PartitionId, epoch: L
 }
 
 #[test]
-fn an_older_copy_waits_for_the_healthy_replica() {
+fn a_replica_on_an_older_directory_copy_is_not_elected_before_the_healthy_replica() {
     let (world, id, old) = stopped("2");
     for recorded in [old, None] {
         let mut world = world.clone();
@@ -55,7 +55,7 @@ fn an_older_copy_waits_for_the_healthy_replica() {
 }
 
 #[test]
-fn crashes_during_registration_are_not_stale() {
+fn crashes_during_registration_do_not_make_a_directory_look_stale() {
     // Each bit says whether one of three starts recorded its epoch before it crashed.
     for written in 0..8 {
         let (mut world, id, _) = stopped("2");
@@ -76,7 +76,7 @@ fn crashes_during_registration_are_not_stale() {
 }
 
 #[test]
-fn a_registration_that_could_not_be_recorded_is_not_expected() {
+fn a_directory_that_could_not_store_its_broker_epoch_is_not_stale() {
     let (mut world, id, _) = stopped("2");
     let recorded = Some(world.epoch(1));
     register(&mut world, 1, recorded, false);
@@ -86,7 +86,7 @@ fn a_registration_that_could_not_be_recorded_is_not_expected() {
 }
 
 #[test]
-fn of_stale_replicas_only_an_operator_elects_the_longest() {
+fn if_all_replicas_are_stale_only_an_operator_elects_the_longest_log() {
     for flush_messages in ["1", "10000"] {
         let (mut world, id, old) = stopped("2");
         world.set_topic_config("t1", "flush.messages", flush_messages);
@@ -121,7 +121,7 @@ fn a_stale_leader_is_replaced_from_the_elr_and_not_by_a_lagging_reporter() {
 }
 
 #[test]
-fn an_operator_decides_once_the_stale_leader_could_commit() {
+fn only_an_operator_elects_once_a_stale_leader_may_have_committed_records() {
     let (mut world, id, _) = stopped("2");
     (1..=3).for_each(|broker| restart(&mut world, broker));
     let epoch = world.set_isr(id, &[1, 3]).unwrap().leader_epoch();
@@ -135,7 +135,7 @@ fn an_operator_decides_once_the_stale_leader_could_commit() {
 }
 
 #[test]
-fn a_topic_that_allows_unclean_elections_continues_from_the_reporter() {
+fn with_unclean_elections_the_follower_that_reported_a_stale_leader_is_elected() {
     let (mut world, id, _) = stopped("1");
     (1..=3).for_each(|broker| restart(&mut world, broker));
     world.set_topic_config("t1", "unclean.leader.election.enable", "true");
@@ -169,7 +169,7 @@ fn the_log_that_contains_all_others_is_elected_once_all_have_reported() {
 }
 
 #[test]
-fn registering_twice_with_restored_controllers_is_no_older_copy() {
+fn registering_twice_with_restored_controllers_does_not_make_a_directory_look_stale() {
     let (mut world, id, _) = stopped("2");
     register(&mut world, 1, BrokerEpoch::new(1_000), true);
     restart(&mut world, 1);

@@ -43,7 +43,7 @@ fn second_partition() -> ImportTarget {
 }
 
 #[test]
-fn the_broker_with_the_stray_leads_alone_in_a_later_epoch() {
+fn the_broker_with_the_imported_stray_leads_alone_in_a_later_epoch() {
     for broker in 1..=3 {
         let mut world = World::with_brokers(3);
         let outcome = import(&mut world, topic(1), 0, broker, 7);

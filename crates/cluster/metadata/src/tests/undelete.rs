@@ -1,4 +1,4 @@
-//! Retaining, undeleting and purging deleted topics (guarantee `complete-undelete`).
+//! Tests of soft-deleting, undeleting and purging topics (guarantee `complete-undelete`).
 
 use ottla_types::{BrokerId, FlushMode, PartitionIndex, ProducerEpoch, ProducerId, WallClockMs};
 
@@ -11,7 +11,7 @@ use crate::{
 pub(super) fn delete(world: &mut World, number: u128) -> Deletion {
     let delay = Some(DeleteDelay {
         is_confirmed: false,
-        // Topic 0 is the only one of its principal.
+        // Topic 0 is the only topic that its principal has deleted.
         requester: u64::from(number == 0),
         deleted_at: WallClockMs(0),
         delay_ms: 1,
@@ -38,7 +38,7 @@ pub(super) fn undelete(world: &mut World, deletion: Deletion, brokers: &[i32]) -
 }
 
 #[test]
-fn only_complete_and_checked_replicas_return_to_the_isr() {
+fn an_undelete_puts_only_complete_and_checked_replicas_into_the_isr() {
     let mut world = World::with_brokers(4);
     let id = world.create_on(1, &[1, 2, 3, 4]);
     world.set_topic_config("t1", "retention.ms", "5");
@@ -92,7 +92,7 @@ fn a_log_that_may_have_lost_records_is_not_undeleted() {
 }
 
 #[test]
-fn a_check_counts_only_in_its_broker_epoch() {
+fn a_log_check_for_an_undelete_is_ignored_after_the_broker_restarts() {
     let mut world = World::with_brokers(1);
     world.create_on(1, &[1]);
     let deletion = delete(&mut world, 1);
@@ -186,7 +186,7 @@ fn the_oldest_deletions_of_the_busiest_principal_are_purged_to_bound_the_image()
 }
 
 #[test]
-fn a_missed_marker_costs_one_small_record_and_a_topic_misses_a_bounded_number() {
+fn a_missed_marker_is_one_small_record_and_too_many_purge_the_topic() {
     let mut world = World::with_brokers(1);
     let partitions = Some(100);
     world.create(vec![crate::CreateTopic {

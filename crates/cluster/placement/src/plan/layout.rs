@@ -1,6 +1,6 @@
 //! The assignment while it is being planned, with the load of each broker.
 //!
-//! Brokers and partitions are named by their positions.
+//! Brokers and partitions are identified by their index in the planner's input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,32 +8,35 @@ use ottla_types::BrokerId;
 
 use super::{Broker, BrokerState, Disk, Goals, Mobility, Move, Partition, Reason};
 
-/// A partition below this fraction of the mean size is leveled only by count. Otherwise all small
-/// partitions would gather on one broker to make up for a large one.
+/// A partition below 1/16 of the mean size is balanced only by count, not by bytes. Otherwise all
+/// small partitions would gather on one broker to make up for a large partition.
 const SMALL_FRACTION: u64 = 16;
 
 pub(super) struct Node {
     pub(super) id: BrokerId,
-    /// The position of the rack's first broker.
+    /// Identifies the broker's rack, by the index of the first broker in that rack.
     pub(super) rack: usize,
     pub(super) state: BrokerState,
     disk: Option<Disk>,
     pub(super) bytes: u64,
-    /// The bytes of the partitions that are not small.
+    /// The bytes by which brokers are balanced: without small partitions (see [`SMALL_FRACTION`])
+    /// and without ballast.
     pub(super) weight: u64,
     pub(super) count: u64,
-    /// The replicas that `count` leaves out.
+    /// The number of replicas with [`Partition::is_ballast`], which `count` leaves out.
     ballast: u64,
-    /// The free partitions that are or were on this broker, once [`Layout::index`] has run.
+    /// The freely movable partitions that are or were on this broker. Filled by [`Layout::index`].
     pub(super) movable: Vec<Movable>,
 }
 
-/// A free partition, with what lets a search skip it without a cache miss.
+/// A freely movable partition, with copies of the fields by which a search skips it without a cache
+/// miss.
 #[derive(Clone, Copy)]
 pub(super) struct Movable {
     pub(super) partition: usize,
     pub(super) weight: u64,
-    /// Whether it has one replica in every rack, so that none can change racks.
+    /// Whether the partition has exactly one replica in every rack, so that no replica can change
+    /// racks.
     pub(super) is_in_every_rack: bool,
 }
 
@@ -69,7 +72,8 @@ pub(super) struct Layout<'a> {
     pub(super) goals: Goals,
     pub(super) nodes: Vec<Node>,
     pub(super) replicas: Vec<Vec<usize>>,
-    /// The free partitions with several replicas in one rack, once [`Layout::index`] has run.
+    /// The freely movable partitions with several replicas in one rack. Filled by
+    /// [`Layout::index`].
     pub(super) crowded: Vec<usize>,
     /// The number of racks with a broker that stays.
     racks: usize,
@@ -133,8 +137,9 @@ impl<'a> Layout<'a> {
         layout
     }
 
-    /// Lists the free partitions of each broker, in an order of its own. Otherwise brokers with the
-    /// same partitions would all give away the same ones, and their leaders would send every copy.
+    /// Lists the freely movable partitions of each broker, shuffled differently for each broker.
+    /// Otherwise brokers with the same partitions would all give away the same partitions, whose
+    /// leaders would have to send every copy.
     pub(super) fn index(&mut self) {
         for partition in 0..self.partitions.len() {
             if self.is_free(partition) {
@@ -168,7 +173,8 @@ impl<'a> Layout<'a> {
         nodes.any(|node| self.in_rack_of(partition, *node) > 1)
     }
 
-    /// Returns whether optional goals may move a partition. One that is blocked stays.
+    /// Returns whether optional goals may move a partition. False for a partition whose required
+    /// move is blocked.
     pub(super) fn is_free(&self, partition: usize) -> bool {
         self.partitions[partition].mobility == Mobility::Free && self.need(partition).is_none()
     }
@@ -206,7 +212,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Returns a broker's load, by the measure that matters for this partition first.
+    /// Returns a broker's load as a sort key for placing this partition: bytes first for a large
+    /// partition, and replica count first for a small one.
     pub(super) fn load_for(&self, partition: usize, node: usize) -> (u64, u64) {
         let Node { weight, count, .. } = self.nodes[node];
         match self.weight(partition) {
@@ -216,7 +223,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Counts a partition's replicas in the rack of `node`, without those that must go.
+    /// Counts a partition's replicas in the rack of `node`, except replicas that must move away.
     pub(super) fn in_rack_of(&self, partition: usize, node: usize) -> usize {
         let rack = self.nodes[node].rack;
         let nodes = self.replicas[partition].iter().copied();
@@ -243,7 +250,8 @@ impl<'a> Layout<'a> {
             && self.eviction(partition, node).is_none()
     }
 
-    /// Removes a replica, adds one, or with both puts the new one in the place of the old one.
+    /// Removes the replica on `from`, and adds a replica on `to`. With both, the new replica takes
+    /// the old replica's position in the list.
     pub(super) fn change(
         &mut self,
         partition: usize,
@@ -321,7 +329,8 @@ fn is_within(part: u64, whole: u64, percent: u64) -> bool {
     u128::from(part) * 100 <= u128::from(whole) * u128::from(percent)
 }
 
-/// A bijection that scatters consecutive numbers without a pattern that striping could share.
+/// Hashes a number bijectively, so that the order of the results is unrelated to the round-robin
+/// placement.
 fn mix(number: u64) -> u64 {
     let number = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (number ^ (number >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9)

@@ -9,18 +9,21 @@ use super::{
     load_balancing::{level, narrows},
 };
 
-/// A difference in bytes per second up to this is never worth a change of leaders.
+/// A difference in write load up to this many bytes per second never causes a leader change.
 const RATE_TOLERANCE_MIN: u64 = 1 << 20;
-/// Rates vary more than sizes, so their tolerance is this many times as large.
+/// The tolerance for write rates is this many times the tolerance for sizes, because rates vary
+/// more.
 const RATE_TOLERANCE_FACTOR: u64 = 3;
-/// An exchange of leaders must shift at least this fraction of the tolerance.
+/// Two leaders are exchanged only if that shifts at least 1/20 of the tolerated difference in write
+/// load.
 const RATE_STEP_FRACTION: u64 = 20;
 
 struct Leaders<'a, 'b> {
     layout: &'a mut Layout<'b>,
     counts: Vec<u64>,
     rates: Vec<u64>,
-    /// For each leader and follower, the free partitions that have or had them in these roles.
+    /// Indexed by leader and then follower: the movable partitions whose leadership could pass from
+    /// that leader to that follower. Outdated entries are skipped when they are read.
     offers: Vec<Vec<Vec<usize>>>,
 }
 
@@ -58,7 +61,7 @@ impl Leaders<'_, '_> {
     }
 
     /// Returns the shortest chain of brokers that can each take a leadership from the next, from
-    /// `to` back to `from`. It levels brokers that share no partition.
+    /// `to` back to `from`. Such a chain balances leaders between brokers that share no partition.
     fn path(&mut self, from: usize, to: usize) -> Option<Vec<usize>> {
         let mut previous = vec![None; self.counts.len()];
         let mut queue = VecDeque::from([from]);
@@ -93,7 +96,8 @@ impl Leaders<'_, '_> {
         offers.last().copied()
     }
 
-    /// Exchanges a busy leadership for a quiet one, which keeps the counts.
+    /// Balances write load by swapping the leaderships of a busy and a quiet partition, which keeps
+    /// the leader counts unchanged.
     fn level_rates(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.rates[node]);
         let tolerance = (tolerance * RATE_TOLERANCE_FACTOR).max(RATE_TOLERANCE_MIN);

@@ -6,14 +6,15 @@ use super::{
     layout::{Layout, Movable},
 };
 
-/// A difference in bytes up to this is never worth a move.
+/// A difference between two brokers of up to this many bytes never causes a move.
 const BYTES_TOLERANCE_MIN: u64 = 1 << 20;
-/// A step that levels counts ignores a gap in bytes up to this fraction of the tolerance. Counts may
-/// stay uneven, and any drift in sizes would otherwise allow another step.
+/// When replica counts are balanced, a quarter of the byte tolerance is subtracted from the
+/// difference in bytes. Counts may stay uneven, and every small drift in sizes would otherwise
+/// allow another move.
 const MARGIN_FRACTION: u64 = 4;
 
-/// Makes steps between brokers whose loads differ by more than `tolerance`. `step` returns whether
-/// it found one. Returns whether any was made.
+/// Calls `step(state, from, to)` for pairs of brokers whose loads differ by more than `tolerance`,
+/// until no step succeeds. Returns whether any step did.
 pub(super) fn level<S>(
     state: &mut S,
     peers: Vec<usize>,
@@ -50,14 +51,15 @@ pub(super) fn level<S>(
     }
 }
 
-/// Returns whether shifting `amount` narrows `gap` to at most a third, if it overshoots. A step that
-/// merely swaps the roles of two brokers would be undone by the next change in size.
+/// Returns whether moving `amount` helps to close the `gap` between two brokers: it may overshoot
+/// by at most a third of the gap. A move that only swaps which broker is fuller would be undone by
+/// the next change in size.
 pub(super) fn narrows(amount: u64, gap: u64) -> bool {
     amount > 0 && amount.saturating_mul(3) <= gap.saturating_mul(2)
 }
 
 impl Layout<'_> {
-    /// Returns whether any replica moved. Counts are leveled only once the bytes are.
+    /// Balances bytes and, once those are even, replica counts. Returns whether any replica moved.
     pub(super) fn level_replicas(&mut self) -> bool {
         self.level_by(Reason::Bytes) || self.level_by(Reason::Replicas)
     }
@@ -88,7 +90,8 @@ impl Layout<'_> {
             let gap = layout.nodes[from]
                 .weight
                 .saturating_sub(layout.nodes[to].weight + margin);
-            // One search then rules out all brokers of a rack that the spread forbids.
+            // Assume that no partition may move to this rack, until the search finds one. A failed
+            // search then rules out all other brokers of the rack too.
             *is_closed = true;
             let mut places = (cursors[from]..movable.len()).chain(0..cursors[from]);
             let changes_rack = layout.nodes[from].rack != layout.nodes[to].rack;

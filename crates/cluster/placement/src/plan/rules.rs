@@ -7,9 +7,11 @@ use super::{
     layout::{Layout, scatter},
 };
 
-/// A required move may fill a disk this far, whatever the configured limit.
+/// A required move may fill a disk to this percentage, even above
+/// `ottla.balancer.disk.percent.max`.
 const REQUIRED_PERCENT_MAX: u64 = 95;
-/// An optional move leaves this much below the limit, so that growth does not drive it back.
+/// An optional move leaves the target disk this many percentage points below the limit, so that
+/// normal growth does not move the replica away again.
 const HEADROOM_PERCENT: u64 = 5;
 
 impl Layout<'_> {
@@ -21,7 +23,7 @@ impl Layout<'_> {
                 && self.need(*partition).is_some()
         });
         scatter(&mut needy);
-        // The small ones come last, and even out what the large ones leave.
+        // Place the largest partitions first, so that the small partitions can even out the rest.
         needy.sort_by_key(|partition| Reverse(self.partitions[*partition].bytes));
         let blocked = |partition| Some((partition, self.satisfy(partition).err()?));
         needy.into_iter().filter_map(blocked).collect()
@@ -74,7 +76,8 @@ impl Layout<'_> {
         self.nodes[node].has_space(self.partitions[partition].bytes, percent)
     }
 
-    /// Moves replicas to racks that have at least two fewer. Returns whether any moved.
+    /// Moves each replica that shares a rack to a rack with at least two fewer replicas of its
+    /// partition. Returns whether any replica moved.
     pub(super) fn spread_over_racks(&mut self) -> bool {
         let mut moved = false;
         for at in 0..self.crowded.len() {

@@ -1,5 +1,5 @@
-//! Checks on random clusters that plans are valid, converge and stay put, and on realistic ones
-//! that they are even and copy little.
+//! Checks on random clusters that plans are valid, converge and are stable, and on realistic
+//! clusters that plans balance the load and copy little.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -170,7 +170,7 @@ fn cluster() -> impl Strategy<Value = (Vec<Broker<'static>>, Vec<Partition>)> {
 
 proptest! {
     #[test]
-    fn a_plan_keeps_the_rules((brokers, partitions) in cluster()) {
+    fn a_plan_obeys_the_placement_rules((brokers, partitions) in cluster()) {
         let Plan { moves, blocked } = plan(&brokers, &partitions, GOALS);
         let state = |id: &BrokerId| {
             let broker = brokers.iter().find(|broker| broker.site.broker == *id);
@@ -238,7 +238,8 @@ proptest! {
         assert_even(&bytes(&partitions), brokers.len());
         assert_even(&leaders(&partitions), brokers.len());
 
-        // Sizes that drift stay within the wider tolerance of an idle balancer.
+        // A small drift in sizes causes no moves, because an idle balancer uses the wider
+        // tolerance.
         for (at, partition) in (0..).zip(&mut partitions) {
             partition.bytes += partition.bytes * (at % 5) / 100;
         }
@@ -265,14 +266,14 @@ fn a_drain_copies_only_the_replicas_of_that_broker_and_keeps_the_racks() {
 }
 
 #[test]
-fn empty_partitions_are_leveled_by_count_beside_a_large_one() {
+fn empty_partitions_are_balanced_by_count_beside_a_large_partition() {
     let mut partitions = [vec![on(&[0], 1_000 * MIB)], vec![on(&[0], 100); 29]].concat();
     converge(&open([0; 3]), &mut partitions, 100);
     assert_eq!(Vec::from_iter(leaders(&partitions).into_values()), [10; 3]);
 }
 
 #[test]
-fn a_full_disk_is_relieved_within_its_rack_or_not_at_all() {
+fn replicas_leave_a_full_disk_only_if_the_rack_spread_is_kept() {
     let mut brokers = open([1, 2, 2]);
     brokers[0].disk = Some(disk(110));
     brokers[1].disk = Some(disk(30));
@@ -313,7 +314,7 @@ fn a_replica_must_fit_on_one_disk_that_accepts_it() {
 }
 
 #[test]
-fn a_partition_that_has_made_its_moves_still_leaves_a_full_disk_or_a_crowded_rack() {
+fn a_partition_at_its_move_limit_still_leaves_a_full_disk_or_a_shared_rack() {
     let limited = |replicas| Partition {
         keeps_brokers: true,
         keeps_leader: true,
@@ -328,7 +329,7 @@ fn a_partition_that_has_made_its_moves_still_leaves_a_full_disk_or_a_crowded_rac
 }
 
 #[test]
-fn a_lower_replication_factor_drops_a_lagging_replica_and_then_a_crowded_rack() {
+fn a_lower_replication_factor_first_drops_a_lagging_replica_and_then_one_in_a_shared_rack() {
     let partition = Partition {
         lagging: vec![BrokerId(0)],
         replication_factor: 2,
@@ -359,7 +360,7 @@ fn a_lower_replication_factor_keeps_a_replica_on_an_open_broker() {
 }
 
 #[test]
-fn the_repairs_of_ballast_are_spread_although_it_does_not_count() {
+fn repairs_of_partitions_that_balancing_ignores_are_still_spread_over_brokers() {
     let ballast = Partition {
         is_ballast: true,
         mobility: Mobility::IfRequired,
@@ -371,7 +372,7 @@ fn the_repairs_of_ballast_are_spread_although_it_does_not_count() {
 }
 
 #[test]
-fn the_bytes_of_ballast_drive_nothing_off_its_broker() {
+fn partitions_that_balancing_ignores_push_no_other_replica_off_their_broker() {
     let ballast = Partition {
         is_ballast: true,
         mobility: Mobility::IfRequired,
@@ -391,7 +392,7 @@ fn leaders_are_passed_along_a_chain_of_brokers() {
 }
 
 #[test]
-fn busy_leaders_are_exchanged_for_quiet_ones() {
+fn write_load_is_balanced_by_swapping_busy_and_quiet_leaderships() {
     let busy = Partition {
         bytes_per_second: 5 * MIB,
         ..on(&[0, 1], MIB)
@@ -418,7 +419,7 @@ fn planning_100_000_partitions_on_100_brokers_converges() {
             let moves = plan(&brokers, &partitions, GOALS).moves;
             (moves, start.elapsed())
         };
-        // The best of three, because other processes may interrupt it.
+        // Take the fastest of three runs, because other processes may interrupt a run.
         let (moves, time) = (0..3).map(timed).min_by_key(|run| run.1).unwrap();
         println!("{case}: {} moves in {time:?}", moves.len());
         apply(&mut partitions, moves);

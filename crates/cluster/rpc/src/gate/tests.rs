@@ -89,7 +89,7 @@ async fn established_connections_are_limited() {
 }
 
 #[test]
-fn a_flood_evicts_only_its_own_handshakes() {
+fn a_flood_of_handshakes_evicts_only_those_from_the_same_address() {
     let mut pending = Pending::default();
     let mut node = pending.register([10, 0, 0, 1].into());
     let mut flood: Vec<_> = (0..PENDING_MAX)

@@ -237,7 +237,7 @@ async fn a_broker_is_unfenced_when_ready_and_fenced_soon_after_its_stream_breaks
 }
 
 #[tokio::test]
-async fn a_silent_broker_is_fenced_after_a_session() {
+async fn a_silent_broker_is_fenced_after_the_session_timeout() {
     let mut net = TestQuorum::new(1);
     net.configure(|config| config.session_timeout = Duration::from_millis(700));
     net.start_all().await;
@@ -270,7 +270,7 @@ async fn an_older_incarnation_gets_a_stale_response() {
 }
 
 #[tokio::test]
-async fn a_stopping_broker_hands_over_and_may_go() {
+async fn a_stopping_broker_may_shut_down_once_its_leaderships_have_moved() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
@@ -302,7 +302,7 @@ async fn a_stopping_broker_hands_over_and_may_go() {
 /// A broker that died with the active controller refuses connections, so the new controller fences
 /// it before the session timeout (guarantee `fast-failover`).
 #[tokio::test]
-async fn a_broker_that_died_with_the_active_controller_is_fenced_by_its_refusing_address() {
+async fn a_broker_that_died_with_the_active_controller_is_fenced_when_it_refuses_connections() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -370,13 +370,13 @@ async fn a_broker_that_vanished_with_the_active_controller_is_fenced_before_a_se
     assert_eq!(
         is_fenced(&image, BrokerId(11)),
         Some(false),
-        "fast-failover"
+        "an unreachable broker on another node was fenced before its session timeout"
     );
     net.stop_all().await;
 }
 
 #[tokio::test]
-async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_decided_immediately() {
+async fn a_failed_directory_and_a_full_disk_in_a_heartbeat_are_committed_immediately() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
@@ -458,7 +458,7 @@ async fn elections_use_the_active_controllers_static_config() {
 }
 
 #[tokio::test]
-async fn subscribers_get_records_without_an_image_when_they_are_close() {
+async fn a_subscriber_that_lags_slightly_gets_records_instead_of_a_snapshot() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;
@@ -479,7 +479,7 @@ async fn subscribers_get_records_without_an_image_when_they_are_close() {
 }
 
 #[tokio::test]
-async fn another_cluster_id_is_rejected_and_so_is_another_formation() {
+async fn a_request_with_another_cluster_id_or_formation_id_is_rejected() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;

@@ -6,7 +6,7 @@ use ottla_metadata::{AlterConfigOp, Command, ConfigAlteration, ConfigResource};
 use super::harness::{LIMIT, TestQuorum};
 use crate::Survivor;
 
-/// Returns three stopped controllers that all have the config `kept`.
+/// Returns three stopped controllers that all have a config with the key `kept`.
 async fn stopped() -> TestQuorum {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
@@ -64,7 +64,7 @@ async fn empty_nodes_that_were_waiting_join_the_recovered_voter() {
 }
 
 #[tokio::test]
-async fn a_working_quorum_and_a_longer_log_are_objections() {
+async fn quorum_recovery_objects_to_a_working_quorum_and_to_a_peer_with_a_longer_log() {
     let mut net = stopped().await;
     net.start(1).await;
     net.start(2).await;
@@ -82,7 +82,7 @@ async fn a_working_quorum_and_a_longer_log_are_objections() {
 }
 
 #[tokio::test]
-async fn a_rival_quorum_of_former_voters_stops_for_good() {
+async fn former_voters_stop_permanently_when_they_meet_the_recovered_quorum() {
     let mut net = stopped().await;
     inspect(&net, 1).await.recover().unwrap();
     net.start(2).await;
@@ -119,7 +119,7 @@ async fn of_two_recovered_survivors_the_second_to_start_stops() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_store_stops_beside_the_original() {
+async fn a_controller_on_a_copied_store_stops_if_the_original_is_running() {
     for (size, lists_itself) in [(3, false), (3, true), (1, true)] {
         let mut net = TestQuorum::new(size);
         net.start_all().await;

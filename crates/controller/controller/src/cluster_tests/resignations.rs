@@ -7,7 +7,7 @@ use super::harness::{LIMIT, TestQuorum, create_topic, until};
 use crate::QuorumTiming;
 
 #[tokio::test]
-async fn a_leader_with_a_slow_disk_hands_over() {
+async fn a_leader_with_a_slow_disk_transfers_the_leadership() {
     let mut net = TestQuorum::new(3);
     net.start_all().await;
     net.converge(&[1, 2, 3]).await;
@@ -20,7 +20,7 @@ async fn a_leader_with_a_slow_disk_hands_over() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_successor_never_stands_ends_its_term_itself() {
+async fn a_leader_whose_successor_never_becomes_a_candidate_ends_its_term_itself() {
     let mut net = TestQuorum::new(3);
     net.configure(|config| {
         if config.node_id.get() != 1 {
@@ -34,7 +34,8 @@ async fn a_leader_whose_successor_never_stands_ends_its_term_itself() {
     let term = net.active_term(1);
     net.kill(3).await;
     net.handle(1).quorum.resign(dead);
-    // The other voter is too patient to stand, so only the leader can end its term.
+    // The other voter's lease is too long for it to become a candidate, so only the leader can end
+    // the term.
     net.quorum_becomes(1, |state| Some(state.term) > term).await;
     net.configure(|config| config.quorum = QuorumTiming::default());
     net.start(3).await;

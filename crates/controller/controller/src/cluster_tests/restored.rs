@@ -67,7 +67,7 @@ async fn restored_voters_catch_up_from_an_intact_one() {
 }
 
 #[tokio::test]
-async fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
+async fn a_restored_voter_and_a_lagging_voter_elect_no_leader_without_the_third() {
     let (mut net, [complete, restored, lagging]) = quorum().await;
     back_up(&mut net, restored).await;
     net.kill(lagging).await;
@@ -86,7 +86,7 @@ async fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
 }
 
 #[tokio::test]
-async fn a_voter_that_was_given_up_keeps_its_log_instead_of_following() {
+async fn a_voter_stops_instead_of_following_a_leader_that_contradicts_its_committed_log() {
     let (mut net, [complete, restored, lagging]) = quorum().await;
     back_up(&mut net, restored).await;
     net.kill(lagging).await;

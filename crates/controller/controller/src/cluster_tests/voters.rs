@@ -79,7 +79,7 @@ async fn a_removal_is_refused_right_after_another_voter_died() {
 }
 
 #[tokio::test]
-async fn a_voter_added_by_request_needs_no_entry_in_the_other_lists() {
+async fn a_voter_added_by_request_need_not_be_in_the_other_nodes_configured_voters() {
     let mut net = TestQuorum::new(3);
     net.configure(|config| {
         let own = config.node_id;

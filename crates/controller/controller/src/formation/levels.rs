@@ -1,8 +1,9 @@
 //! Asks the controllers which levels of `ottla.version` they support (ADR 35).
 //!
 //! # Invariant
-//! Only a response to this very request counts, because a controller that is down may return with
-//! any version. One that is rolled back before the commit stops when it learns of the level.
+//! Levels are requested afresh for each upgrade, because a controller that is down may return with
+//! any version. A controller that is rolled back before the upgrade commits stops when it learns of
+//! the new level.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ impl Formation {
             .read(|image, _| image.check_upgrade(level, obstacles))
     }
 
-    /// Returns the range of each voter and learner, or `None` if it does not respond.
+    /// Returns the range of levels that each voter and learner supports, or `None` if it does not
+    /// respond.
     async fn member_levels(&self) -> Vec<(BrokerId, Option<Levels>)> {
         let state = self.quorum.state();
         let members = &state.all_voters() | &state.learners;

@@ -21,10 +21,10 @@ const CAUGHT_UP_ENTRIES: u64 = 16;
 pub(super) enum Step {
     /// Removes a voter whose node has come back with an empty disk, or with an earlier one.
     Replace(ReplicaKey),
-    /// Removes an unwanted voter. One that responds stays as a learner, so that it can still direct
-    /// brokers to the active controller.
+    /// Removes a voter that should no longer vote. If the node responds, it stays as a learner, so
+    /// that it can still direct brokers to the active controller.
     Remove(ReplicaKey),
-    /// Hands the leadership to this voter, because the leader is unwanted.
+    /// Transfers the leadership to this voter, because the leader itself is to be removed.
     Transfer(ReplicaKey),
     RemoveLearner(ReplicaKey),
     AddLearner(ReplicaKey),
@@ -36,9 +36,10 @@ pub(super) struct View<'a> {
     pub(super) me: ReplicaKey,
     pub(super) state: &'a QuorumState,
     pub(super) requests: &'a QuorumRecord,
-    /// The `controller.quorum.voters` of each member that has reported it, this one included.
+    /// The `controller.quorum.voters` of each member that has reported it, including this
+    /// controller.
     pub(super) lists: BTreeMap<ReplicaKey, BTreeSet<BrokerId>>,
-    /// The members that responded just now, this one included.
+    /// The members that have responded recently, including this controller.
     pub(super) responsive: BTreeSet<ReplicaKey>,
     /// The members that have not responded for a long time.
     pub(super) silent: BTreeSet<ReplicaKey>,
@@ -51,8 +52,9 @@ impl View<'_> {
         self.requests.wanted(list.unwrap_or_default())
     }
 
-    /// Returns the one list that all voters in it have. They must be at least half of the voters,
-    /// so that a wrong file on one node of three removes nobody.
+    /// Returns the `controller.quorum.voters` list on which all voters that it names agree, if
+    /// there is exactly one such list. It must name at least half of the voters, so that a wrong
+    /// config on one node of three removes no voter.
     fn agreed(&self) -> Option<BTreeSet<BrokerId>> {
         let voters = self.state.all_voters();
         let follows_lists = |id: &BrokerId| self.requests.last_request(*id).is_none();
@@ -81,21 +83,22 @@ impl View<'_> {
             let best = successors.max_by_key(|key| self.state.matched.get(key));
             return best.copied().map(Step::Transfer);
         }
-        // To allow a rolling change of the lists, a voter stays until its replacements vote.
+        // To allow a rolling change of `controller.quorum.voters`, a voter stays until its
+        // replacements have become voters.
         let is_replaced = staying.len() == wanted.len() && has_majority(&staying, &self.responsive);
         // A stopped voter gets time to return: it may hold entries that the others have lost
         // (guarantee `durable-metadata`).
         let is_agreed = self.agreed().is_some();
-        let may_go = |key| is_agreed && self.responsive.contains(key) || self.silent.contains(key);
+        let may_go =
+            |key| (is_agreed && self.responsive.contains(key)) || self.silent.contains(key);
         let due = leaving.iter().filter(|key| {
-            self.requests.removed.contains(&key.node_id) || is_replaced && may_go(*key)
+            self.requests.removed.contains(&key.node_id) || (is_replaced && may_go(*key))
         });
         let safe = due.filter(|key| has_majority(&without(&voters, **key), &self.responsive));
         let voter = safe.min_by_key(|key| self.responsive.contains(key));
         let learner = self.state.learners.iter().find(|key| {
-            self.silent.contains(key)
-                || self.requests.unregistered.contains(&key.node_id)
-                    && !self.responsive.contains(key)
+            let is_unregistered = self.requests.unregistered.contains(&key.node_id);
+            self.silent.contains(key) || (is_unregistered && !self.responsive.contains(key))
         });
         let removal = voter.copied().map(Step::Remove);
         removal.or(learner.copied().map(Step::RemoveLearner))
@@ -148,7 +151,8 @@ mod tests {
 
     use super::*;
 
-    /// The members, all responsive, each with its list. Node 1 is the active controller.
+    /// Returns a view in which all members respond, each with its `controller.quorum.voters`. Node
+    /// 1 is the active controller.
     struct Members(QuorumState, QuorumRecord, Vec<&'static [i32]>);
 
     impl Members {
@@ -193,7 +197,7 @@ mod tests {
     const THREE: &[i32] = &[1, 2, 3];
 
     #[test]
-    fn a_blank_disk_is_removed_added_and_promoted_in_single_steps() {
+    fn a_voter_with_a_blank_disk_is_removed_added_and_promoted_in_single_steps() {
         let mut members = Members::new(&[THREE; 3]);
         let blank = new_disk(3, true);
         let learning = new_disk(3, false);
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_another_quorum_is_left_alone() {
+    fn a_node_with_the_store_of_another_quorum_is_not_added() {
         let mut node = new_disk(3, false);
         let with = Members::new(&[THREE; 3]);
         let without = Members::new(&[THREE; 2]);
@@ -252,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_override_the_lists_but_never_cost_the_majority() {
+    fn voter_requests_override_the_configured_lists_but_never_lose_the_majority() {
         let mut members = Members::new(&[THREE, THREE, THREE, &[1, 2, 3, 4]]);
         members.1.added.insert(BrokerId(4), Default::default());
         let mut view = members.view();

@@ -1,7 +1,7 @@
 //! Carries out the membership changes that [`super::plan`] decides, on the active controller.
 //!
 //! # Invariant (guarantee `durable-metadata`)
-//! A voter is removed only after a majority of the remaining ones has stored a new entry.
+//! A voter is removed only after a majority of the remaining voters has stored a new entry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -125,7 +125,8 @@ impl Formation {
         view
     }
 
-    /// Copies the voters to the metadata, from which brokers learn of those they do not list.
+    /// Copies the current voters to the metadata, so that brokers learn of voters that their own
+    /// config does not list.
     async fn publish_voters(
         &self,
         state: &QuorumState,
@@ -141,7 +142,7 @@ impl Formation {
         Ok(())
     }
 
-    /// Makes one change. `address` is that of a new learner.
+    /// Makes one membership change. `address` is used only to add a learner.
     async fn take(
         &self,
         step: Step,
@@ -181,8 +182,9 @@ impl Formation {
         }
     }
 
-    /// Writes a no-op entry and waits until a majority of `voters` has it. Otherwise returns the
-    /// node ids of those that lack it. A recent response would not do: a voter may just have died.
+    /// Writes a no-op entry and waits until a majority of `voters` has stored it. On a timeout,
+    /// returns the node ids of the voters that lack it. Recent responses would prove less, because
+    /// a voter may just have died.
     pub(super) async fn confirm_majority(
         &self,
         voters: &BTreeSet<ReplicaKey>,

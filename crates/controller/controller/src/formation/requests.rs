@@ -13,8 +13,8 @@ use super::{Formation, plan::without};
 use crate::raft::{Address, ReplicaKey};
 
 impl Formation {
-    /// Checks a request against the membership and the nodes themselves. The caller must not check
-    /// another one before this one is committed.
+    /// Checks a request to change the voters against the membership and the nodes themselves. The
+    /// caller must not check another request before this request is committed.
     pub(crate) async fn check_request(&self, request: &QuorumCommand) -> Result<(), CommandError> {
         match request {
             QuorumCommand::AddVoter {
@@ -66,17 +66,12 @@ impl Formation {
             ));
         }
         // A configured address takes precedence, so it must lead to the same store.
-        if let Some(listed) = self
-            .peers
-            .voters()
-            .get(&node_id)
-            .map(|voter| voter.address())
-            && self
+        if let Some(voter) = self.peers.voters().get(&node_id)
+            && let listed = voter.address()
+            && !self
                 .identify(node_id, &listed)
                 .await
-                .ok()
-                .map(|identity| identity.key)
-                != Some(node.key)
+                .is_ok_and(|identity| identity.key == node.key)
         {
             return invalid(format!(
                 "controller.quorum.voters of the active controller has node {node_id} at {listed}: \

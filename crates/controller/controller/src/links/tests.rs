@@ -1,4 +1,4 @@
-//! Tests of what voter 1 of three concludes from its links.
+//! Tests of what voter 1 of three concludes from the pings between the voters.
 
 use ottla_metadata::detector::{Recent, Thresholds};
 
@@ -6,7 +6,8 @@ use super::*;
 
 const ME: BrokerId = BrokerId(1);
 
-/// Returns the links after twelve seconds in which pings to 2 and 3 took these times, or failed.
+/// Returns voter 1's links after twelve seconds in which pings to voters 2 and 3 took these times,
+/// or failed.
 fn pinged(round_trips_ms: [Option<u64>; 2]) -> (Links, Instant) {
     let start = Instant::now();
     let mut links = Links::new(ME, start);
@@ -37,7 +38,8 @@ fn steady(ms: u64) -> Reading {
     Reading { recent, waiting_ms }
 }
 
-/// Lets 2 and 3 report these links to 1 and to each other, and these disks.
+/// Lets voters 2 and 3 report these readings of their links (to voter 1 and to each other) and
+/// disks.
 fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], now: Instant) {
     for (voter, other, disk) in [(2, 3, disks[0]), (3, 2, disks[1])] {
         let report = VoterReport {
@@ -77,7 +79,7 @@ fn timeouts_grow_only_if_the_majority_is_slow() {
 }
 
 #[test]
-fn a_fast_voter_that_falls_silent_no_longer_sets_the_timeouts() {
+fn a_fast_voter_that_falls_silent_no_longer_keeps_the_timeouts_short() {
     let (mut links, now) = pinged([Some(1), Some(600)]);
     links.on_ping(BrokerId(2), now);
     let later = now + Duration::from_secs(1);
@@ -85,7 +87,7 @@ fn a_fast_voter_that_falls_silent_no_longer_sets_the_timeouts() {
 }
 
 #[test]
-fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expire() {
+fn a_voter_that_the_others_cannot_reach_has_a_penalty_until_their_reports_expire() {
     let (mut links, now) = pinged([Some(1), Some(1)]);
     let cut = Reading {
         waiting_ms: 1_500,
@@ -101,7 +103,7 @@ fn a_voter_that_the_others_cannot_reach_is_handicapped_until_their_reports_expir
 }
 
 #[test]
-fn a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
+fn a_leader_with_a_dead_link_yields_only_to_a_voter_that_reaches_more_voters() {
     let (mut links, now) = pinged([Some(1), None]);
     for (waiting_ms, is_outreached) in [(0, true), (5_000, false)] {
         let to_third = Reading {
@@ -115,7 +117,7 @@ fn a_leader_is_outreached_only_if_another_voter_has_the_link_that_it_lacks() {
 }
 
 #[test]
-fn slowness_is_a_handicap_only_beside_faster_voters() {
+fn a_slow_voter_has_a_penalty_only_if_the_other_voters_are_faster() {
     let (mut links, now) = pinged([Some(600), Some(600)]);
     report(&mut links, steady(600), steady(1), [1, 1], now);
     assert_eq!(handicapped(&links, now), [1]);

@@ -1,4 +1,4 @@
-//! Tests of when a controller stands for election, and which pre-votes it grants.
+//! Tests of when a controller becomes a candidate, and which pre-votes it grants.
 
 use std::time::Duration;
 
@@ -89,14 +89,15 @@ async fn a_dead_leaders_lease_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_message_that_outlives_its_leader_does_not_keep_the_lease() {
+async fn a_late_message_from_a_dead_leader_does_not_renew_its_lease() {
     let mut net = led_by_1(LIMIT * 10).await;
     let leader = net.handle(1).quorum.me();
     let contact = net.handle(2).contact;
     net.kill(3).await;
     net.kill(1).await;
     pre_vote_becomes(&net, 3, true).await;
-    // As at the end of an append that was still being synced.
+    // Renew the lease, as the end of an append would that was still being synced when the leader
+    // died.
     contact.renew(leader);
     pre_vote_becomes(&net, 3, true).await;
     net.stop_all().await;
@@ -112,7 +113,7 @@ async fn a_leader_that_was_wrongly_found_dead_regains_its_lease() {
 }
 
 #[tokio::test]
-async fn a_voter_supports_no_other_candidate_while_its_own_takes_over() {
+async fn a_voter_rejects_other_candidates_while_the_candidate_it_voted_for_takes_over() {
     let mut net = only_2(Duration::from_secs(3)).await;
     pre_vote_becomes(&net, 3, true).await;
     let vote = net.raft_client(2).vote(request(&net, 1, 100)).await;
@@ -123,7 +124,7 @@ async fn a_voter_supports_no_other_candidate_while_its_own_takes_over() {
 }
 
 #[tokio::test]
-async fn a_candidate_supports_no_other_each_time_that_it_stands() {
+async fn a_candidate_rejects_other_candidates_after_each_election_that_it_starts() {
     let mut net = only_2(Duration::from_secs(1)).await;
     for _ in 0..2 {
         pre_vote_becomes(&net, 3, true).await;

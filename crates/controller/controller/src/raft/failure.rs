@@ -3,7 +3,7 @@
 /// Why a controller must stop. Each variant holds the message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerFailure {
-    /// Its store is a copy, and the controller with the original is running (guarantee
+    /// The controller's store is a copy, and the controller with the original is running (guarantee
     /// `unique-node-identity`). A peer reports this with the gRPC status `ALREADY_EXISTS`.
     #[error("{0}")]
     CopiedStore(String),

@@ -2,7 +2,7 @@
 //! incomplete log.
 //!
 //! Raft assumes that a voter remembers what it acknowledged. A restored voter does not, and could
-//! form a majority with a lagging one. This state machine has no I/O; [`super::probe`] drives it.
+//! form a majority with a lagging voter. This state machine has no I/O; [`super::probe`] drives it.
 //!
 //! # Invariants (guarantee `durable-metadata`)
 //! * A voter supports no candidate, itself included, whose log ends before an entry that any
@@ -89,8 +89,8 @@ impl Freshness {
         }
     }
 
-    /// Applies the requests that override the configured voters (guarantee `durable-metadata`).
-    /// Call it before any report.
+    /// Applies the AddRaftVoter and RemoveRaftVoter requests that override the configured voters
+    /// (guarantee `durable-metadata`). Call this before the first peer report.
     pub(super) fn apply_requests(&mut self, requests: &QuorumRecord) {
         self.unreported = requests.wanted(std::mem::take(&mut self.unreported));
         self.unreported.remove(&self.me.node_id);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_intact_voter_does_not_wait_for_an_absent_one() {
+    fn a_voter_with_a_current_store_does_not_wait_for_an_unreachable_voter() {
         // The peer knows generation 4 if the voter crashed between persisting 5 and announcing it.
         for announced in [4, 5] {
             let mut voter = voter(Generations::new());

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_never_fall_within_one_history() {
+    fn log_ids_with_a_falling_term_are_not_from_one_history() {
         let fits = |term| [4, 5, 6].map(|index| same_history(log_id(term, index), log_id(2, 5)));
         assert_eq!(fits(1), [true, false, false]);
         assert_eq!(fits(2), [true, true, true]);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_only_rise_and_end_with_the_term() {
+    fn a_followers_acknowledged_entry_only_rises_and_is_reset_by_a_new_term() {
         let mut acknowledged = Acknowledged::default();
         let follower = 1.into();
         acknowledged.record(follower, leader(1), Some(log_id(1, 9)));

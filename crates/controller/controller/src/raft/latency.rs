@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// The latency that the fixed timeouts already cover.
+/// The sync or commit latency up to which the quorum's timeouts need no extension.
 const COVERED: Duration = Duration::from_millis(50);
 const EXTENSION_MAX: Duration = Duration::from_millis(2_500);
-/// The number of consecutive slow operations that an extension covers.
+/// The timeout extension is this many times the excess latency, so that it covers as many
+/// consecutive slow operations.
 const OPERATIONS: u32 = 4;
 
 /// The durations of the last two operations of one kind.

@@ -1,17 +1,19 @@
-//! Keeps apart the histories that `ottla quorum recover` separates.
+//! Keeps controllers from before and after an `ottla quorum recover` from forming one quorum.
 //!
 //! A lineage is the id of a quorum's formation followed by the ids of its recoveries, 16 bytes each.
 //!
 //! # Invariants (guarantee `safe-quorum-recovery`)
 //! * A raft message from another lineage has no effect.
-//! * A controller that meets a descendant of its own lineage stops, and its store never starts again.
+//! * A controller that learns that its quorum was recovered without it stops, and can never start
+//!   on that store again.
 
 use super::quorum::Quorum;
 use crate::relation::Relation;
 
 impl Quorum {
-    /// Stops this controller if it must give way to `peer`. Of two diverged quorums, the one that
-    /// is `starting` does.
+    /// Stops this controller if `peer` belongs to a quorum that was recovered from this
+    /// controller's quorum. If two quorums were recovered from different survivors, the controller
+    /// that is `starting` stops.
     pub(super) async fn give_way(&self, peer: i32, relation: Relation, starting: bool) {
         const REMEDY: &str = "to join that quorum as a new voter, move __cluster_metadata out of \
             this node's metadata directory and start it again";

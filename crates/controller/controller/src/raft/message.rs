@@ -27,8 +27,8 @@ pub(super) struct SnapshotHeader {
 pub(super) struct VoteMessage {
     pub(super) vote: Vote,
     pub(super) last_log_id: Option<LogId>,
-    /// Whether the leader of the previous term has handed over to the candidate, so that its lease
-    /// does not apply (Raft dissertation, section 4.2.3).
+    /// Whether the leader of the previous term has handed over to the candidate, so that the
+    /// leader's lease does not apply (Raft dissertation, section 4.2.3).
     #[serde(default)]
     pub(super) leadership_transfer: bool,
 }
@@ -44,8 +44,8 @@ impl From<&VoteRequest<TypeConfig>> for VoteMessage {
 }
 
 impl VoteMessage {
-    /// Returns the request for a voter whose vote is `own`. A transfer overrides only the lease of
-    /// the leader that made it, and not that of a later one.
+    /// Returns the request for a voter whose vote is `own`. A leadership transfer overrides only
+    /// the lease of the leader that made the transfer, not the lease of a later leader.
     pub(super) fn for_voter(&self, own: Vote) -> VoteRequest<TypeConfig> {
         let is_successor = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
         VoteRequest {

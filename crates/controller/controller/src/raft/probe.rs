@@ -16,7 +16,7 @@ use super::store::{Store, StoreError};
 use super::types::ReplicaKey;
 use crate::peers::Peers;
 
-/// How long a voter may take to respond on a fast link.
+/// The timeout for another voter's response, before the extension for a slow link.
 const RESPONSE_LIMIT: Duration = Duration::from_millis(500);
 /// Pause between rounds until this controller has caught up with a leader.
 const RETRY: Duration = Duration::from_millis(200);
@@ -66,8 +66,9 @@ impl Probe {
         }
     }
 
-    /// Fails this controller if it was configured with a new address, and another process still has
-    /// its identity at the old one. A sole voter has no peer that would notice.
+    /// Stops this controller if it was configured with a new address, and another process still
+    /// runs with its identity at the old address. A sole voter has no peer that would notice the
+    /// copy.
     async fn check_former_address(&self) {
         let me = self.quorum.me();
         let state = self.quorum.state();
@@ -142,7 +143,8 @@ impl Probe {
         else {
             return Ok(false);
         };
-        // The voter calls back before it responds.
+        // Allow two round trips: the voter calls this controller back, to detect a copied store,
+        // before it responds.
         let limit = RESPONSE_LIMIT + 2 * self.peers.extension_to(&address);
         let request = IdentifyRequest {
             report: ottla_metadata::codec::encode(&self.quorum.shared.report()).into(),

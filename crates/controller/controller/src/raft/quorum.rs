@@ -44,10 +44,12 @@ use crate::{
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The least deadline of a raft call. No timer waits for it, and a late response still counts.
+/// The minimum deadline of a Raft call. It can be long, because no election timer waits for it, and
+/// a late response is still useful.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// For how many leases a leader waits for a majority. A delay that has just begun is not measured
-/// yet, and the followers do not wait for the leader to give up.
+/// For how many leases a leader waits for a majority before it steps down. More than one, because a
+/// slowdown that has just begun has not extended the timeouts yet. This delays no failover, since
+/// followers do not wait for the leader to step down.
 const STEP_DOWN_LEASES: u32 = 3;
 
 /// A leader's final decision to give up its term.
@@ -103,7 +105,7 @@ pub(crate) async fn open_disk(path: &Path, node_id: BrokerId) -> Result<Disk, St
 }
 
 impl Quorum {
-    /// Starts raft on an opened store. Elections and heartbeats are driven from outside.
+    /// Starts Raft on an opened store. [`crate::election`] triggers its elections and heartbeats.
     pub(crate) async fn start(
         config: &ControllerConfig,
         disk: Disk,
@@ -172,7 +174,8 @@ impl Quorum {
         self.shared.state()
     }
 
-    /// Returns a receiver that is notified of every change but the timely renewal of a leader's lease.
+    /// Returns a receiver that is notified of every change of the quorum state, except routine
+    /// renewals of the leader's lease.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<QuorumState>> {
         self.shared.state.clone()
     }
@@ -185,7 +188,8 @@ impl Quorum {
             .max(self.peers.extension())
     }
 
-    /// Returns the extra time that a leader waits for a majority because links, syncs or commits are slow.
+    /// Returns the extra time that a leader waits for a majority because links, syncs or commits
+    /// are slow.
     pub(crate) fn step_down_extension(&self) -> Duration {
         self.commit_latency
             .extension()
@@ -298,7 +302,8 @@ impl Quorum {
 
     /// Starts a pre-vote, and an election if a majority grants it, unless `term` is over.
     pub(crate) async fn elect(&self, term: u64) {
-        // The published state lags while a vote is synced; a new round would cancel that election.
+        // Read the vote from Raft itself: the published state lags while a vote is being synced,
+        // and a new pre-vote would cancel that election.
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
         let Some(vote) = vote.ok().filter(|vote| vote.leader_id.term == term) else {
             return;
@@ -315,20 +320,22 @@ impl Quorum {
         }
     }
 
-    /// Makes openraft ignore the lease of `leader` for the rest of its term. It offers that only as
-    /// part of a leadership transfer, and one from the leader to itself starts no election here.
+    /// Makes openraft ignore the lease of `leader` for the rest of its term. openraft offers that
+    /// only as part of a leadership transfer, so this fakes a transfer from the leader to itself,
+    /// which starts no election.
     pub(crate) async fn end_lease(&self, leader: ReplicaKey) {
         if let Ok(vote) = self.raft.with_raft_state(|state| *state.vote_ref()).await
             && vote.leader_id.node_id == leader
         {
             let request = TransferLeaderRequest::new(vote, leader, None);
-            // It fails only if raft has stopped.
+            // The call fails only if Raft has stopped.
             let _ = self.raft.handle_transfer_leader(request).await;
         }
     }
 
-    /// Gives up the present term, if this node leads. It waits for neither raft nor the disk: the
-    /// controller stops being active and renews no lease, and [`crate::election`] does the rest.
+    /// Gives up the current term, if this node leads. This waits for neither Raft nor the disk: the
+    /// controller stops being active and renews no lease, and [`crate::election`] transfers the
+    /// leadership.
     pub(crate) fn resign(&self, successor: ReplicaKey) {
         let state = self.state();
         if state.role == Role::Leader && !self.has_resigned(state.term) {
@@ -353,8 +360,9 @@ impl Quorum {
         self.resignation.subscribe()
     }
 
-    /// Ends this node's leadership by voting for its successor in the next term. After a transfer
-    /// openraft would otherwise refuse writes, and stand for no election, until a new leader reaches it.
+    /// Ends this node's leadership by voting for its successor in the next term. After a leadership
+    /// transfer, openraft would otherwise refuse writes and start no election until a new leader
+    /// reaches this node.
     pub(crate) async fn step_down(&self, resignation: Resignation) {
         if let Ok(own) = self.raft.with_raft_state(|state| *state.vote_ref()).await
             && own.leader_id.term == resignation.term
@@ -364,7 +372,7 @@ impl Quorum {
                 last_log_id: self.state().last_log,
                 leadership_transfer_from: Some(own),
             };
-            // It fails only if raft has stopped.
+            // The call fails only if Raft has stopped.
             let _ = self.raft.vote(request).await;
         }
     }
@@ -389,7 +397,8 @@ impl Quorum {
         command: Command,
         live: BTreeSet<BrokerId>,
     ) -> Result<(u64, Option<Outcome>), ProposeError> {
-        // An older follower could not decode the entry.
+        // Do not append a command above the finalized level: a follower of an older version could
+        // not decode the entry.
         if let Err(error) = self
             .cluster
             .read(|image, _| image.require_level(command.since()))
@@ -537,12 +546,14 @@ fn raft_config(config: &ControllerConfig) -> openraft::Config {
         cluster_name: "controllers".to_owned(),
         // Deadline of an append call; heartbeats are triggered by `crate::election`.
         heartbeat_interval: millis(call_limit),
-        // Deadline of a vote call, which openraft requires to be longer.
+        // openraft uses this as the deadline of a vote call, and requires it to exceed
+        // `heartbeat_interval`.
         election_timeout_min: millis(call_limit) + 1,
-        // openraft's lease cannot change at run time, and it refuses writes unless a round trip fits
-        // into it. So it is long, and is overridden whenever ours has expired.
+        // openraft uses this as its leader lease, which cannot change at run time, and refuses
+        // writes unless a round trip fits into it. So this lease is long, and is overridden
+        // whenever Ottla's own lease (`crate::contact`) has expired.
         election_timeout_max: millis(call_limit * 3),
-        install_snapshot_timeout: millis(snapshot_timeout), // Per chunk.
+        install_snapshot_timeout: millis(snapshot_timeout), // The timeout is per chunk.
         max_payload_entries: 1_000,
         replication_lag_threshold: config.snapshots.every_entries.saturating_mul(2),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshots.every_entries),

@@ -28,12 +28,13 @@ use super::store::{Store, StoreError, level};
 use super::types::{Address, LogId, Membership, Proposal, ReplicaKey, Vote};
 use crate::cluster::Cluster;
 
-/// The number of elections that the survivor may have missed. Terms only need to rise for tools
-/// and dashboards, because the two histories never exchange raft messages.
+/// The assumed maximum number of terms that the survivor has missed, by which a recovery raises the
+/// term. The term must rise only for tools and dashboards, because the old and the recovered quorum
+/// never exchange Raft messages.
 const MISSED_TERMS_MAX: u64 = 100_000;
 
-/// Checks that the store at `path`, if there is one, is not too old. Writes nothing, and leaves a
-/// damaged store to the errors of the controller's start.
+/// Checks that the feature level of the store at `path`, if there is one, is not too old for this
+/// binary. Writes nothing, and ignores a damaged store, which the controller's start then reports.
 ///
 /// # Errors
 /// The store holds a cluster whose level is below `supported`.
@@ -41,7 +42,8 @@ pub fn check_store_level(path: &Path, supported: Levels) -> Result<(), Unsupport
     if !has_store(path) || level::read(path) >= supported.min {
         return Ok(());
     }
-    // The level file is also missing before a cluster forms, or after a crash at that moment.
+    // A missing level file proves nothing, because it is also missing before a cluster forms, or
+    // after a crash at that moment. So read the level from the metadata.
     let Ok(salvage) = Salvage::read(path, supported) else {
         return Ok(());
     };

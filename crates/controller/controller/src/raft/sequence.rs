@@ -6,7 +6,7 @@
 //!
 //! # Invariant
 //! The number is written after the sync that it describes, so it is never ahead of an intact store.
-//! It needs no sync of its own: after a power loss it is at worst behind or unreadable.
+//! The file needs no sync of its own: after a power loss it is at worst behind or unreadable.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -40,7 +40,8 @@ impl SequenceFile {
     }
 
     pub(super) fn record(&self, sequence: u64) {
-        // A failure only weakens the check, and RocksDB reports a failing disk itself.
+        // Ignore a write error: it only weakens the check for lost writes, and RocksDB reports a
+        // failing disk itself.
         let _ = self.0.write_all_at(&encode(sequence), 0);
     }
 }

@@ -3,8 +3,9 @@
 //! # Invariants
 //! * A message from another cluster, or addressed to another directory id, has no effect (guarantee
 //!   `unique-node-identity`).
-//! * Neither does a message that fails [`super::guards`].
-//! * Neither does a message from another lineage (guarantee `safe-quorum-recovery`).
+//! * A message that fails the checks in [`super::guards`] has no effect.
+//! * A message from a quorum that a recovery has separated from this quorum has no effect
+//!   (guarantee `safe-quorum-recovery`).
 //! * This node never follows a leader whose log contradicts its own committed entries (guarantee
 //!   `durable-metadata`).
 
@@ -41,7 +42,8 @@ use crate::{
     peers::Peers,
 };
 
-/// How long to wait for the process at a caller's address. The caller waits twice as long.
+/// The timeout for calling back a peer at its configured address, to detect a copied store. The
+/// peer's own timeout is twice as long.
 const CALL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
@@ -76,7 +78,8 @@ impl RaftService {
                 "the sender has this controller's identity",
             ));
         }
-        // Two quorums may both add an empty controller. It follows the first to reach it.
+        // Two quorums may both add the same empty controller. That controller adopts the lineage of
+        // the first message, and rejects the other quorum.
         let adopt = || bytes::Bytes::copy_from_slice(&message.lineage);
         if !message.lineage.is_empty() && *self.peers.lineage.get_or_init(adopt) != message.lineage
         {
@@ -87,8 +90,9 @@ impl RaftService {
         Ok(from)
     }
 
-    /// Takes in a peer's report, unless the peer runs on a copy of the store of the controller at
-    /// its address: the two would vote twice under one identity (guarantee `unique-node-identity`).
+    /// Accepts a peer's store report, unless another process with the same identity runs at the
+    /// peer's address. The two would vote twice under one identity (guarantee
+    /// `unique-node-identity`).
     async fn accept_report(&self, request: &IdentifyRequest) -> Result<(), Status> {
         let from = ReplicaKey::parse(request.node_id, &request.directory_id)?;
         if let Some(address) = self.peers.address(from.node_id)
@@ -136,7 +140,8 @@ impl RaftService {
         let own_vote = own_vote.await.map_err(unavailable)?;
         let mut request = request.for_voter(own_vote);
         if is_free {
-            // Only a transfer overrides openraft's lease.
+            // Ottla's own lease has ended. Present the request as a leadership transfer, which is
+            // the only way to override openraft's longer lease.
             request.leadership_transfer_from = Some(own_vote);
         }
         Ok((from, request))
@@ -297,14 +302,17 @@ impl raft_server::Raft for RaftService {
             .pre_vote(request)
             .await
             .map_err(unavailable)?;
-        // openraft's lease outlasts ours.
+        // Grant the pre-vote if Ottla's own lease has ended, even though openraft's longer lease
+        // has not.
         response.vote_granted |=
             self.has_lease_ended() && last_log >= response.last_log_id && vote >= response.vote;
-        // openraft's lease protects only a leader that has been heard from. On slow disks, a
-        // winner needs several syncs to get that far. A candidate may give up its own election.
+        // Refuse while an election is still being decided: openraft's lease protects only a leader
+        // that has been heard from, and on slow disks a winner needs several syncs to get that far.
+        // The candidate of that election may still replace it with a new one.
         let is_held = self.contact.is_held(self.quorum.election_extension());
         response.vote_granted &= !is_held || response.vote.leader_id.node_id == from;
-        // A leader that was wrongly given up regains only our lease, not openraft's.
+        // Refuse while the leader holds Ottla's own lease. A leader that was wrongly found dead
+        // regains that lease, but not openraft's.
         response.vote_granted &= !self.contact.has_leader(self.peers.extension());
         self.reply(from, &(self.quorum.shared.report(), response))
     }
@@ -333,7 +341,8 @@ impl raft_server::Raft for RaftService {
         self.check_history(request.vote, &ids).await?;
         let state = self.quorum.state();
         if state.leader == Some(from) && state.term == request.vote.leader_id.term {
-            // Renew on arrival too, because the leader cancels a call that waits for a slow sync.
+            // Renew the lease before the append too, because the leader cancels a call that waits
+            // for a slow sync.
             self.contact.renew(from);
         }
         let committed_term = {

@@ -11,7 +11,6 @@ use super::quorum_state::QuorumState;
 use super::traffic::RaftTraffic;
 use super::types::ReplicaKey;
 
-/// State that outgoing and incoming raft calls share.
 pub(super) struct Shared {
     pub(super) state: watch::Receiver<Arc<QuorumState>>,
     pub(super) freshness: Mutex<Freshness>,

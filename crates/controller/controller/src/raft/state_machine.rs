@@ -118,7 +118,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let outcome = self.apply_one(&entry);
-            // Record an unsupported level too, so that the next start refuses the store unopened.
+            // Store an unsupported level too, so that the next start refuses the store before
+            // RocksDB opens it.
             self.raise_level(self.cluster.level.get()).await?;
             let outcome = outcome.map_err(io::Error::other)?;
             self.cluster.publish(entry.log_id.index);
@@ -237,7 +238,8 @@ async fn store(
     Ok(Arc::try_unwrap(bytes).unwrap_or_else(|shared| shared.as_ref().clone()))
 }
 
-/// Reads the current snapshot and checks it. If a newer one replaces it meanwhile, reads that.
+/// Reads the current snapshot and verifies its checksum. If a newer snapshot replaces it meanwhile,
+/// reads the newer snapshot instead.
 async fn load(disk: &Disk) -> Result<Option<(SnapshotMeta, Vec<u8>)>, StoreError> {
     loop {
         let Some(head) = disk.run(|store| Ok(store.snapshot().cloned())).await? else {

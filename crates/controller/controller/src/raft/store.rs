@@ -38,7 +38,8 @@ use super::layout::{
 use super::sequence::{SEQUENCE_FILE, SequenceFile};
 use super::types::{LogId, Vote};
 
-/// RocksDB's default rises with its releases, and the previous Ottla must still open the store.
+/// The RocksDB table format. It is pinned, because RocksDB's default rises with its releases, and
+/// the previous Ottla release must still be able to open the store.
 const TABLE_FORMAT_VERSION: i32 = 7;
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -84,7 +85,7 @@ pub(crate) struct Store {
     path: PathBuf,
     /// The level in the directory's level file.
     level: Level,
-    /// `None` if the store is open for reading only.
+    /// The file that counts the synced writes; `None` if the store is open for reading only.
     sequence: Option<SequenceFile>,
     writes: u64,
     identity: Identity,
@@ -450,7 +451,8 @@ fn database_options() -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0); // Never reuse WAL files.
-    // RocksDB preallocates both sizes, and the store may share a small volume with the logs.
+    // Keep the WAL and manifest small: RocksDB preallocates both, and the store may share a small
+    // volume with the partition logs.
     options.set_max_total_wal_size(4 << 20);
     options.set_manifest_preallocation_size(256 << 10);
     options.set_max_open_files(64);

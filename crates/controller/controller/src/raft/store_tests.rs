@@ -129,7 +129,7 @@ async fn acknowledged_writes_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
+async fn a_snapshot_plus_later_entries_give_the_same_state_as_the_whole_log() {
     let directory = tempfile::tempdir().unwrap();
     let hash = {
         let mut opened = open(&directory).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_snapshot_and_the_tail_give_the_state_that_the_whole_log_gives() {
 /// A local snapshot completes while another is being received from the leader (guarantee
 /// `consistent-metadata`).
 #[tokio::test]
-async fn a_snapshot_that_is_done_leaves_one_that_is_half_written_alone() {
+async fn completing_a_snapshot_keeps_the_chunks_of_another_that_is_being_written() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(&directory).await.unwrap();
     opened.apply((1..=2).map(entry)).await.unwrap();
@@ -253,7 +253,7 @@ async fn a_crash_between_purge_and_installation_leaves_the_old_log() {
 }
 
 #[tokio::test]
-async fn an_unsupported_level_stops_the_state_machine_and_is_recorded() {
+async fn an_unsupported_level_stops_the_state_machine_and_is_stored() {
     let directory = tempfile::tempdir().unwrap();
     let mut opened = open(&directory).await.unwrap();
     let command = Command::Bootstrap {
@@ -276,7 +276,7 @@ async fn an_unsupported_level_stops_the_state_machine_and_is_recorded() {
 }
 
 #[tokio::test]
-async fn a_store_without_a_level_file_is_judged_by_its_log() {
+async fn the_level_of_a_store_without_a_level_file_is_read_from_its_log() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let check_after = async |entry| {

@@ -103,7 +103,8 @@ impl ControllerService {
         })
     }
 
-    /// Checks what applying the command cannot, because it depends on the other controllers.
+    /// Runs the checks that need responses from the other controllers, and so cannot run when the
+    /// command is applied.
     async fn check_controllers(&self, command: &Command) -> Result<(), CommandError> {
         match command {
             Command::Quorum(request) => self.formation.check_request(request).await,
@@ -134,8 +135,8 @@ fn only_for_controllers(command: &Command) -> bool {
     }
 }
 
-/// Returns whether the command is a change that its sender expects every broker to show afterwards:
-/// an admin's, or the fencing that a stopping broker requests for itself.
+/// Returns whether the sender expects every broker to show the change once it gets the response.
+/// That holds for admin requests, and for the fencing that a stopping broker requests for itself.
 fn is_admin_change(command: &Command) -> bool {
     matches!(
         command,
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_barrier_waits_for_no_broker() {
+    fn a_barrier_response_does_not_wait_for_brokers_to_apply_it() {
         assert!(!is_admin_change(&Command::Barrier) && !Command::Barrier.needs_live_brokers());
     }
 }

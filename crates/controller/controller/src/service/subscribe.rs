@@ -50,7 +50,8 @@ impl ControllerService {
         if self.cluster.has_passed(position) {
             return Ok(());
         }
-        // A deposed controller lacks metadata too. Only a commit in its term shows that it is not.
+        // A deposed controller also lacks metadata that brokers have seen. Commit an entry in this
+        // term to prove that this controller is still the leader.
         if self.quorum.barrier().await.is_err() || self.quorum.state().term != active.term {
             return Err(Status::unavailable("the leadership ended"));
         }

@@ -22,7 +22,7 @@ use ottla_storage::File;
 use super::{entries, faults::Faults, remove_if_present};
 
 const HEADER_BYTES: u64 = 8;
-/// Bounds the memory that a truncation needs.
+/// The maximum size of one undo record, which bounds the memory that undoing a truncation needs.
 const RECORD_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -32,17 +32,18 @@ pub(super) struct Contents {
     faults: Faults,
 }
 
-/// Positions count the bytes of all records ever written, so they stay valid when the log is emptied.
+/// The undo records of one file. Positions count the bytes of all records ever written, so they
+/// stay valid when the undo log is emptied.
 #[derive(Debug, Default)]
 struct UndoLog {
     path: PathBuf,
     /// The position of the first record in the file.
     base: u64,
     unsynced: Range<u64>,
-    /// A size that a record restores, and that no running sync covers. Changes beyond it need no
-    /// record, so a series of appends has only one.
+    /// The file size to which an existing undo record truncates, unless a running sync covers that
+    /// record. A change beyond this size needs no new record, so a series of appends has only one.
     restored_size: Option<u64>,
-    /// The end of the file's reserved space, which a full disk does not take away.
+    /// The end of the file's preallocated space, up to which writes succeed even on a full disk.
     reserved_end: u64,
 }
 
@@ -50,7 +51,8 @@ struct UndoLog {
 struct TrackedFile {
     file: Arc<dyn File>,
     descriptor: Arc<fs::File>,
-    /// Held during a change, so that a sync covers either the change and its record or neither.
+    /// The file's undo log. Its lock is held during a change, so that a sync covers both the change
+    /// and its undo record, or neither.
     log: Arc<Mutex<UndoLog>>,
     faults: Faults,
 }
@@ -88,7 +90,8 @@ impl Contents {
         }))
     }
 
-    /// Frees the closed files that have no name but their link here.
+    /// Deletes the undo state of closed files that were removed, so that only the undo directory's
+    /// hard link is left.
     pub(super) fn forget_removed(&self) -> io::Result<()> {
         let mut by_inode = self.by_inode.lock();
         let closed = by_inode

@@ -1,8 +1,9 @@
 //! Makes one log directory fail, fill up, slow down or hang.
 //!
-//! `ottla chaos` writes `NAME MILLISECONDS` into the file `fault` beside the node's log directories.
-//! The first directory to write or sync renames it to `DIRECTORY.fault`, and has the fault for as long
-//! as that file exists. So a fault hits exactly one directory, and one that is in use.
+//! `ottla chaos` writes `NAME MILLISECONDS` into the file `fault` beside the node's log
+//! directories. The first directory to write or sync renames that file to `DIRECTORY.fault`, and
+//! has the fault for as long as the file exists. So a fault hits exactly one directory, which is in
+//! use.
 
 use std::{
     fs, io,
@@ -37,7 +38,8 @@ impl Faults {
         }
     }
 
-    /// A full disk still accepts a write for which `grows` is false.
+    /// Injects the current fault before a write. A full disk still accepts a write for which
+    /// `grows` is false.
     pub(super) fn before_write(&self, grows: &dyn Fn() -> io::Result<bool>) -> io::Result<()> {
         match self.claim() {
             Some(Fault::IoError) => Err(Errno::IO.into()),
@@ -64,7 +66,7 @@ impl Faults {
         self.current() == Some(Fault::Full)
     }
 
-    /// Returns early if the fault ends.
+    /// Blocks for `left`, or until `fault` ends.
     fn wait(&self, fault: Fault, mut left: Duration) {
         while !left.is_zero() && self.current() == Some(fault) {
             std::thread::sleep(left.min(POLL));
@@ -73,7 +75,7 @@ impl Faults {
     }
 
     fn claim(&self) -> Option<Fault> {
-        // Fails unless a fault is waiting for its directory.
+        // Take over a newly requested fault. The rename fails if there is none.
         let _ = fs::rename(&self.requested, &self.claimed);
         self.current()
     }

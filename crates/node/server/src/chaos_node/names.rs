@@ -1,8 +1,8 @@
 //! Undo records for creations, renames and removals.
 //!
-//! Each change is recorded as a move, in a numbered file that holds `FROM\0TO\0`. What is removed
-//! moves to `NUMBER.saved`, and what is created comes from there. As in a journaling file system,
-//! changes become durable in order: the sync of any directory covers all earlier ones.
+//! Each change is recorded as a move, in a numbered file that holds `FROM\0TO\0`. A removal is a
+//! move to `NUMBER.saved`, and a creation is a move from there. As in a journaling file system,
+//! changes become durable in order: the sync of any directory covers all earlier changes.
 
 use std::{
     ffi::OsStr,
@@ -54,7 +54,8 @@ impl Names {
         let pending = &mut *self.pending.lock();
         from.symlink_metadata()?;
         if to.is_file() {
-            // A link, so that `to` exists at every moment.
+            // Save the replaced file with a hard link instead of a move, so that `to` exists at
+            // every moment.
             let saved = self.saved(pending.end);
             self.record(pending, to, &saved, &|| fs::hard_link(to, &saved))?;
         }

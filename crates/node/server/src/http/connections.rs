@@ -1,9 +1,10 @@
-//! Shares the connections of an HTTP port between tenants, and ends those that stop reading.
+//! Shares the connections of an HTTP port between tenants, and closes connections whose client
+//! stops reading.
 //!
 //! A new connection is always accepted, so that a health check gets through (guarantee
-//! `bounded-resources`). At the limit it replaces the least recently active one of the tenant that
-//! has the most. Connections with a login are replaced only while they hold more than three
-//! quarters, and the others only otherwise.
+//! `bounded-resources`). At the limit, it evicts the least recently active connection of the tenant
+//! that has the most. The evicted connection is a logged-in one only if those hold more than three
+//! quarters of the limit.
 
 use std::{
     cmp::Reverse,
@@ -23,9 +24,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The time for which a client may read nothing of a response.
+/// A connection is closed if its client reads nothing of a response for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time that a client has to read a page while others wait for its memory.
+/// The time that a client has to read a metrics page while other tenants wait for that page's
+/// memory.
 const RECLAIM_DELAY: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -113,10 +115,10 @@ pub(crate) struct Connection {
 }
 
 struct Activity {
-    /// The last request or write.
+    /// The time of the last request or successful write.
     last: Instant,
     blocked_since: Option<Instant>,
-    /// The memory of the last response, and when that was ready.
+    /// The budget and memory lease of the last metrics page, and when that page was ready.
     page: Option<(Budget, Weak<Lease>, Instant)>,
 }
 
@@ -208,7 +210,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         self.record(|stream| stream.poll_write_vectored(cx, bufs))
     }
 
-    /// Otherwise hyper copies a page into a buffer of its own, which no budget counts.
+    /// Always true: without vectored writes, hyper copies a response into its own buffer, which no
+    /// memory budget counts.
     fn is_write_vectored(&self) -> bool {
         true
     }
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unread_page_is_taken_back_when_another_tenant_waits() {
+    fn a_connection_with_an_unread_page_is_closed_when_another_tenant_waits_for_memory() {
         let connection = open(&Connections::new("http_connections", 1), 0, None);
         let budget = Budget::new("pages", 100);
         let other = Tenant::named("other");

@@ -31,7 +31,7 @@ impl Mounts {
         Mounts(mounts.filter(is_listed).collect())
     }
 
-    /// Returns the mount that has, or would get, `path`.
+    /// Returns the mount that contains `path`, which need not exist.
     pub(super) fn holder(&self, path: &Path) -> Option<&Mount> {
         let holders = self.0.iter().filter(|mount| path.starts_with(&mount.point));
         holders.max_by_key(|mount| mount.point.components().count())
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes_are_told_apart() {
+    fn mounts_are_classified_as_durable_anonymous_or_memory() {
         let id = "0f".repeat(32);
         let table = format!(
             "1 0 0:44 / / rw master:2 - overlay overlay rw

@@ -1,9 +1,12 @@
 //! Chooses the log directory among a container's volumes.
 //!
 //! # Invariants
-//! * A node does not start empty while Ottla's or Kafka's data lies where it would have looked.
-//! * A node does not start while it leaves data where the next container would not find it.
-//! * A `log.dirs` that is on a volume of the user's, or has several entries, is never replaced.
+//! * A node does not start with an empty directory while one of the searched paths holds Ottla's or
+//!   Kafka's data.
+//! * A node does not start if that would leave data on a volume that the next container does not
+//!   get.
+//! * A `log.dirs` that is on a volume mounted by the user, or has several entries, is never
+//!   replaced.
 
 use std::path::{Path, PathBuf};
 
@@ -12,8 +15,9 @@ use crate::preflight::KAFKA_DATA;
 
 /// The image's own volume, which is anonymous unless the user mounts one there.
 const OWN: &str = "/var/lib/ottla";
-/// The data paths of this image and of Kafka's, in order of preference, each with the outermost
-/// directory at which a volume is taken to be meant for it. The Dockerfile creates them.
+/// The data paths of this image and of Kafka's images, in order of preference. Each comes with the
+/// highest parent directory at which a mounted volume counts as meant for that path. The Dockerfile
+/// creates these paths.
 const PATHS: [(&str, &str); 5] = [
     (OWN, OWN),
     ("/var/lib/kafka/data", "/var/lib/kafka"),
@@ -21,9 +25,11 @@ const PATHS: [(&str, &str); 5] = [
     ("/tmp/kraft-combined-logs", "/tmp/kraft-combined-logs"),
     ("/tmp/kafka-logs", "/tmp/kafka-logs"),
 ];
-/// Where the data is within a volume that was mounted at another of those paths before.
+/// The subdirectories in which a volume has its data, if it was mounted at another of [`PATHS`]
+/// before.
 const WITHIN: [&str; 3] = ["", "data", "kafka/data"];
-/// Mounts below these are the engine's, or hold configuration.
+/// Mounts below these paths belong to the container engine or hold configuration, and are never
+/// meant for data.
 const NOT_FOR_DATA: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 
 /// Whose data a directory holds.
@@ -50,13 +56,14 @@ pub(super) enum VolumeError {
 
 pub(super) struct Volumes<F> {
     pub(super) mounts: Mounts,
-    /// Looks into a directory, which need not exist.
+    /// Returns whose data a directory holds. The directory need not exist.
     pub(super) content: F,
 }
 
 impl<F: Fn(&Path) -> Content> Volumes<F> {
-    /// Returns the log directories to use. `configured` are absolute, and empty if none is set.
-    /// `metadata` is the controller's directory, if it is none of them.
+    /// Returns the log directories to use. `configured` holds the absolute paths of `log.dirs`, and
+    /// is empty if that is not set. `metadata` is the controller's directory, unless it is one of
+    /// `configured`.
     pub(super) fn choose(
         &self,
         configured: &[PathBuf],
@@ -91,13 +98,15 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
         }
     }
 
-    /// Returns those of `dirs` that the next container does not get.
+    /// Returns the directories in `dirs` that are not on a durable volume, so that the next
+    /// container does not get them.
     pub(super) fn volatile<'a>(&self, dirs: &'a [PathBuf]) -> Vec<&'a PathBuf> {
         dirs.iter().filter(|dir| !self.is_durable(dir)).collect()
     }
 
-    /// Returns the volumes that may be meant for data, but have none of `dirs`: those at the usual
-    /// paths, and any other if some data is volatile.
+    /// Returns the mounted volumes that may be meant for data but contain none of `dirs`: volumes
+    /// at the usual data paths and, if some data is on no durable volume, any other writable
+    /// volume.
     pub(super) fn unused(&self, dirs: &[PathBuf]) -> Vec<&Path> {
         let usual = self.candidates(None);
         let is_volatile = !self.volatile(dirs).is_empty();
@@ -120,7 +129,8 @@ impl<F: Fn(&Path) -> Content> Volumes<F> {
             .collect()
     }
 
-    /// Returns the directory with Ottla's data, or else the preferred one, on the user's volumes.
+    /// Returns the directory on the user's volumes that holds Ottla's data, or else the most
+    /// preferred empty one.
     fn best_volume(
         &self,
         configured: Option<&Path>,
@@ -200,7 +210,8 @@ mod tests {
 
     const CP: &str = "/var/lib/kafka/data";
 
-    /// Takes mount points, with `~` before a tmpfs, and directories, with `!` before Kafka's.
+    /// Builds volumes from mount points (`~` marks a tmpfs) and from directories with data (`!`
+    /// marks Kafka's data).
     fn volumes(mounts: &str, data: &'static str) -> Volumes<impl Fn(&Path) -> Content> {
         let mount = |point: &str, kind| Mount {
             point: point.into(),
@@ -231,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_goes_to_the_users_volume_and_other_volumes_are_named() {
+    fn data_goes_to_the_users_volume_and_unused_volumes_are_reported() {
         let both = "/bitnami /var/lib/kafka/data";
         for (mounts, data, configured, chosen, unused) in [
             ("", "", "", OWN, ""),
@@ -271,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn the_controllers_own_directory_is_not_left_behind() {
+    fn a_separate_controller_directory_does_not_count_as_abandoned_data() {
         let volumes = volumes("/var/lib/ottla /disk", OWN);
         let chosen = volumes.choose(&paths("/disk"), Some(Path::new(OWN)));
         assert_eq!(chosen, Ok(paths("/disk")));
     }
 
     #[test]
-    fn the_controllers_own_volume_is_no_second_choice() {
+    fn a_separate_controller_volume_does_not_conflict_with_the_data_volume() {
         let both = "/var/lib/kafka/data /var/lib/kafka/data/meta";
         let metadata = Path::new("/var/lib/kafka/data/meta");
         assert_eq!(
@@ -288,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn no_data_is_passed_over() {
+    fn a_node_refuses_to_start_if_it_would_ignore_existing_data() {
         let left = |old: &str| VolumeError::LeftBehind {
             old: old.into(),
             new: CP.into(),
@@ -298,7 +309,7 @@ mod tests {
             (CP, OWN, "", left(OWN)),
             (CP, OWN, CP, left(OWN)),
             (CP, "/logs", "/logs", left("/logs")),
-            // A copy was interrupted.
+            // A copy of the data from one volume to the other was interrupted.
             (CP, "/var/lib/ottla /var/lib/kafka/data", "", left(OWN)),
             (CP, "/var/lib/ottla /var/lib/kafka/data", CP, left(OWN)),
             (

@@ -1,8 +1,9 @@
-//! A file in each of several log directories that says what the others were at the last start.
+//! A file in each of several log directories that records the mount points of all of them, and the
+//! location of the controller's store, at the last start.
 //!
-//! An unmounted disk looks like a new directory, and a dropped one takes the controller's store
-//! along. Only the remaining directories can tell. The file only prevents mistakes, so one that is
-//! missing or corrupt is ignored.
+//! An unmounted disk looks like a new directory, and a directory that is dropped from `log.dirs`
+//! may hold the controller's store. Only the remaining directories can reveal either mistake. A
+//! missing or corrupt file is ignored.
 
 use std::{
     collections::BTreeSet,
@@ -45,7 +46,8 @@ impl Layout {
         layout
     }
 
-    /// Returns the mount point that is missing, if `dir` is unused and was on a file system there.
+    /// Returns the mount point on which `dir` was at the last start, if nothing is mounted there
+    /// now and `dir` has no `meta.properties`.
     pub(super) fn missing_mount(&self, dir: &Path) -> Option<&Path> {
         let real = resolve(dir);
         let mut earlier = self.mounts.iter().rev().map(PathBuf::as_path);
@@ -87,7 +89,8 @@ fn is_used(dir: &Path) -> bool {
     dir.join("meta.properties").exists()
 }
 
-/// Returns where the file system that has, or would get, `path` is mounted, unless that is the root.
+/// Returns the mount point of the file system that contains `path`, or `None` for the root file
+/// system. `path` need not exist.
 fn mount_point(path: &Path) -> Option<&Path> {
     let device = |path: &Path| Some(fs::metadata(path).ok()?.dev());
     path.ancestors().find(|ancestor| {
@@ -101,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_mount_is_remembered_while_its_directory_is_named() {
+    fn a_missing_mount_is_remembered_while_its_directory_is_in_log_dirs() {
         let root = tempfile::tempdir().unwrap();
         let [a, disk, new] = ["a", "disk", "new"].map(|name| resolve(&root.path().join(name)));
         let dirs = [a.clone(), disk.join("ottla"), new.clone()];
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_layout() {
+    fn golden_layout_file() {
         let layout = Layout {
             mounts: ["/disk1".into(), "/disk2".into()].into(),
             store: Some("/disk1/ottla".into()),

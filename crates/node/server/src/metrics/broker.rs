@@ -65,7 +65,7 @@ pub(super) fn health(
     }
 }
 
-/// Encodes the gauges that are true only with current metadata.
+/// Encodes the gauges of ISR sizes, which are correct only with current metadata.
 pub(super) fn isr_sizes(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Result {
     metrics! { encoder;
         gauge "kafka_server_replicamanager_underreplicatedpartitions"

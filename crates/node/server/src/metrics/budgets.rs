@@ -7,7 +7,8 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::encode::{counter_family, gauge_family};
 
-/// The controller refuses these while it applies the metadata, which keeps no count.
+/// The resources without a count of refusals. The controller refuses these requests while it
+/// applies a command, and the metadata keeps no counter.
 const UNCOUNTED: [&str; 2] = ["partitions", "group_config_bytes"];
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder, budgets: &[Usage]) -> fmt::Result {

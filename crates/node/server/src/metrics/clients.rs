@@ -13,7 +13,8 @@ use ottla_types::{MonotonicMs, TopicId};
 
 use super::encode::{gauge_family, metrics};
 
-/// A longer line counts as several series.
+/// The size of a typical line on the metrics page. A longer line counts as several series towards
+/// the limit.
 const LINE_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ impl ClientMetrics {
             _ => false,
         };
         let pushing = clients.pushing(now);
-        // Tenants get equal parts of the page.
+        // Each tenant gets an equal share of `ottla.metrics.series.max`.
         let tenants = pushing
             .iter()
             .map(|(_, connected)| (connected.identity.tenant.clone(), 0));

@@ -57,7 +57,8 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, stats: &ControllerMetrics)
     }
 }
 
-/// Encodes the gauges that are true only with current metadata.
+/// Encodes the gauges of offline partitions and fenced brokers, which are correct only with current
+/// metadata.
 pub(super) fn availability(
     encoder: &mut DescriptorEncoder,
     stats: &ControllerMetrics,

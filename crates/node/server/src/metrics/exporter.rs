@@ -1,7 +1,8 @@
 //! The metrics of kafka_exporter, and consumer lag in seconds.
 //!
-//! Dashboards sum these over all instances, so each series is on one broker's page only: a group on
-//! its coordinator, a partition on its leader, and the rest on the broker that does cluster-wide jobs.
+//! Dashboards sum these metrics over all instances, so each series is on one broker's page only: a
+//! group on its coordinator, a partition on its leader, and the rest on the broker that runs
+//! cluster-wide jobs.
 
 use std::{fmt, sync::Arc};
 
@@ -33,12 +34,12 @@ struct Partition<'a> {
 
 /// A group's sums over the partitions of one topic.
 struct TopicSums {
-    /// Unknown without any committed offset.
+    /// The sum of the committed offsets; `None` if the group has committed none in this topic.
     committed: Option<f64>,
-    /// Unknown if the lag of any partition is.
+    /// The total lag; `None` if the lag of any partition is unknown.
     lag: Option<Lag>,
-    /// The lag of the partitions with a committed offset. Alerts use its age, and an idle partition
-    /// that never gets a commit must not silence them.
+    /// The lag of only the partitions with a committed offset. Alerts use this lag in seconds, so
+    /// an idle partition that never gets a commit must not make it unknown.
     committed_lag: Option<Lag>,
 }
 
@@ -51,7 +52,8 @@ impl Exporter {
         self.groups(out)
     }
 
-    /// Returns whether this page has the series of `owner`, or those without an owner.
+    /// Returns whether this page includes the series that belong to the broker `owner`, or with
+    /// `None` the cluster-wide series.
     fn includes(&self, owner: Option<BrokerId>) -> bool {
         let first = || cluster_job_broker(&self.image);
         self.broker.is_none() || self.broker == owner.or_else(first)
@@ -164,7 +166,8 @@ impl Exporter {
                 "Highest age of a group's first unconsumed batch in the partitions of a topic.";
         }?;
         let partitions = groups().flat_map(|(id, group)| {
-            // A subscription alone needs no right on the topic, so it must not use up series.
+            // Export only partitions with a committed offset. Subscribing needs no permission on
+            // the topic, so a subscription alone must not use up the series limit.
             let rows = group.partitions.iter();
             rows.filter(|row| row.committed.is_some()).map(|row| {
                 (

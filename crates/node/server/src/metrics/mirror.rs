@@ -1,4 +1,4 @@
-//! Metrics of mirrors. Only the broker that runs their rounds has them.
+//! Metrics of mirrors. Only the broker that coordinates the mirrors exports them.
 
 use std::fmt;
 
@@ -19,7 +19,8 @@ pub(crate) struct MirrorMetrics {
 }
 
 impl MirrorMetrics {
-    /// A mirror that has not finished a round has an unknown lag and one problem.
+    /// Reads the metrics of all mirrors. A mirror without a status yet has an unknown lag and one
+    /// problem.
     pub(crate) fn of(mirrors: Option<&Mirrors>, broker: Option<&BrokerHandle>) -> Vec<Self> {
         let Some((mirrors, broker)) = mirrors.filter(|mirrors| mirrors.runs_rounds()).zip(broker)
         else {

@@ -43,7 +43,7 @@ impl NamedMetrics {
             offsets: monitor.local_offsets(),
             broker: Some(broker.broker_id()),
         });
-        // An empty image leaves out the gauges of the ISRs.
+        // With stale metadata, pass an empty image, so that the gauges of ISR sizes are left out.
         let image = if is_stale {
             Arc::default()
         } else {
@@ -56,7 +56,8 @@ impl NamedMetrics {
         }
     }
 
-    /// Gathers `/metrics/cluster`. Fails with the reason instead of returning too low a sum.
+    /// Gathers `/metrics/cluster`. Fails if any broker does not respond, because the sums would be
+    /// too low.
     pub(crate) async fn cluster(
         config: MetricsConfig,
         broker: BrokerHandle,

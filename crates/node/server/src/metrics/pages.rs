@@ -14,7 +14,8 @@ use crate::http::Connection;
 
 /// The memory of all pages that are being rendered or sent (guarantee `tenant-fairness`).
 const PAGES_BYTES_MAX: usize = 64 << 20;
-/// The charge for a page until its size is known. It also limits the renderings at one time.
+/// The memory reserved for a metrics page until its size is known. This also limits how many pages
+/// are rendered at once.
 const RENDERING_BYTES: usize = 16 << 20;
 
 /// The limit on one node's metric pages in memory.
@@ -72,7 +73,7 @@ impl Reservation {
     }
 }
 
-/// A page, which is charged until its last byte is sent.
+/// A rendered metrics page, whose memory counts towards the budget until its last byte is sent.
 struct Page {
     text: String,
     _lease: Arc<Lease>,

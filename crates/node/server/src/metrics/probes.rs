@@ -1,4 +1,4 @@
-//! Metrics of what a node's probes measure, and of the verdicts on them (ADR 58).
+//! Metrics of a node's disk and network probes, and of the degradations found by them (ADR 58).
 
 use std::{fmt, time::Duration};
 
@@ -14,7 +14,7 @@ use super::encode::gauge_family;
 /// A node's readings for one scrape.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeMetrics {
-    /// `None` without a broker.
+    /// The broker's current degradations; `None` on a node without a broker.
     pub(super) degradations: Option<Vec<DegradationKind>>,
     pub(super) saturated: Vec<SaturatedResource>,
     pub(super) disks: Vec<DiskReading>,

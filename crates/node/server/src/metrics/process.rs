@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_counted_from_the_end_of_the_name() {
+    fn proc_stat_fields_are_counted_from_the_end_of_the_command_name() {
         let stat = "7 (a) b) S 1 1 1 0 -1 0 0 0 0 0 150 50 0 0 20 0 9 0 0 4096000 500 0";
         let stats = parse_stat(stat, 4096, 100.0).unwrap();
         assert_eq!(stats.resident_bytes, 2_048_000);

@@ -118,7 +118,7 @@ struct Reading {
     clients: BTreeMap<QuotaClient, QuotaUsage>,
 }
 
-/// Two readings.
+/// The counters at the start and at the end of the window over which rates are computed.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     start: Reading,
@@ -131,7 +131,8 @@ impl Window {
         self.end.clients.clear();
     }
 
-    /// Slides this window forward if it is due, and returns the one from its start until `now`.
+    /// Slides the stored window forward if it is due, and returns the window from its start until
+    /// `now`.
     fn advance(&mut self, now: Reading) -> Window {
         if now.uptime >= self.end.uptime + WINDOW_MIN {
             self.start = mem::replace(&mut self.end, now.clone());
@@ -182,7 +183,8 @@ impl Window {
             for (count, earlier) in buckets.iter_mut().zip(earlier) {
                 *count = count.saturating_sub(earlier);
             }
-            // Kafka also reports fetches by kind. Followers do not use Fetch here.
+            // Kafka also reports fetches as FetchConsumer and FetchFollower. In Ottla every Fetch
+            // is a consumer's.
             let alias = (api.api == "Fetch").then_some("FetchConsumer");
             for name in [api.api].into_iter().chain(alias) {
                 series.extend(QUANTILES.map(|(label, rank)| {
@@ -195,7 +197,8 @@ impl Window {
     }
 
     fn quotas(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        // A counter restarts from zero when its client has been idle.
+        // Clamp the rate at zero, because a counter restarts from zero when its client has been
+        // idle.
         let rate = |client: &QuotaClient, counter: fn(&QuotaUsage) -> f64| {
             self.rate(|at| at.clients.get(client).map_or(0.0, counter))
                 .max(0.0)

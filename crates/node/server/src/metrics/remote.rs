@@ -16,7 +16,7 @@ use super::encode::{counter_family, metrics};
 pub(crate) struct RemoteMetrics {
     pub(super) status: Status,
     pub(super) backup_age: Option<Duration>,
-    /// Indexed by [`Operation`], like `errors`.
+    /// The requests to the object store, indexed by [`Operation`] like `errors`.
     pub(super) requests: [u64; Operation::ALL.len()],
     pub(super) errors: [u64; Operation::ALL.len()],
     pub(super) written_bytes: u64,

@@ -10,7 +10,8 @@ use prometheus_client::{
 
 use super::encode::metrics;
 
-/// The longest group id that is exported. Clients may choose 32 KiB, which every series repeats.
+/// The longest group id that is exported. Clients may choose ids of 32 KiB, which every series of
+/// the group would repeat.
 const GROUP_BYTES_MAX: usize = 512;
 
 /// Encodes a table of metrics over `(Labels, row)` pairs. Each line is `"name" = value, "help";`,

@@ -144,7 +144,7 @@ fn histogram_buckets_are_cumulative() {
 }
 
 #[test]
-fn a_backup_without_a_point_is_infinitely_old() {
+fn the_backup_age_is_infinite_without_a_restore_point() {
     assert!(value(&page("Fetch"), "ottla_backup_age_seconds").is_infinite());
 }
 

@@ -106,7 +106,7 @@ struct Leader<'a> {
     min_isr: usize,
 }
 
-/// Returns whether the ISR lacks a replica. Those that a reassignment is adding do not count.
+/// Returns whether the ISR lacks a replica. Replicas that a reassignment is adding do not count.
 pub(super) fn is_under_replicated(record: &PartitionRecord) -> bool {
     record.isr().len() + record.adding_replicas().len() < record.replicas().len()
 }

@@ -10,14 +10,15 @@ use ottla_broker::{BrokerHandle, Staleness};
 use ottla_config::ServerConfig;
 use ottla_controller::ControllerHandle;
 
-/// A shorter gap is part of a normal controller election.
+/// A loss of contact with the quorum that is shorter than this counts as a normal controller
+/// election.
 pub(super) const ELECTION_GRACE: Duration = Duration::from_secs(2);
 
 /// The contact of a node's roles with the controller quorum.
 pub(super) struct QuorumContact {
     has_broker: bool,
-    /// The controller role's last contact with a leader, or else the start of the node. The role
-    /// itself does not remember when it was last active.
+    /// The controller role's last contact with a leader, or else the start of the node. It is kept
+    /// here, because the controller does not remember when it was last active.
     controller_at: Mutex<Instant>,
 }
 
@@ -29,8 +30,8 @@ impl QuorumContact {
         }
     }
 
-    /// Returns the staleness of the broker, or on a node without one that of the controller, unless
-    /// an election may explain it.
+    /// Returns how stale the broker's metadata is, or the controller's on a node without a broker.
+    /// `None` if the metadata is current, or the gap is short enough for an election.
     pub(super) fn staleness(
         &self,
         broker: Option<&BrokerHandle>,

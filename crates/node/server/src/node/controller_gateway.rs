@@ -1,8 +1,8 @@
 //! Serves Kafka's administrative APIs on the first controller listener (KIP-919).
 //!
 //! # Invariant
-//! Only a controller that a leader updates has clients. A removed one could still forward commands,
-//! which it would authorize with its last users and ACLs.
+//! A controller serves Kafka clients only while a quorum leader updates it. A removed controller
+//! could still forward commands, which it would authorize with outdated users and ACLs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,8 @@ use ottla_tasks::Task;
 use super::Node;
 use crate::wiring;
 
-/// Connections between the gate and the gateway. Further ones are closed.
+/// The maximum number of accepted connections that wait for the controller's gateway. Further
+/// connections are closed.
 pub(super) const QUEUED_MAX: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

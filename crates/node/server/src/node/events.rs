@@ -16,7 +16,8 @@ use ottla_tasks::{Task, next_tick};
 use super::Node;
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(250);
-/// Longer pauses keep a flood of events below this rate.
+/// The maximum rate at which the event history is written. During a flood of events, the pauses
+/// between saves grow.
 const WRITE_BYTES_PER_MS: u64 = 512;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stalled disk may delay the shutdown.

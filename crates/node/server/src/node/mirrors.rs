@@ -1,4 +1,4 @@
-//! Starts the broker's part in mirrors.
+//! Starts the broker's mirror tasks.
 
 use std::sync::Arc;
 

@@ -33,7 +33,8 @@ impl Node {
         Some(registry)
     }
 
-    /// Opens the bound socket. Until now it refused connections, so clients tried another node.
+    /// Starts listening on the registry's bound socket. Until now it refused connections, so
+    /// clients tried another node.
     pub(super) fn serve_registry(
         &self,
         socket: std::net::TcpListener,

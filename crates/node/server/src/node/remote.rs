@@ -28,7 +28,8 @@ impl Node {
         Some(remote)
     }
 
-    /// Returns streams to the other brokers that delay no transaction, and close with the services.
+    /// Returns separate streams to the other brokers for large calls, so that those delay no
+    /// transaction markers. The streams close when the node's services stop.
     pub(super) fn bulk_streams(&self, broker: &BrokerHandle) -> Arc<PeerStreams> {
         let streams = Arc::new(PeerStreams::new(broker.clone()));
         let own = Arc::clone(&streams);

@@ -196,7 +196,8 @@ impl NodeState {
         })
     }
 
-    /// Describes the worst hang or demotion of a serving broker. Its partitions are short of a replica.
+    /// Describes the worst hang or demotion of a serving broker. Such a broker is not ready,
+    /// because its partitions are short of a replica.
     fn broker_degradation(&self) -> Option<String> {
         let Degradation { kind, evidence } = self.broker()?.degradations().into_iter().next()?;
         Some(if self.hides_names {
@@ -210,7 +211,7 @@ impl NodeState {
     /// `safe-rolling-restart`).
     fn broker_backlog(&self) -> Option<String> {
         let broker = self.broker()?;
-        // In this order, the image is no older than the demotion.
+        // Read the demotion before the image, so that the image is no older than the demotion.
         let demoted_at = broker.demoted_at();
         let image = broker.image();
         let broker_id = broker.broker_id();

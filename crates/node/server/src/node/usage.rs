@@ -13,13 +13,14 @@ use ottla_metadata::{
 };
 use ottla_types::PartitionId;
 
-/// The interval between samples is this, plus a millisecond for each replica.
+/// The minimum interval between samples of the disk usage. One millisecond is added for each
+/// replica.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A write rate is averaged over about this long, so that a burst moves no leader.
 const RATE_PERIOD_MS: u64 = 600_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Free space counts as changed when it crosses one of this many steps of the total.
+/// A change of free space is reported once it reaches 1/200 of the disk size.
 const SPACE_STEPS: u64 = 200;
 
 /// The size and the write rate of each replica that is not empty.
@@ -86,7 +87,8 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
     }
 }
 
-/// Returns false if the flag is out of date and could not be changed.
+/// Sets the broker's `Cordoned` flag if all its working log directories are cordoned, and clears it
+/// otherwise. Returns false if the flag is out of date and could not be changed.
 async fn declare_cordon(
     broker: &BrokerHandle,
     config: &ServerConfig,
@@ -121,7 +123,8 @@ fn advance(
     let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     let sample = |(id, bytes): (PartitionId, u64)| {
         let (earlier, rate) = before.get(&id).copied().unwrap_or((bytes, 0));
-        // A deletion hides what was appended meanwhile.
+        // Keep the previous rate if the log has shrunk, because the deletion hides how much was
+        // appended.
         let rate = bytes.checked_sub(earlier).map_or(rate, |growth| {
             (rate * RATE_PERIOD_MS + growth * 1_000) / RATE_PERIOD_MS.saturating_add(elapsed_ms)
         });
@@ -134,7 +137,7 @@ fn advance(
 struct FileSystem {
     total_bytes: u64,
     usable_bytes: u64,
-    /// Whether one of its log directories accepts new replicas.
+    /// Whether any log directory on this file system accepts new replicas.
     is_open: bool,
 }
 
@@ -161,7 +164,8 @@ fn usage(
     let disks = file_systems(dirs, devices);
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (id, &(bytes, rate)) in samples {
-        // Rounded, so that the reports end soon after the writes.
+        // Round the rate down to 16 KiB/s, so that the reports stop changing soon after the writes
+        // stop.
         let replica = (id.partition, bytes, rate & !0x3fff);
         topics.entry(id.topic_id).or_default().push(replica);
     }
@@ -203,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_system_counts_once_and_is_open_if_one_of_its_directories_is() {
+    fn a_shared_file_system_counts_once_and_accepts_replicas_if_any_directory_does() {
         let dir = |failed, cordoned, stalled| LogDirInfo {
             failed,
             cordoned,
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_follows_growth_and_ignores_retention() {
+    fn the_write_rate_follows_log_growth_and_ignores_deletions() {
         let id = PartitionId {
             topic_id: "AAAAAAAAAAAAAAAAAAAACQ".parse().unwrap(),
             partition: PartitionIndex(0),

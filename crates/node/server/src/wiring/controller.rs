@@ -47,7 +47,8 @@ pub(crate) fn controller_config(server: &ServerConfig) -> ControllerConfig {
         Duration::from_millis(cluster.leader_imbalance_check_interval_ms);
     config.initial_cluster_configs = explicit(server, &FORMATION_KEYS);
     config.file_configs = explicit(server, &FILE_KEYS);
-    // A combined node has these for its broker, and an election must not change them for the others.
+    // Only a dedicated controller publishes these keys. On a combined node they configure its own
+    // broker, and a controller failover must not change them for the other brokers.
     if !server.roles.broker {
         config
             .file_configs

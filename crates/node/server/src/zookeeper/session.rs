@@ -1,4 +1,4 @@
-//! A session with a ZooKeeper server, with the few requests that a claim needs.
+//! A minimal ZooKeeper client, with only the requests that the single-broker lock needs.
 //!
 //! Each message is a 32-bit length and big-endian fields; strings and lists start with their length.
 
@@ -10,7 +10,8 @@ use std::{
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-/// How long the ephemeral node of a killed process stays. The server may raise it to two ticks.
+/// The ZooKeeper session timeout: how long the ephemeral znode of a killed process stays. The
+/// server may raise it to two ticks.
 const SESSION_TIMEOUT_MS: i32 = 6000;
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +43,8 @@ impl Session {
             socket,
             requests: 0,
         };
-        // The protocol version and the last seen transaction, the timeout, and no earlier session.
+        // The connect request: protocol version 0, last seen transaction 0, the timeout, and no
+        // earlier session id or password.
         let mut request = vec![0; 12];
         request.put_i32(SESSION_TIMEOUT_MS);
         request.put_i64(0);
@@ -61,7 +63,7 @@ impl Session {
         let mut body = Vec::new();
         put_bytes(&mut body, path.as_bytes())?;
         put_bytes(&mut body, b"")?;
-        // One ACL entry.
+        // The znode's ACL has one entry, which allows everything to anyone.
         body.put_i32(1);
         body.put_i32(PERMIT_ALL);
         put_bytes(&mut body, b"world")?;
@@ -74,7 +76,7 @@ impl Session {
     pub(super) fn has_children(&mut self, path: &str) -> io::Result<bool> {
         let mut body = Vec::new();
         put_bytes(&mut body, path.as_bytes())?;
-        // No watch.
+        // The request's `watch` flag is false.
         body.put_u8(0);
         match self.call(GET_CHILDREN, &body, NO_NODE)? {
             Some(mut children) => Ok(children.try_get_i32()? > 0),

@@ -26,10 +26,10 @@ pub(super) fn longest_first(record: &PartitionRecord) -> Vec<BrokerId> {
     candidates
 }
 
-/// Returns the replicas with the longest log, by last epoch and then end offset. Among equal
-/// logs, those count that have applied the latest DeleteRecords (guarantee `monotonic-offsets`).
-/// The result is empty until the ISR and ELR are empty and every last known ELR member has
-/// reported.
+/// Returns the replicas with the longest log, by last epoch and then end offset. Among equally long
+/// logs, only those with the highest log start offset are returned, so that a DeleteRecords is not
+/// undone (guarantee `monotonic-offsets`). The result is empty until the ISR and ELR are empty and
+/// every last known ELR member has reported.
 pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
     if !record.complete_replicas().is_empty() {
         return Vec::new();
@@ -47,10 +47,11 @@ pub(super) fn longest_logs(record: &PartitionRecord) -> Vec<BrokerId> {
         .collect()
 }
 
-/// Returns the log's end, without a tail in whose place another replica has committed older records.
+/// Returns the log end by which a replica is ranked. An uncommitted tail does not count if another
+/// replica has committed records of an older epoch at the same offsets.
 ///
-/// A leader commits the records of earlier epochs without writing one of its own. They can so
-/// replace the tail of an epoch in between, as in figure 8 of the Raft paper.
+/// A leader commits records of earlier epochs without writing a record in its own epoch. Those
+/// records can therefore replace the tail of an epoch in between, as in figure 8 of the Raft paper.
 fn counted_end(record: &PartitionRecord, log: &ReportedLog) -> LogEnd {
     let known = record
         .reported_logs()

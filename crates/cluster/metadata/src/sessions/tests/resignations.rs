@@ -48,7 +48,7 @@ fn a_controller_that_most_brokers_cannot_reach_resigns_before_it_fences() {
 }
 
 #[test]
-fn so_does_one_whose_port_resets_the_connections() {
+fn a_controller_whose_port_resets_broker_connections_resigns() {
     let now = start();
     let mut sessions = on_node_1(3, None, now);
     for id in [2, 3] {
@@ -66,7 +66,7 @@ fn so_does_one_whose_port_resets_the_connections() {
 }
 
 #[test]
-fn so_does_one_that_has_lost_two_brokers_which_others_reach() {
+fn a_controller_that_has_lost_two_brokers_which_others_reach_resigns() {
     let now = start();
     let later = now + ms(1_300);
     let mut sessions = on_node_1(5, None, now);
@@ -98,7 +98,7 @@ fn brokers_that_are_dead_or_silent_for_others_too_are_fenced() {
 }
 
 #[test]
-fn a_controller_that_has_just_resigned_fences_and_tries_again_later() {
+fn a_controller_that_has_just_resigned_fences_brokers_and_may_resign_again_later() {
     let now = start();
     let mut sessions = on_node_1(3, Some(now), now);
     let expired = now + LIMITS.session;

@@ -35,14 +35,14 @@ fn timeout((mut sessions, since): (Sessions, Instant)) -> u128 {
 }
 
 #[test]
-fn every_broker_gets_the_full_timeout() {
+fn every_broker_gets_the_full_session_timeout() {
     assert_eq!(timeout(after_heartbeats()), 2_000);
     let now = start();
     assert_eq!(timeout((one(now), now)), 2_000, "under a new controller");
 }
 
 #[test]
-fn a_pause_of_the_controller_is_not_the_brokers_silence() {
+fn a_pause_of_the_controller_does_not_count_towards_the_session_timeout() {
     let (mut sessions, now) = after_heartbeats();
     sessions.paused(ms(3_000));
     assert_eq!(timeout((sessions, now)), 5_000);

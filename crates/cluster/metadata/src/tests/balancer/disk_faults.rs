@@ -48,7 +48,7 @@ fn a_replica_on_a_full_or_failed_disk_is_rebuilt_elsewhere_after_the_repair_dela
 }
 
 #[test]
-fn the_repair_delay_restarts_after_maintenance_but_not_between_two_faults() {
+fn the_repair_delay_restarts_after_maintenance_but_not_between_two_disk_faults() {
     for (is_maintained, moving) in [(false, 1), (true, 0)] {
         let mut site = Site::new(4, 1);
         let id = site.world.create_on(2, &[1, 2, 3]);
@@ -68,7 +68,7 @@ fn the_repair_delay_restarts_after_maintenance_but_not_between_two_faults() {
 }
 
 #[test]
-fn a_broker_whose_disk_filled_during_a_move_is_tried_ever_less_often() {
+fn a_broker_whose_disk_filled_during_a_move_is_retried_with_a_growing_backoff() {
     let mut site = Site::new(3, 1);
     let id = part(1, 0);
     site.world.start(4);

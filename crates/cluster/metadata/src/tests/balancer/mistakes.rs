@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns a partition that grows from one replica to three, with the added replica that has caught
-/// up and the one that has not.
+/// up and the added replica that has not.
 fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
     let mut site = Site::new(brokers, 1);
     let id = part(1, 0);
@@ -19,7 +19,7 @@ fn half_grown(brokers: i32) -> (Site, PartitionId, [i32; 2]) {
 }
 
 #[test]
-fn a_new_plan_keeps_the_replica_that_the_last_one_filled() {
+fn a_replanned_move_keeps_the_replica_that_has_already_caught_up() {
     let (mut site, id, [filled, _]) = half_grown(4);
     site.flag(filled, Decommissioning, true);
     site.round();
@@ -82,7 +82,8 @@ fn a_drain_waits_for_a_target_that_restarts_but_not_for_one_that_stays_down() {
         (1..=6).for_each(|id| start(&mut site, id));
         let id = site.world.create_on(2, &[1, 3, 5]);
         site.settle(10 * MINUTE);
-        // Only broker 6 is in the rack of broker 5. A copy to any other would be made twice.
+        // Only broker 6 is in the rack of broker 5. A replica copied to any other broker would have
+        // to move again.
         site.world.fence(6);
         site.flag(5, Decommissioning, true);
         let status = site.settle(Duration::from_secs(29));
@@ -114,7 +115,7 @@ fn an_outage_of_most_brokers_declares_none_lost_and_restarts_the_delay() {
 }
 
 #[test]
-fn empty_partitions_that_a_tenant_places_move_nothing() {
+fn empty_partitions_that_a_tenant_assigns_cause_no_moves() {
     let mut site = Site::new(4, 8);
     site.settle(10 * MINUTE);
     for number in 2..30 {

@@ -42,7 +42,7 @@ fn blocked_reason(status: &Status, id: PartitionId) -> &str {
 
 type Fault = fn(&mut Site);
 
-/// Each with the reason that it gives to a move.
+/// The faults that obstruct a move, each with the reason that the balancer's status shows.
 const FAULTS: [(Fault, &str); 2] = [
     (
         |site| site.reaches = |from, to| (from, to) != (4, 1),
@@ -80,7 +80,7 @@ fn an_obstructed_move_is_blocked_and_then_gets_another_target() {
 }
 
 #[test]
-fn a_copy_that_does_not_grow_is_blocked_until_it_does() {
+fn a_move_whose_copy_stops_growing_is_shown_as_blocked_until_it_grows() {
     let mut site = Site::new(4, 1);
     let id = part(1, 0);
     site.world.reassign(id, Some(&[1, 2, 4])).unwrap();
@@ -121,7 +121,7 @@ fn a_demoted_broker_keeps_its_replicas_and_load_balancing_waits() {
 }
 
 #[test]
-fn a_reassignment_needs_a_demoted_replica_only_to_complete() {
+fn a_demoted_replica_joins_the_isr_only_if_a_reassignment_needs_it_to_complete() {
     let needs = |site: &Site, id, demoted| {
         let demoted = BrokerId(demoted);
         site.world

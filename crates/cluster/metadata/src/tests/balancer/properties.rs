@@ -6,7 +6,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn after_any_faults_and_requests_the_cluster_heals(
+    fn the_balancer_repairs_the_cluster_after_any_faults_and_requests(
         steps in prop::collection::vec((0..10_u8, 1..=6_i32), 0..40),
     ) {
         let mut site = Site::new(6, 6);

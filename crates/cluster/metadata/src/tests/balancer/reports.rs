@@ -1,4 +1,4 @@
-//! What the status tells an operator.
+//! Tests of what the balancer's status tells an operator.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn the_coming_repair_of_a_broker_that_is_down_is_announced() {
 }
 
 #[test]
-fn the_delay_of_load_balancing_shows_its_end_and_only_for_the_cluster() {
+fn the_remaining_load_balancing_delay_is_shown_only_in_the_cluster_status() {
     let mut site = Site::new(3, 8);
     site.world.start(4);
     assert!(

@@ -1,4 +1,5 @@
-//! What one tenant's topics may not do to the repair and leveling of the others'.
+//! Tests that one tenant's topics cannot delay the repair and load balancing of other tenants'
+//! topics.
 
 use super::*;
 use crate::tests::undelete::{delete, undelete};
@@ -34,7 +35,7 @@ fn moves_without_a_leader_delay_neither_repair_nor_the_load_balancing_of_leaders
 }
 
 #[test]
-fn a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
+fn a_tenant_with_more_urgent_repairs_leaves_move_slots_for_other_tenants() {
     let mut site = Site::new(3, 10);
     site.world.start(4);
     create_owned(&mut site, 2, 100, &[3]);
@@ -51,7 +52,8 @@ fn a_tenant_with_more_urgent_repairs_leaves_slots_for_the_others() {
     assert_eq!((copied_to_4(1), copied_to_4(2)), (5, 15));
 }
 
-/// Gives the two partitions of `t1` to broker 1 until the balancer has used up their moves.
+/// Moves the two partitions of `t1` back to broker 1 until they reach the balancer's daily move
+/// limit.
 fn exhausted(brokers: i32, replicas: &[i32]) -> (Site, Status) {
     let mut site = Site::new(brokers, 2);
     site.set_factor(replicas.len().try_into().unwrap());
@@ -73,7 +75,7 @@ fn pile_up(site: &mut Site, replicas: &[i32]) {
 }
 
 #[test]
-fn changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
+fn leader_changes_do_not_count_towards_a_partitions_limit_on_replica_moves() {
     let (mut site, status) = exhausted(3, &[1, 2, 3]);
     assert!(status.waiting.unwrap().contains("moves for the day"));
     assert_eq!(status.totals.planned, 1);
@@ -83,7 +85,7 @@ fn changes_of_leaders_do_not_use_up_the_copies_of_a_partition() {
 }
 
 #[test]
-fn a_new_broker_or_an_operator_ends_the_limit_on_moves() {
+fn a_new_broker_or_an_operator_resets_the_daily_limit_on_moves() {
     for is_added in [false, true] {
         let (mut site, _) = exhausted(3, &[1]);
         assert_eq!(site.held(1), 2);
@@ -173,7 +175,7 @@ fn a_forced_decommission_drops_only_the_replicas_that_have_nowhere_to_go() {
 }
 
 #[test]
-fn an_undelete_does_not_keep_a_decommissioning_broker() {
+fn an_undelete_does_not_block_a_decommission() {
     let mut site = Site::new(4, 1);
     let id = site.world.create_on(2, &[1, 2, 3, 4]);
     let deletion = delete(&mut site.world, 2);

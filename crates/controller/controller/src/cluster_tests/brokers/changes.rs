@@ -35,9 +35,12 @@ async fn an_admin_response_waits_until_brokers_have_the_change() {
 /// Election candidates are fixed when a command is proposed. A broker that reconnects before the
 /// commit must still be elected afterwards (guarantee `recovery-after-faults`).
 #[tokio::test]
-async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
+async fn a_broker_that_connects_while_an_election_is_being_committed_is_elected_afterwards() {
     let mut net = TestQuorum::new(1);
-    net.configure(|config| (config.session_grace, config.session_timeout) = (LIMIT, LIMIT));
+    net.configure(|config| {
+        config.session_grace = LIMIT;
+        config.session_timeout = LIMIT;
+    });
     net.start_all().await;
     let active = net.active().await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -93,9 +96,10 @@ async fn a_broker_that_connects_while_a_command_is_decided_may_lead() {
     net.stop_all().await;
 }
 
-/// A machine that loses power closes no connection, so its stream is still open when it comes back.
+/// A machine that loses power closes no connection, so its old heartbeat stream is still open when
+/// its broker registers again.
 #[tokio::test]
-async fn only_a_later_heartbeat_gets_a_registration_rejected() {
+async fn a_new_registration_is_rejected_only_if_the_old_process_sends_another_heartbeat() {
     let mut net = TestQuorum::new(1);
     net.start_all().await;
     let active = net.active().await;

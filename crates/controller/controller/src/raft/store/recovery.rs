@@ -52,7 +52,8 @@ impl Store {
         membership: Membership,
         snapshot: &[u8],
     ) -> Result<(), StoreError> {
-        // Chunks without a header are dropped when the store is opened.
+        // Write the chunks first. After a crash here they have no header, and are dropped when the
+        // store is next opened.
         let number = self.next_snapshot_number();
         let mut chunks = 0;
         for chunk in snapshot.chunks(SNAPSHOT_CHUNK_BYTES) {
