@@ -1,7 +1,8 @@
 //! The controller's replicated state, which changes only by applying commands.
 //!
 //! # Invariants
-//! * Replaying the returned records reproduces the state: [`Draft::emit`] is the only writer.
+//! * Replaying the returned records reproduces the state: [`MetadataDelta::emit`] is the only
+//!   writer.
 //! * A rejected command, or a rejected item of a command, has no effect.
 //! * At a released feature level, a command yields the same records in every version, because old
 //!   and new controllers apply the same log. A change of behaviour checks [`Image::level`] (ADR 35).
@@ -78,8 +79,8 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, command: &Command, live: &BTreeSet<BrokerId>) -> Applied {
         let last = self.image.index;
         assert!(index > last, "index {index} applied after {last}");
-        let mut draft = Draft::new(&mut self.image);
-        let outcome = draft.decide(index, command, live);
+        let mut delta = MetadataDelta::new(&mut self.image);
+        let outcome = delta.decide(index, command, live);
         if matches!(
             command,
             Command::UnfenceBroker { .. }
@@ -90,9 +91,9 @@ impl ClusterState {
         {
             // Internal topics may now be able to get more replicas: a broker may have become
             // available, or an earlier reassignment may have completed.
-            draft.grow_internal_topics(live);
+            delta.grow_internal_topics(live);
         }
-        let records = draft.records;
+        let records = delta.records;
         self.image.advance(index, &records);
         Applied { outcome, records }
     }
@@ -116,7 +117,7 @@ impl ClusterState {
 
 /// The changes that one command makes: the image that is being changed, and the records emitted so
 /// far.
-struct Draft<'a> {
+struct MetadataDelta<'a> {
     image: &'a mut Image,
     records: Vec<Record>,
     /// The partition count of each tenant, for `ottla.partitions.max`. Built when the command first
@@ -124,9 +125,9 @@ struct Draft<'a> {
     partitions: Option<ottla_budget::Ledger>,
 }
 
-impl<'a> Draft<'a> {
-    fn new(image: &'a mut Image) -> Draft<'a> {
-        Draft {
+impl<'a> MetadataDelta<'a> {
+    fn new(image: &'a mut Image) -> MetadataDelta<'a> {
+        MetadataDelta {
             image,
             records: Vec::new(),
             partitions: None,
@@ -142,7 +143,7 @@ impl<'a> Draft<'a> {
             Command::UpdateFeatures {
                 levels,
                 validate_only,
-            } => self.tentative(*validate_only, |draft| draft.update_features(levels)),
+            } => self.tentative(*validate_only, |delta| delta.update_features(levels)),
             Command::Bootstrap {
                 cluster_id,
                 features,
@@ -215,7 +216,7 @@ impl<'a> Draft<'a> {
             Command::CreateTopics {
                 topics,
                 validate_only,
-            } => self.tentative(*validate_only, |draft| draft.create_topics(topics, live)),
+            } => self.tentative(*validate_only, |delta| delta.create_topics(topics, live)),
             Command::AlterScram { changes, decoy_key } => self.alter_scram(changes, decoy_key),
             Command::DeleteTopics { topics } => self.delete_topics(index, topics),
             Command::UndeleteTopic(deletion, logs) => self.undelete_topic(*deletion, logs, live),
@@ -227,14 +228,14 @@ impl<'a> Draft<'a> {
             Command::CreatePartitions {
                 topics,
                 validate_only,
-            } => self.tentative(*validate_only, |draft| {
-                draft.create_partitions(topics, live)
+            } => self.tentative(*validate_only, |delta| {
+                delta.create_partitions(topics, live)
             }),
             Command::ImportStrays { target, sources } => self.import_strays(target, sources, live),
             Command::AlterConfigs {
                 alterations,
                 validate_only,
-            } => self.tentative(*validate_only, |draft| draft.alter_configs(alterations)),
+            } => self.tentative(*validate_only, |delta| delta.alter_configs(alterations)),
             Command::AlterPartition {
                 broker_id,
                 broker_epoch,
@@ -266,13 +267,13 @@ impl<'a> Draft<'a> {
     fn tentative(
         &mut self,
         validate_only: bool,
-        change: impl FnOnce(&mut Draft<'_>) -> Outcome,
+        change: impl FnOnce(&mut MetadataDelta<'_>) -> Outcome,
     ) -> Outcome {
         if !validate_only {
             return change(self);
         }
         let mut scratch = self.image.clone();
-        change(&mut Draft::new(&mut scratch))
+        change(&mut MetadataDelta::new(&mut scratch))
     }
 
     fn emit(&mut self, mut record: Record) {

@@ -172,9 +172,9 @@ mod tests {
             next: ProducerId(5000),
         });
         assert_eq!(decode::<Record>(&[]), Err(CodecError::Empty));
-        for cut in 1..good.len() {
+        for length in 1..good.len() {
             assert!(matches!(
-                decode::<Record>(&good[..cut]),
+                decode::<Record>(&good[..length]),
                 Err(CodecError::Malformed(_))
             ));
         }

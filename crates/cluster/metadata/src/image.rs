@@ -192,7 +192,7 @@ impl Image {
                 Arc::make_mut(topic.or_default()).insert(id.partition, *log);
             }
             Record::Restored(restored) => self.restored = Some(*restored),
-            Record::Bucket(claim) => self.bucket = Some(*claim),
+            Record::Bucket(ownership_id) => self.bucket = Some(*ownership_id),
             Record::Mirror(name, Some(mirror)) => {
                 Arc::make_mut(&mut self.mirrors).insert(name.clone(), Arc::from(mirror.clone()));
             }

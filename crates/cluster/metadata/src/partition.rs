@@ -45,7 +45,7 @@ pub(crate) use offline::DirectoryChange;
 pub(crate) use reassignment::{MoveEvent, PlacementEvent};
 pub(crate) use replica_event::ReplicaEvent;
 pub use replicas::Members;
-use replicas::{Replicas, Standing};
+use replicas::{Replicas, ReplicaState};
 pub(crate) use restart::{DataState, FoundLog, Restart};
 pub use stored::{InvalidPartition, PartitionRecord as StoredPartition};
 
@@ -113,14 +113,14 @@ impl PartitionRecord {
     #[inline]
     pub fn isr(&self) -> Members<'_> {
         self.replicas
-            .members(|replica| replica.standing == Standing::InSync)
+            .members(|replica| replica.state == ReplicaState::InSync)
     }
 
     /// Returns the eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
     #[inline]
     pub fn elr(&self) -> Members<'_> {
         self.replicas
-            .members(|replica| replica.standing == Standing::Eligible)
+            .members(|replica| replica.state == ReplicaState::Eligible)
     }
 
     /// Returns the last known ELR: the best election candidates once the ISR and ELR are empty.
@@ -135,14 +135,14 @@ impl PartitionRecord {
     /// (guarantee `safe-rolling-restart`).
     pub fn rereplicating(&self) -> Members<'_> {
         self.replicas
-            .members(|replica| replica.standing == Standing::Rereplicating)
+            .members(|replica| replica.state == ReplicaState::Rereplicating)
     }
 
     /// Returns the ISR and the ELR together.
     #[inline]
     fn complete_replicas(&self) -> Members<'_> {
         self.replicas
-            .members(|replica| replica.standing.is_complete())
+            .members(|replica| replica.state.is_complete())
     }
 
     /// Returns whether the replica is in the ISR or ELR, and so has all committed records.
@@ -156,7 +156,7 @@ impl PartitionRecord {
     pub(crate) fn has_only_assigned_members(&self) -> bool {
         self.replicas.iter().all(|replica| {
             self.replicas().contains(&replica.broker_id)
-                || (replica.standing == Standing::Behind && !replica.is_last_known)
+                || (replica.state == ReplicaState::Behind && !replica.is_last_known)
         })
     }
 

@@ -24,7 +24,7 @@ use std::{
 use ottla_types::{BrokerEpoch, BrokerId};
 use uuid::Uuid;
 
-use self::{resignation::Testimony, session::Session};
+use self::{resignation::PeerReports, session::Session};
 use crate::{
     Command, Image,
     balancer::Link,
@@ -466,10 +466,10 @@ impl Sessions {
         let (Action::Fence(reason), Some(node)) = (due.action, self.node) else {
             return;
         };
-        let testimony = node.testimony(due.broker_id, &self.brokers, &self.limits, now);
+        let peer_reports = node.peer_reports(due.broker_id, &self.brokers, &self.limits, now);
         if let Some(session) = self.brokers.get_mut(&due.broker_id) {
             session.is_fencing_doubtful =
-                reason == FenceReason::SessionExpired && testimony != Testimony::Gone;
+                reason == FenceReason::SessionExpired && peer_reports != PeerReports::Gone;
         }
     }
 

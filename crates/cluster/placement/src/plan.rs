@@ -156,8 +156,8 @@ pub fn plan(brokers: &[Broker<'_>], partitions: &[Partition], goals: Goals) -> P
         layout.index();
         // Repeat until nothing moves, because a step for a low-priority goal can free the disk
         // space that a higher goal needs.
-        while layout.spread_over_racks() | layout.relieve_disks() | layout.level_replicas() {}
-        layout.level_leaders();
+        while layout.spread_over_racks() | layout.relieve_disks() | layout.balance_replicas() {}
+        layout.balance_leaders();
     }
     Plan {
         moves: layout.into_moves(),

@@ -237,10 +237,10 @@ async fn the_leader_reports_which_voters_reach_each_other() {
         let is_right = |voter: &QuorumReplica| match &voter.links {
             None => voter.node_id == dead,
             Some(VoterLinks { links }) => {
-                let cut = links
+                let down = links
                     .iter()
                     .filter(|link| link.reading.unwrap().waiting_ms >= 1_000);
-                links.len() == 2 && cut.map(|link| link.broker_id).eq([dead])
+                links.len() == 2 && down.map(|link| link.broker_id).eq([dead])
             }
         };
         if voters.len() == 3 && voters.iter().all(is_right) {

@@ -478,7 +478,7 @@ async fn serve(
 
 /// Periodically measures how long the applied state has lagged behind the raft log.
 async fn measure_lag(quorum: Arc<Quorum>, report: watch::Sender<u64>, shutdown: CancellationToken) {
-    let mut level_at = Instant::now();
+    let mut caught_up_at = Instant::now();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -486,9 +486,9 @@ async fn measure_lag(quorum: Arc<Quorum>, report: watch::Sender<u64>, shutdown: 
         }
         let state = quorum.state();
         if state.applied >= state.last_log.map(|id| id.index) {
-            level_at = Instant::now();
+            caught_up_at = Instant::now();
         }
-        let lag = u64::try_from(level_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let lag = u64::try_from(caught_up_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.send_replace(lag);
     }
 }

@@ -38,7 +38,7 @@ const WATCH_RETRY_BROKEN: Duration = Duration::from_millis(5);
 const DIAL_LIMIT: Duration = Duration::from_millis(200);
 /// By how many leases a voter with a penalty delays its candidacy, so that a healthier voter can
 /// win first.
-const HANDICAP_LEASES: u32 = 2;
+const PENALTY_LEASES: u32 = 2;
 /// For how long a voter delays its candidacy after it has resigned.
 const RESIGNED_FOR: Duration = Duration::from_secs(15);
 
@@ -173,8 +173,8 @@ impl Elections {
             .quorum
             .last_resignation()
             .is_some_and(|last| last.at.elapsed() < RESIGNED_FOR);
-        let is_handicapped = has_resigned || self.is_demoted(me) || self.handicap(me).is_some();
-        let leases = if is_handicapped { HANDICAP_LEASES } else { 0 };
+        let has_penalty = has_resigned || self.is_demoted(me) || self.penalty(me).is_some();
+        let leases = if has_penalty { PENALTY_LEASES } else { 0 };
         self.contact.ends().0 + extension + (self.timing.lease + extension) * leases
     }
 
@@ -188,14 +188,14 @@ impl Elections {
 
     /// Returns why a voter should not lead, if its links or metadata disk are worse than the other
     /// voters'.
-    pub(crate) fn handicap(&self, voter: BrokerId) -> Option<String> {
+    pub(crate) fn penalty(&self, voter: BrokerId) -> Option<String> {
         let settings = self
             .cluster
             .read(|image, _| image.detector_settings(self.session_timeout));
         self.peers
             .links
             .lock()
-            .handicap(voter, settings, Instant::now())
+            .penalty(voter, settings, Instant::now())
     }
 
     /// Returns the current time plus `pause` and jitter.
@@ -302,7 +302,7 @@ impl Elections {
     /// Returns the best successor among the voters that have no penalty and whose node is not
     /// demoted. `None` unless this controller leads.
     pub(crate) fn fit_successor(&self) -> Option<ReplicaKey> {
-        self.successor(|voter| !self.is_demoted(voter) && self.handicap(voter).is_none())
+        self.successor(|voter| !self.is_demoted(voter) && self.penalty(voter).is_none())
     }
 
     /// Returns the live voter that reaches the most voters, with the longest log as the

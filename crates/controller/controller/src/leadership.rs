@@ -135,7 +135,7 @@ impl Leadership {
             self.check_level().await?;
             let activation = Command::Activate { id: Uuid::new_v4() };
             self.quorum.propose(activation, BTreeSet::new()).await?;
-            self.declare_file_configs().await
+            self.publish_static_config().await
         };
         tokio::select! {
             () = self.shutdown.cancelled() => false,
@@ -247,7 +247,7 @@ impl Leadership {
 
     /// Copies this controller's static config into the metadata, because applying a command may
     /// read only the metadata.
-    async fn declare_file_configs(&self) -> Result<(), ProposeError> {
+    async fn publish_static_config(&self) -> Result<(), ProposeError> {
         let resource = ConfigResource::ControllerFile;
         let alterations = self
             .cluster

@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use ottla_metadata::detector::{DetectorSettings, Finding, Gauge, Reading, Standing};
+use ottla_metadata::detector::{DetectorSettings, Finding, Gauge, Reading, DemotionState};
 use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerId, MonotonicMs};
 
@@ -27,7 +27,7 @@ pub(crate) const DISK_SLOT_MS: u64 = 400;
 const PING_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 const PING_TIMEOUT_MAX: Duration = Duration::from_millis(2_650);
 /// A link counts as down once a ping has waited this long beyond its timeout.
-const CUT_AFTER: Duration = Duration::from_millis(750);
+const LINK_DOWN_AFTER: Duration = Duration::from_millis(750);
 /// Another voter's report about its links and disk is ignored after this long.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(2_500);
 
@@ -167,19 +167,19 @@ impl Links {
     /// Returns how many voters `voter` reaches, including itself. A link counts unless it is known
     /// to be down in either direction.
     pub(crate) fn reach(&self, voter: BrokerId, now: Instant) -> usize {
-        let limit = PING_TIMEOUT_MIN + self.extension(now) + CUT_AFTER;
-        let is_cut = |from, to| {
+        let limit = PING_TIMEOUT_MIN + self.extension(now) + LINK_DOWN_AFTER;
+        let is_down = |from, to| {
             let link = self
                 .report_of(from, now)
                 .and_then(|report| report.links.get(&to).copied());
             link.is_some_and(|link| Duration::from_millis(link.waiting_ms) >= limit)
         };
-        let is_connected = |other: &BrokerId| !is_cut(*other, voter) && !is_cut(voter, *other);
+        let is_connected = |other: &BrokerId| !is_down(*other, voter) && !is_down(voter, *other);
         self.voters().filter(is_connected).count()
     }
 
     /// Returns whether another voter reports that it reaches more voters than this one does.
-    pub(crate) fn is_outreached(&self, now: Instant) -> bool {
+    pub(crate) fn has_better_connected_voter(&self, now: Instant) -> bool {
         let own = self.reach(self.me, now);
         let mut reporting = self
             .links
@@ -190,7 +190,7 @@ impl Links {
 
     /// Returns why `voter` would be a worse leader than the other voters, as a lowercase clause, or
     /// `None`. Without `settings`, only reachability is checked, not speed.
-    pub(crate) fn handicap(
+    pub(crate) fn penalty(
         &self,
         voter: BrokerId,
         settings: Option<DetectorSettings>,
@@ -207,13 +207,13 @@ impl Links {
             return None;
         }
         let disks = Vec::from_iter(others.iter().map(|other| other.disk));
-        if let Some(finding) = settings.disks.judge(own.disk, Standing::Trusted, &disks) {
+        if let Some(finding) = settings.disks.judge(own.disk, DemotionState::Trusted, &disks) {
             return Some(describe("a sync of its metadata disk", finding));
         }
         let links = Vec::from_iter(others.iter().filter_map(VoterReport::majority_link));
         let finding = settings
             .links
-            .judge(own.majority_link()?, Standing::Trusted, &links)?;
+            .judge(own.majority_link()?, DemotionState::Trusted, &links)?;
         Some(describe("a round trip to most voters", finding))
     }
 

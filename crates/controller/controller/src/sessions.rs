@@ -43,11 +43,11 @@ const CHECKS_PER_SESSION: u32 = 8;
 
 /// For how long this controller's disk or links must be worse than the other voters' before it
 /// resigns. The other voters' reports can be two pings old.
-const HANDICAP_CONFIRMATION: Duration = Duration::from_millis(600);
+const PENALTY_CONFIRMATION: Duration = Duration::from_millis(600);
 
 /// For how long another voter must reach more voters than this controller before this controller
 /// resigns. By then the unreachable node's broker is fenced, so the handover delays no failover.
-const OUTREACH_CONFIRMATION: Duration = Duration::from_secs(3);
+const BETTER_VOTER_CONFIRMATION: Duration = Duration::from_secs(3);
 
 /// How often the driver rechecks a reason to resign while that reason is being confirmed.
 const CONFIRMATION_CHECK: Duration = Duration::from_millis(50);
@@ -129,8 +129,8 @@ impl SessionHub {
     async fn drive(self: Arc<Self>, active: Arc<Active>, tasks: TaskTracker) {
         let mut index = self.cluster.index_changes();
         let mut deadline = active.since.into_std();
-        let mut handicapped_since = None;
-        let mut outreached_since = None;
+        let mut penalty_since = None;
+        let mut better_voter_since = None;
         let mut synced_index = None;
         loop {
             let applied = *index.borrow_and_update();
@@ -146,8 +146,8 @@ impl SessionHub {
             );
             self.with(|sessions| sessions.set_limits(limits));
             let reason = self.with(|sessions| sessions.resignation(now)).flatten();
-            let reason = reason.or_else(|| self.handicap(&mut handicapped_since, now));
-            if let Some(reason) = reason.or_else(|| self.outreach(&mut outreached_since, now)) {
+            let reason = reason.or_else(|| self.penalty(&mut penalty_since, now));
+            if let Some(reason) = reason.or_else(|| self.better_voter(&mut better_voter_since, now)) {
                 self.resign(&reason);
             }
             if self.quorum.has_resigned(active.term) {
@@ -164,7 +164,7 @@ impl SessionHub {
                 .with(|sessions| sessions.next_deadline(now))
                 .unwrap_or(now)
                 .min(now + self.limits.session / CHECKS_PER_SESSION);
-            let link_check = match handicapped_since.or(outreached_since) {
+            let link_check = match penalty_since.or(better_voter_since) {
                 Some(_) => CONFIRMATION_CHECK,
                 None => PING_INTERVAL,
             };
@@ -191,33 +191,33 @@ impl SessionHub {
 
     /// Returns why this controller should resign because of its disk or links, once that has lasted
     /// for [`PENALTY_CONFIRMATION`]. `since` tracks when it was first seen.
-    fn handicap(
+    fn penalty(
         &self,
         since: &mut Option<std::time::Instant>,
         now: std::time::Instant,
     ) -> Option<String> {
         let node = self.node();
-        let handicap = self.elections.handicap(node.node_id);
-        *since = handicap.as_ref().and(since.or(Some(now)));
-        let has_lasted = now >= (*since)? + HANDICAP_CONFIRMATION;
-        handicap.filter(|_| has_lasted && node.may_resign(&self.limits, now))
+        let penalty = self.elections.penalty(node.node_id);
+        *since = penalty.as_ref().and(since.or(Some(now)));
+        let has_lasted = now >= (*since)? + PENALTY_CONFIRMATION;
+        penalty.filter(|_| has_lasted && node.may_resign(&self.limits, now))
     }
 
     /// Returns a reason to resign once another voter has reached more voters than this controller
     /// for [`BETTER_VOTER_CONFIRMATION`]. The broker on the unreachable node would otherwise get no
     /// metadata, and keep directing its clients to itself.
-    fn outreach(
+    fn better_voter(
         &self,
         since: &mut Option<std::time::Instant>,
         now: std::time::Instant,
     ) -> Option<String> {
-        let is_outreached = self
+        let has_better_connected_voter = self
             .peers
             .links
             .lock()
-            .is_outreached(Instant::from_std(now));
-        *since = since.or(Some(now)).filter(|_| is_outreached);
-        let is_due = now >= (*since)? + OUTREACH_CONFIRMATION;
+            .has_better_connected_voter(Instant::from_std(now));
+        *since = since.or(Some(now)).filter(|_| has_better_connected_voter);
+        let is_due = now >= (*since)? + BETTER_VOTER_CONFIRMATION;
         (is_due && self.node().may_resign(&self.limits, now))
             .then(|| "another voter reaches a node that this one does not".to_owned())
     }

@@ -18,7 +18,7 @@ use crate::{
     preflight::Preflight,
     signals::Signals,
     threads::{self, Runtimes},
-    zookeeper::Claim,
+    zookeeper::ZooKeeperLock,
 };
 
 /// Runs one node (`ottla server`) until a signal or a fatal error stops it.
@@ -112,16 +112,16 @@ fn run_nodes(
         Ok(runtimes) => runtimes,
         Err(reason) => return reason,
     };
-    let claim = match Claim::start(first) {
-        Ok(claim) => claim,
+    let lock = match ZooKeeperLock::start(first) {
+        Ok(lock) => lock,
         Err(reason) => return reason,
     };
     let control = runtimes.control.handle().clone();
     let reason = runtimes.data.block_on(async {
         let (Ok(reason) | Err(reason)) =
-            serve(configs, claim.as_ref(), loggers, &control, ready).await;
-        if let Some(claim) = claim {
-            claim.release().await;
+            serve(configs, lock.as_ref(), loggers, &control, ready).await;
+        if let Some(lock) = lock {
+            lock.release().await;
         }
         reason
     });
@@ -135,7 +135,7 @@ fn run_nodes(
 
 async fn serve(
     configs: Vec<Arc<ServerConfig>>,
-    claim: Option<&Claim>,
+    lock: Option<&ZooKeeperLock>,
     loggers: Arc<dyn Loggers>,
     control: &tokio::runtime::Handle,
     ready: &dyn Fn(&str),
@@ -156,9 +156,9 @@ async fn serve(
         Ok((Preflight::check(config)?, files))
     });
     let preflights = checks.collect::<Result<Vec<_>, ExitReason>>()?;
-    if let Some(claim) = claim {
+    if let Some(lock) = lock {
         tokio::select! {
-            granted = claim.granted() => granted?,
+            granted = lock.granted() => granted?,
             _ = signals.next() => return Ok(ExitReason::Stopped),
         }
     }
@@ -201,7 +201,7 @@ async fn serve(
         node_id.into_iter().for_each(image::announce_ready);
         ready(&bootstrap);
     };
-    let failed = wait_for_signal_or_failure(&nodes, claim, &mut signals, announce).await;
+    let failed = wait_for_signal_or_failure(&nodes, lock, &mut signals, announce).await;
     stop(&mut nodes, &mut signals, limit).await;
     Ok(match failed {
         Some(failure) => ExitReason::Fatal(failure),
@@ -223,7 +223,7 @@ fn bootstrap_servers(bound: &[BoundListeners]) -> String {
 /// reason).
 async fn wait_for_signal_or_failure(
     nodes: &[Node],
-    claim: Option<&Claim>,
+    lock: Option<&ZooKeeperLock>,
     signals: &mut Signals,
     ready: impl FnOnce(),
 ) -> Option<String> {
@@ -234,7 +234,7 @@ async fn wait_for_signal_or_failure(
         std::future::pending::<Option<String>>().await
     };
     let failures = nodes.iter().map(|node| Box::pin(node.failure()));
-    let lost = futures::future::OptionFuture::from(claim.map(Claim::lost));
+    let lost = futures::future::OptionFuture::from(lock.map(ZooKeeperLock::lost));
     tokio::select! {
         never = when_ready => never,
         Some(reason) = lost => Some(reason),

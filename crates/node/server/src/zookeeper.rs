@@ -34,7 +34,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Whether this node is the only broker, according to ZooKeeper's last response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
+enum LockState {
     NotAsked,
     /// ZooKeeper did not respond, for this reason.
     Unknown(String),
@@ -48,16 +48,16 @@ enum Standing {
 
 /// The lock in ZooKeeper that makes this node the only broker. A dedicated thread acquires and
 /// holds it.
-pub(crate) struct Claim {
+pub(crate) struct ZooKeeperLock {
     config: ZooKeeperConfig,
-    standing: watch::Receiver<Standing>,
+    state: watch::Receiver<LockState>,
     /// Dropping this sender stops the thread that holds the lock.
     stop: mpsc::SyncSender<()>,
 }
 
-impl Claim {
+impl ZooKeeperLock {
     /// Starts to ask ZooKeeper. Returns `None` if the node is not configured for ZooKeeper mode.
-    pub(crate) fn start(server: &ServerConfig) -> Result<Option<Claim>, ExitReason> {
+    pub(crate) fn start(server: &ServerConfig) -> Result<Option<ZooKeeperLock>, ExitReason> {
         let Some(config) = server.zookeeper.clone() else {
             return Ok(None);
         };
@@ -66,33 +66,33 @@ impl Claim {
             "the configuration is for ZooKeeper mode: running as a single node, if ZooKeeper \
              knows of no other broker"
         );
-        let (report, standing) = watch::channel(Standing::NotAsked);
+        let (report, state) = watch::channel(LockState::NotAsked);
         let (stop, stopped) = mpsc::sync_channel(0);
         let own = config.clone();
         std::thread::Builder::new()
             .name("zookeeper".to_owned())
             .spawn(move || keep(&own, &report, &stopped))
             .map_err(|error| ExitReason::Start(format!("start a thread: {error}")))?;
-        Ok(Some(Claim {
+        Ok(Some(ZooKeeperLock {
             config,
-            standing,
+            state,
             stop,
         }))
     }
 
     /// Waits until the node may start. Fails if there is another broker, or if that stays unknown.
     pub(crate) async fn granted(&self) -> Result<(), ExitReason> {
-        let mut changes = self.standing.clone();
+        let mut changes = self.state.clone();
         let began = Instant::now();
         loop {
-            let standing = changes.borrow_and_update().clone();
-            match (standing, self.config.is_broker_1) {
-                (Standing::Alone, _) | (Standing::Unknown(_), true) => return Ok(()),
-                (Standing::NotAsked, true) if began.elapsed() >= FIRST_RESPONSE_LIMIT => {
+            let state = changes.borrow_and_update().clone();
+            match (state, self.config.is_broker_1) {
+                (LockState::Alone, _) | (LockState::Unknown(_), true) => return Ok(()),
+                (LockState::NotAsked, true) if began.elapsed() >= FIRST_RESPONSE_LIMIT => {
                     return Ok(());
                 }
-                (Standing::Lost, _) => return Err(ExitReason::Config(self.rival_message())),
-                (Standing::Unknown(error), false) if began.elapsed() >= SILENCE_LIMIT => {
+                (LockState::Lost, _) => return Err(ExitReason::Config(self.rival_message())),
+                (LockState::Unknown(error), false) if began.elapsed() >= SILENCE_LIMIT => {
                     let ZooKeeperConfig { server, advice, .. } = &self.config;
                     return Err(ExitReason::Config(format!(
                         "ZooKeeper at {server} does not say whether there are other brokers \
@@ -100,7 +100,7 @@ impl Claim {
                          broker, or do without it. {advice}"
                     )));
                 }
-                (Standing::NotAsked | Standing::Unknown(_) | Standing::Rival, _) => {}
+                (LockState::NotAsked | LockState::Unknown(_) | LockState::Rival, _) => {}
             }
             if let Ok(Err(_)) = tokio::time::timeout(ROUND, changes.changed()).await {
                 return Err(ExitReason::Config(self.lost().await));
@@ -110,8 +110,8 @@ impl Claim {
 
     /// Waits until the node must stop, and returns the reason.
     pub(crate) async fn lost(&self) -> String {
-        let mut changes = self.standing.clone();
-        let lost = changes.wait_for(|standing| *standing == Standing::Lost);
+        let mut changes = self.state.clone();
+        let lost = changes.wait_for(|state| *state == LockState::Lost);
         match lost.await {
             Ok(_) => self.rival_message(),
             Err(_) => "the thread that asks ZooKeeper for other brokers has failed".to_owned(),
@@ -121,7 +121,7 @@ impl Claim {
     /// Releases the lock, so that the next start need not wait for the ZooKeeper session to expire.
     pub(crate) async fn release(mut self) {
         drop(self.stop);
-        let ended = async { while self.standing.changed().await.is_ok() {} };
+        let ended = async { while self.state.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(CLOSE_LIMIT, ended).await;
     }
 
@@ -137,35 +137,35 @@ impl Claim {
 /// A ZooKeeper session, and whether it holds the lock.
 struct Contact {
     session: Session,
-    has_claim: bool,
+    has_lock: bool,
 }
 
-fn keep(config: &ZooKeeperConfig, report: &watch::Sender<Standing>, stop: &mpsc::Receiver<()>) {
+fn keep(config: &ZooKeeperConfig, report: &watch::Sender<LockState>, stop: &mpsc::Receiver<()>) {
     let mut contact = None;
     let mut rival_since = None;
     loop {
-        let standing = match is_alone(config, &mut contact) {
+        let state = match is_alone(config, &mut contact) {
             Ok(true) => {
                 rival_since = None;
-                Standing::Alone
+                LockState::Alone
             }
             Ok(false) if rival_since.get_or_insert_with(Instant::now).elapsed() < RIVAL_LIMIT => {
-                Standing::Rival
+                LockState::Rival
             }
-            Ok(false) => Standing::Lost,
+            Ok(false) => LockState::Lost,
             Err(error) => {
                 // Restart the timer after an error: a restarted ZooKeeper restores this node's old
                 // session, which looks like another broker until it expires.
                 contact = None;
                 rival_since = None;
-                Standing::Unknown(error.to_string())
+                LockState::Unknown(error.to_string())
             }
         };
-        let before = report.send_replace(standing.clone());
-        if std::mem::discriminant(&before) != std::mem::discriminant(&standing) {
-            log(&standing);
+        let before = report.send_replace(state.clone());
+        if std::mem::discriminant(&before) != std::mem::discriminant(&state) {
+            log(&state);
         }
-        if standing == Standing::Lost
+        if state == LockState::Lost
             || stop.recv_timeout(ROUND) != Err(mpsc::RecvTimeoutError::Timeout)
         {
             break;
@@ -177,31 +177,31 @@ fn keep(config: &ZooKeeperConfig, report: &watch::Sender<Standing>, stop: &mpsc:
 }
 
 fn is_alone(config: &ZooKeeperConfig, contact: &mut Option<Contact>) -> io::Result<bool> {
-    let Contact { session, has_claim } = match contact {
+    let Contact { session, has_lock } = match contact {
         Some(contact) => contact,
         None => contact.insert(Contact {
             session: Session::open(&config.server)?,
-            has_claim: false,
+            has_lock: false,
         }),
     };
-    if !*has_claim {
+    if !*has_lock {
         // Create the lock's znode at the root, because the chroot need not exist.
         let chroot = config.chroot.replace('%', "%25").replace('/', "%2F");
-        *has_claim = session.create_ephemeral(&format!("/ottla-single-node{chroot}"))?;
+        *has_lock = session.create_ephemeral(&format!("/ottla-single-node{chroot}"))?;
     }
-    Ok(!session.has_children(&format!("{}/brokers/ids", config.chroot))? && *has_claim)
+    Ok(!session.has_children(&format!("{}/brokers/ids", config.chroot))? && *has_lock)
 }
 
-fn log(standing: &Standing) {
-    match standing {
-        Standing::Unknown(error) => warn!(
+fn log(state: &LockState) {
+    match state {
+        LockState::Unknown(error) => warn!(
             error,
             "ZooKeeper does not respond, so other brokers cannot be ruled out"
         ),
-        Standing::Alone => info!("ZooKeeper knows of no other broker"),
-        Standing::Rival => warn!(
+        LockState::Alone => info!("ZooKeeper knows of no other broker"),
+        LockState::Rival => warn!(
             "ZooKeeper knows of another broker: this node stops unless that one's session expires"
         ),
-        Standing::NotAsked | Standing::Lost => {}
+        LockState::NotAsked | LockState::Lost => {}
     }
 }

@@ -2,13 +2,13 @@
 
 use ottla_access::{Acl, AclFilter};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{CommandError, Outcome, QuotaAlteration, Record};
 
 /// The maximum number of ACLs that one request may create or delete, as in Kafka.
 const ACLS_PER_REQUEST_MAX: usize = 10_000;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn create_acls(&mut self, acls: &[Acl]) -> Outcome {
         if acls.len() > ACLS_PER_REQUEST_MAX {
             return Outcome::Refused(too_many_acls());

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Electable, Event, ReplicaEvent};
 use crate::{AlterPartition, AlterPartitionError, CommandError, Outcome, PartitionRecord, Record};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn alter_partitions(
         &mut self,
         broker_id: BrokerId,

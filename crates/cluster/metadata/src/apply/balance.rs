@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId, TopicId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Event, MoveEvent, PlacementEvent, ReplicaEvent};
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 /// The maximum number of partitions that the error for a refused decommission lists.
 const NAMED_MAX: usize = 10;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn balance(
         &mut self,
         command: &BalanceCommand,

@@ -12,14 +12,14 @@ use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerEpoch, BrokerId, Level};
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{DataState, DirectoryChange, Event, FoundLog, ReplicaEvent, Restart};
 use crate::{
     BrokerFlag, BrokerRecord, CommandError, DirectoryEpoch, Outcome, Record, Registration,
 };
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Registers a broker. It stays fenced until it reports that it is ready.
     pub(super) fn register_broker(
         &mut self,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use ottla_types::Level;
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{CommandError, Outcome, Record};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn bootstrap(
         &mut self,
         cluster_id: &str,

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 use crate::{Comparison, Outcome};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Starts or decides a log comparison for each report. A report from another leader epoch
     /// changes nothing.
     pub(super) fn compare_logs(

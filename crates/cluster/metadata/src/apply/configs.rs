@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_budget::Ledger;
 
 use super::{
-    Draft, Occurrences,
+    MetadataDelta, Occurrences,
     group_configs::{self, GROUP_CONFIG_OWNER},
     partition_limit::cost_of_configs,
 };
@@ -29,7 +29,7 @@ struct Altered {
     changed: BTreeMap<String, Option<String>>,
 }
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn alter_configs(&mut self, alterations: &[ConfigAlteration]) -> Outcome {
         let named = Occurrences::count(alterations.iter().map(|alteration| &alteration.resource));
         let mut groups = None;

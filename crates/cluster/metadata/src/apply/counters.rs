@@ -9,7 +9,7 @@
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, ProducerId};
 use uuid::Uuid;
 
-use super::{Draft, imports::LAST_EPOCH_MAX};
+use super::{MetadataDelta, imports::LAST_EPOCH_MAX};
 use crate::partition::Event;
 use crate::{CommandError, Outcome, Record, Registration};
 
@@ -21,7 +21,7 @@ const SKIPPED_BLOCKS: u32 = 1 << 25;
 /// The minimum number of leader epochs in one random skip; the maximum is twice this.
 const SKIPPED_EPOCHS: u16 = 2 * LeaderEpoch::JUMP_MIN;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Returns whether the broker's log directory stores a newer broker epoch than the metadata
     /// has, which means that the controllers were restored from a backup.
     pub(super) fn is_ahead(&self, registration: &Registration) -> bool {

@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::Outcome;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Removes damaged replicas from the ISR and ELR where that is safe. Other partitions stay
     /// unchanged, and the broker reports them again.
     pub(super) fn report_damage(

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Event, ReplicaEvent};
 use crate::{BrokerRecord, Demotion, Outcome, Record};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn set_demotions(
         &mut self,
         broker_id: BrokerId,

@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 use ottla_types::{BrokerEpoch, BrokerId, FlushMode};
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Event, ReplicaEvent};
 use crate::{BrokerRecord, CommandError, LogReport, Outcome, PartitionRecord, Record, ReportedLog};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Marks log directories as offline and takes all of the broker's replicas out of service.
     pub(super) fn fail_directories(
         &mut self,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId, PartitionIndex};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::{Electable, Election, Event};
 use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionRecord, Record};
@@ -12,7 +12,7 @@ use crate::{CommandError, ElectLeaders, ElectionKind, Image, Outcome, PartitionR
 /// A requested topic name and partition, with the partition id if it exists.
 type RequestedPartition = (String, PartitionIndex, Option<PartitionId>);
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Runs the requested elections. A request for all partitions omits from its results those that
     /// need no election.
     pub(super) fn elect_leaders(

@@ -12,7 +12,7 @@ use std::slice;
 use ottla_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::startable;
 use crate::partition::{Event, InheritEvent};
 use crate::{CommandError, ImportTarget, Outcome, PartitionRecord, Record, StraySource};
@@ -35,7 +35,7 @@ enum ImportError {
     NotCreated(PartitionIndex),
 }
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn import_strays(
         &mut self,
         target: &ImportTarget,
@@ -44,7 +44,7 @@ impl Draft<'_> {
     ) -> Outcome {
         // Run a normal creation on a copy of the image, then amend the new partition records.
         let mut scratch = self.image.clone();
-        let mut plain = Draft::new(&mut scratch);
+        let mut plain = MetadataDelta::new(&mut scratch);
         let outcome = match target {
             ImportTarget::Topic(topic) => plain.create_topics(slice::from_ref(topic), live),
             ImportTarget::Partitions(added) if self.is_imported(&added.name, sources) => {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::internal::{CLEANUP_POLICY, Configs, keeps_protection, protection_message};
 use crate::partition::{Context, Event, MoveEvent, PlacementEvent};
@@ -21,7 +21,7 @@ use crate::{
     PartitionRecord, Record,
 };
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn declare_internal_topics(
         &mut self,
         broker_id: BrokerId,

@@ -13,7 +13,7 @@ use ottla_types::{
     validate_topic_name,
 };
 
-use super::{Draft, imports::LAST_EPOCH_MAX};
+use super::{MetadataDelta, imports::LAST_EPOCH_MAX};
 use crate::partition::{Event, InheritEvent};
 use crate::{
     Bounds, CommandError, ConfigResource, CopiedAccess, CreatePartitions, CreateTopic, DeleteDelay,
@@ -28,7 +28,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// leaders, and its epochs must stay lower.
 const SKIPPED_EPOCHS: i32 = 1_000_000;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn change_mirror(
         &mut self,
         index: u64,

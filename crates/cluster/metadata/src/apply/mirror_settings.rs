@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use ottla_types::Level;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{
     AlterConfigOp, ConfigAlteration, ConfigResource, Mirror, Outcome, QuotaAlteration, Record,
     Setting, SettingValue, Settings,
 };
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn sync_settings(
         &mut self,
         name: &str,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ottla_budget::{Ledger, Tenant};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{CommandError, ConfigResource, Image};
 
 const PARTITIONS_MAX: &str = "ottla.partitions.max";
@@ -49,7 +49,7 @@ impl Image {
     }
 }
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Charges `count` more partitions to the tenant `owner`, or fails if that exceeds its share.
     /// Partitions with an empty owner, such as those of internal topics, are always accepted.
     pub(super) fn admit_partitions(

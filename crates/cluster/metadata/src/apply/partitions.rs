@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_placement::Striping;
 use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
-use super::{Draft, Occurrences};
+use super::{MetadataDelta, Occurrences};
 use crate::elections::startable;
 use crate::internal::protection_message;
 use crate::partition::Electable;
@@ -92,7 +92,7 @@ impl<'a> Assignments<'a> {
     }
 }
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn create_partitions(
         &mut self,
         topics: &[CreatePartitions],

@@ -9,11 +9,11 @@
 use ottla_types::{BrokerEpoch, PartitionId};
 use uuid::Uuid;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::partition::Event;
 use crate::{BrokerRecord, Outcome, QuorumCommand, Record, Recovery};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn change_quorum(&mut self, index: u64, command: &QuorumCommand) -> Outcome {
         let mut quorum = self.image.quorum.clone();
         match command {

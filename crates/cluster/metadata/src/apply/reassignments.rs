@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerId, PartitionId};
 
-use super::{Draft, Occurrences};
+use super::{MetadataDelta, Occurrences};
 use crate::elections::electable;
 use crate::partition::{Electable, Event, MoveEvent};
 use crate::{CommandError, Outcome, PartitionRecord, Reassignment, Record};
 
 const REASSIGNMENTS_MAX: usize = 10_000;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn reassign(
         &mut self,
         reassignments: &[Reassignment],

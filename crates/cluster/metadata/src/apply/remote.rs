@@ -11,20 +11,20 @@ use uuid::Uuid;
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::partition::{Event, InheritEvent};
 use crate::{
     CommandError, CreateTopic, Outcome, Record, RemoteCommand, RemoteLog, RestoreSource, Restored,
 };
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn change_remote(
         &mut self,
         command: &RemoteCommand,
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
         let applied = match command {
-            RemoteCommand::UseBucket(claim) => self.use_bucket(*claim),
+            RemoteCommand::UseBucket(ownership_id) => self.use_bucket(*ownership_id),
             RemoteCommand::Commit { id, replaces, log } => self.commit_remote(*id, *replaces, *log),
             RemoteCommand::Adopt { id, replaces, log } => self.adopt_remote(*id, *replaces, *log),
             RemoteCommand::Trim(starts) => self.trim_remote(starts),
@@ -45,13 +45,13 @@ impl Draft<'_> {
         applied.map_or_else(Outcome::Refused, |()| Outcome::Done)
     }
 
-    fn use_bucket(&mut self, claim: Uuid) -> Result<(), CommandError> {
-        if self.image.bucket.is_some_and(|claimed| claimed != claim) && self.image.has_uploads() {
+    fn use_bucket(&mut self, ownership_id: Uuid) -> Result<(), CommandError> {
+        if self.image.bucket.is_some_and(|current| current != ownership_id) && self.image.has_uploads() {
             return Err(invalid(
                 "the cluster has segments in another bucket, perhaps of a deleted topic that is not purged",
             ));
         }
-        self.emit(Record::Bucket(claim));
+        self.emit(Record::Bucket(ownership_id));
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl Draft<'_> {
         live: &BTreeSet<BrokerId>,
     ) -> Outcome {
         let mut scratch = self.image.clone();
-        let mut plain = Draft::new(&mut scratch);
+        let mut plain = MetadataDelta::new(&mut scratch);
         let outcome = plain.create_topics(slice::from_ref(topic), live);
         for mut record in plain.records {
             let event = Event::Inherit(InheritEvent::Restoring { source, last_epoch });

@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 use crate::{Outcome, Record, ReplicaCondition, ReportedReplicas};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Applies a broker's report to each replica for which the report is not outdated. The broker
     /// reports the other replicas again.
     pub(super) fn report_replicas(

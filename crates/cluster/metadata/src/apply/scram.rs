@@ -2,10 +2,10 @@
 
 use ottla_types::SecretBytes;
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::{Outcome, Record, ScramChange};
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn alter_scram(
         &mut self,
         changes: &[(String, ScramChange)],
@@ -45,7 +45,7 @@ mod tests {
             .map(|change| ("admin".to_owned(), change.clone()));
         let mut image = Image::default();
         let mut restored = Image::default();
-        let outcome = Draft::new(&mut image).alter_scram(&changes, &key);
+        let outcome = MetadataDelta::new(&mut image).alter_scram(&changes, &key);
         assert_eq!(
             outcome,
             Outcome::AlteredScram(vec![

@@ -15,7 +15,7 @@ use std::{
 use ottla_mutants::{Mutant, active};
 use ottla_types::{BrokerId, Level, PartitionId, PartitionIndex, TopicId};
 
-use super::{Draft, topic_names::MetricNames};
+use super::{MetadataDelta, topic_names::MetricNames};
 use crate::elections::electable;
 use crate::partition::{Context, Electable, Event, FoundLog, InheritEvent, Restart, Undelete};
 use crate::{
@@ -33,7 +33,7 @@ const SOFT_DELETED_PER_NAME_MAX: usize = 8;
 const MISSED_MARKERS_MAX: usize = 1_000;
 const MISSED_MARKERS_PER_TOPIC_MAX: usize = 10_000;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Deletes a topic, and keeps what an undelete needs.
     pub(super) fn soft_delete_topic(&mut self, deletion: Deletion, delay: DeleteDelay) {
         if !self.release_copy(deletion.topic_id) {

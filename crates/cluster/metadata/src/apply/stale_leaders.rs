@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use ottla_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 
-use super::Draft;
+use super::MetadataDelta;
 use crate::Outcome;
 use crate::elections::electable;
 use crate::partition::ReplicaEvent;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     /// Ends the reported leaderships. A report about an earlier leader epoch changes nothing.
     pub(super) fn remove_stale_leaders(
         &mut self,

@@ -8,7 +8,7 @@ use super::configs::check_topic_configs;
 use super::partition_limit::cost_of_configs;
 use super::partitions::{Assignments, check_capacity, check_partition_total};
 use super::topic_names::{CLUSTER_METADATA, MetricNames, check_not_of_mirror};
-use super::{Draft, Occurrences, PARTITIONS_PER_REQUEST_MAX};
+use super::{MetadataDelta, Occurrences, PARTITIONS_PER_REQUEST_MAX};
 use crate::elections::startable;
 use crate::internal::protection_message;
 use crate::partition::Electable;
@@ -20,7 +20,7 @@ use crate::{
 /// The default replication factor, capped by the number of registered brokers.
 const REPLICATION_FACTOR: usize = 3;
 
-impl Draft<'_> {
+impl MetadataDelta<'_> {
     pub(super) fn create_topics(
         &mut self,
         topics: &[CreateTopic],

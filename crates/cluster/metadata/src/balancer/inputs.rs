@@ -128,16 +128,16 @@ impl Balancer {
 
     /// Returns, for each broker, the brokers that cannot connect to it and so could not be its
     /// followers.
-    pub(super) fn cut_followers(&self, now: Duration) -> BTreeMap<BrokerId, Vec<BrokerId>> {
-        let mut cut = BTreeMap::<_, Vec<_>>::new();
+    pub(super) fn unreachable_followers(&self, now: Duration) -> BTreeMap<BrokerId, Vec<BrokerId>> {
+        let mut followers = BTreeMap::<_, Vec<_>>::new();
         for link in self
             .paths
             .failing()
             .filter(|link| self.is_broken(*link, now))
         {
-            cut.entry(link.to).or_default().push(link.from);
+            followers.entry(link.to).or_default().push(link.from);
         }
-        cut
+        followers
     }
 
     /// Returns the leader's size of each partition whose replica on the broker is out of sync,

@@ -84,20 +84,20 @@ impl Balancer {
             let times = self.load_balancing_moves.get(&(id, kind));
             !is_preview && times.is_some_and(|times| times.len() >= LOAD_BALANCING_MOVES_MAX)
         };
-        let cut_followers = self.cut_followers(now);
+        let unreachable_followers = self.unreachable_followers(now);
         let partition = |&(id, record): &(_, &PartitionRecord)| {
             let mut partition = Partition {
                 keeps_brokers: is_limited(id, LoadBalancing::Replicas),
                 keeps_leader: is_limited(id, LoadBalancing::Leaders),
                 ..self.partition(image, id, record, now, cutoff)
             };
-            let cut = record
+            let unreachable = record
                 .leader()
-                .and_then(|leader| cut_followers.get(&leader));
-            let cut = cut.into_iter().flatten();
+                .and_then(|leader| unreachable_followers.get(&leader));
+            let unreachable = unreachable.into_iter().flatten();
             partition
                 .unfit
-                .extend(cut.filter(|id| !partition.replicas.contains(id)));
+                .extend(unreachable.filter(|id| !partition.replicas.contains(id)));
             partition
         };
         View {

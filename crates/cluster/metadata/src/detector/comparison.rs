@@ -23,7 +23,7 @@ pub struct Thresholds {
 /// Whether the broker or disk that a reading belongs to is demoted, which decides how strictly it
 /// is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum DemotionState {
     /// Not demoted. It counts as slow only if its fastest recent probes are far slower than the
     /// other brokers' slowest.
     Trusted,
@@ -45,15 +45,15 @@ impl Thresholds {
     /// `own` counts as hung if at least half of the others make progress. It counts as slow only if
     /// it is far slower than all the others, because a busy broker is also slower than an idle
     /// broker.
-    pub fn judge(self, own: Reading, standing: Standing, others: &[Reading]) -> Option<Finding> {
+    pub fn judge(self, own: Reading, state: DemotionState, others: &[Reading]) -> Option<Finding> {
         let waiting_ms = own.waiting_ms;
         if waiting_ms >= self.hang_ms {
             let progresses = |other: &&Reading| other.typical_ms() <= waiting_ms / FACTOR;
             let is_alone = 2 * others.iter().filter(progresses).count() >= others.len();
-            return (is_alone || standing == Standing::Demoted)
+            return (is_alone || state == DemotionState::Demoted)
                 .then_some(Finding::Hung { waiting_ms });
         }
-        let own_ms = own_ms(own, standing);
+        let own_ms = own_ms(own, state);
         if own_ms < self.floor_ms {
             return None;
         }
@@ -62,9 +62,9 @@ impl Thresholds {
             let Recent {
                 median_ms, high_ms, ..
             } = other.recent?;
-            others_ms = others_ms.max(Some(match standing {
-                Standing::Trusted => high_ms.max(other.waiting_ms),
-                Standing::Demoted => median_ms,
+            others_ms = others_ms.max(Some(match state {
+                DemotionState::Trusted => high_ms.max(other.waiting_ms),
+                DemotionState::Demoted => median_ms,
             }));
         }
         let others_ms = others_ms.filter(|others_ms| {
@@ -74,16 +74,16 @@ impl Thresholds {
     }
 
     /// Returns false if no comparison could find anything wrong with `own`.
-    pub(super) fn is_exceeded(self, own: Reading, standing: Standing) -> bool {
-        own.waiting_ms >= self.hang_ms || own_ms(own, standing) >= self.floor_ms
+    pub(super) fn is_exceeded(self, own: Reading, state: DemotionState) -> bool {
+        own.waiting_ms >= self.hang_ms || own_ms(own, state) >= self.floor_ms
     }
 }
 
 /// Returns the latency by which a reading is judged. The probe in progress is left out: on a busy
 /// machine, one late probe would otherwise restart the healthy period.
-fn own_ms(own: Reading, standing: Standing) -> u64 {
-    own.recent.map_or(0, |recent| match standing {
-        Standing::Trusted => recent.least_ms,
-        Standing::Demoted => recent.median_ms,
+fn own_ms(own: Reading, state: DemotionState) -> u64 {
+    own.recent.map_or(0, |recent| match state {
+        DemotionState::Trusted => recent.least_ms,
+        DemotionState::Demoted => recent.median_ms,
     })
 }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use ottla_types::{BrokerId, DemotionCause};
 
 use super::{
-    comparison::{FACTOR, Finding, Standing, Thresholds},
+    comparison::{FACTOR, Finding, DemotionState, Thresholds},
     gauge::{DiskReading, Probes, Reading},
     load::NodeLoad,
 };
@@ -66,11 +66,11 @@ impl Link {
 }
 
 impl Report<'_> {
-    fn standing(&self, directory: Option<Uuid>) -> Standing {
+    fn demotion_state(&self, directory: Option<Uuid>) -> DemotionState {
         let mut demotions = self.demotions.iter();
         match demotions.any(|demotion| demotion.directory == directory) {
-            true => Standing::Demoted,
-            false => Standing::Trusted,
+            true => DemotionState::Demoted,
+            false => DemotionState::Trusted,
         }
     }
 
@@ -113,18 +113,18 @@ impl Diagnosis<'_> {
         for report in self.reports {
             for disk in &report.probes.disks {
                 let directory = report.directory(disk);
-                let standing = report.standing(directory);
-                if !self.disks.is_exceeded(disk.reading, standing) {
+                let state = report.demotion_state(directory);
+                if !self.disks.is_exceeded(disk.reading, state) {
                     continue;
                 }
                 let others = self.disks_to_compare(report.broker_id);
                 let path = &disk.path;
-                let symptom = match self.disks.judge(disk.reading, standing, &others) {
+                let symptom = match self.disks.judge(disk.reading, state, &others) {
                     None => continue,
                     // Load excuses only a disk that is not demoted: a demoted disk has more to
                     // write only because it has fallen behind.
                     Some(Finding::Slow { own_ms, others_ms })
-                        if standing == Standing::Trusted
+                        if state == DemotionState::Trusted
                             && (self.is_saturated(report, disk, own_ms)
                                 || self.has_only_deeper_queue(disk, own_ms, others_ms)) =>
                     {
@@ -176,7 +176,7 @@ impl Diagnosis<'_> {
 
     /// Returns whether the broker's own load explains slow pings to and from it.
     fn explains_slow_pings(&self, report: &Report<'_>) -> bool {
-        report.standing(None) == Standing::Trusted
+        report.demotion_state(None) == DemotionState::Trusted
             && (self.is_busiest(report, NodeLoad::cpu_exceeds)
                 || self.is_busiest(report, NodeLoad::network_exceeds))
     }
@@ -191,7 +191,7 @@ impl Diagnosis<'_> {
         let has_majority = 2 * trusted.count() >= self.reports.len();
         for other in self.others(broker_id) {
             for disk in &other.probes.disks {
-                let is_demoted = other.standing(other.directory(disk)) == Standing::Demoted;
+                let is_demoted = other.demotion_state(other.directory(disk)) == DemotionState::Demoted;
                 if !is_demoted || !has_majority {
                     readings.push(disk.reading);
                 }
@@ -209,7 +209,7 @@ impl Diagnosis<'_> {
             let others = self.others(report.broker_id);
             let others = Vec::from_iter(others.map(|other| other.probes.shards));
             if let Some(Finding::Hung { waiting_ms }) =
-                self.disks.judge(own, report.standing(None), &others)
+                self.disks.judge(own, report.demotion_state(None), &others)
             {
                 let symptom = Symptom {
                     cause: DemotionCause::Blocked,
@@ -276,7 +276,7 @@ impl Diagnosis<'_> {
         let rank = |report: &Report<'_>| {
             let id = report.broker_id;
             let blame = blames.get(&report.broker_id)?;
-            let is_demoted = report.standing(None) == Standing::Demoted;
+            let is_demoted = report.demotion_state(None) == DemotionState::Demoted;
             let is_spared = self.controller == Some(id);
             // A slow link of a saturated broker is not the fault of its other end.
             let is_saturated = !has_dead_link && self.explains_slow_pings(report);
@@ -297,12 +297,12 @@ impl Diagnosis<'_> {
 
     fn judge_links(&self, suspect: &Report<'_>, links: &[Link]) -> Option<Symptom> {
         let id = suspect.broker_id;
-        let standing = suspect.standing(None);
+        let state = suspect.demotion_state(None);
         let others = links.iter().filter(|link| !link.touches(id));
         let others = Vec::from_iter(others.map(|link| link.reading));
         let judge = |link: &Link| {
             let Link { from, to, reading } = *link;
-            Some(match self.links.judge(reading, standing, &others)? {
+            Some(match self.links.judge(reading, state, &others)? {
                 Finding::Hung { waiting_ms } => Symptom {
                     cause: DemotionCause::Unreachable,
                     evidence: format!(

@@ -184,7 +184,7 @@ fn slow_disk(of: i32, ms: u64) -> impl FnMut(i32, Target, u64) -> u64 {
 }
 
 /// Returns a fault in which the calls from one broker to another get no response.
-fn cut(calls: &[(i32, i32)]) -> impl FnMut(i32, Target, u64) -> u64 + '_ {
+fn dead_links(calls: &[(i32, i32)]) -> impl FnMut(i32, Target, u64) -> u64 + '_ {
     |id, target, _| match target {
         Target::Peer(peer) if calls.contains(&(id, peer)) => NEVER,
         _ => 1,
@@ -268,24 +268,24 @@ fn ten_minutes_of_random_hiccups_demote_nobody() {
 fn any_set_of_dead_links_leaves_two_connected_brokers_undemoted() {
     const CALLS: [(i32, i32); 6] = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
     for bits in 1..64 {
-        let cuts = Vec::from_iter(
+        let failed = Vec::from_iter(
             (0..6)
                 .filter(|bit| bits >> bit & 1 == 1)
                 .map(|bit| CALLS[bit]),
         );
-        let is_connected = |without: i32| cuts.iter().all(|(a, b)| *a == without || *b == without);
+        let is_connected = |without: i32| failed.iter().all(|(a, b)| *a == without || *b == without);
         let mut cluster = Cluster::new(3, 1);
-        let demoted_after = cluster.run(3_000, &mut cut(&cuts));
+        let demoted_after = cluster.run(3_000, &mut dead_links(&failed));
         // If no two brokers are connected, a second broker may be demoted after the first.
-        let second = cluster.run(1_000, &mut cut(&cuts));
-        assert_eq!(cluster.run(10_000, &mut cut(&cuts)), None, "{cuts:?}");
+        let second = cluster.run(1_000, &mut dead_links(&failed));
+        assert_eq!(cluster.run(10_000, &mut dead_links(&failed)), None, "{failed:?}");
         if (1..=3).any(is_connected) {
-            assert_eq!(second, None, "{cuts:?}");
-            assert!(demoted_after.is_some(), "{cuts:?}");
+            assert_eq!(second, None, "{failed:?}");
+            assert!(demoted_after.is_some(), "{failed:?}");
             let demoted = cluster.demoted();
             assert!(
                 matches!(demoted[..], [(id, _)] if is_connected(id)),
-                "{cuts:?}: {demoted:?}"
+                "{failed:?}: {demoted:?}"
             );
         }
     }
@@ -294,8 +294,8 @@ fn any_set_of_dead_links_leaves_two_connected_brokers_undemoted() {
 #[test]
 fn of_two_brokers_the_one_that_cannot_be_called_is_demoted_and_the_controller_is_spared() {
     let cause = DemotionCause::Unreachable;
-    Cluster::new(3, 1).expect(2, cause, 3_000, &mut cut(&[(3, 2)]));
-    Cluster::new(3, 1).expect(2, cause, 3_000, &mut cut(&[(1, 2), (2, 1)]));
+    Cluster::new(3, 1).expect(2, cause, 3_000, &mut dead_links(&[(3, 2)]));
+    Cluster::new(3, 1).expect(2, cause, 3_000, &mut dead_links(&[(1, 2), (2, 1)]));
 }
 
 #[test]
@@ -319,12 +319,12 @@ fn a_second_dead_link_moves_the_demotion_to_the_broker_with_both() {
         3,
         DemotionCause::Unreachable,
         3_000,
-        &mut cut(&[(2, 3), (3, 2)]),
+        &mut dead_links(&[(2, 3), (3, 2)]),
     );
     let isolated = [(2, 3), (3, 2), (1, 2), (2, 1)];
     let began_ms = cluster.now_ms;
     while cluster.demoted() != [(2, DemotionCause::Unreachable)] {
-        assert!(cluster.run(3_000, &mut cut(&isolated)).is_some());
+        assert!(cluster.run(3_000, &mut dead_links(&isolated)).is_some());
     }
     assert!(cluster.now_ms - began_ms <= 3_000);
 }
@@ -443,7 +443,7 @@ fn a_hung_disk_is_demoted_whatever_its_load() {
         2,
         DemotionCause::Unreachable,
         3_000,
-        &mut cut(&[(1, 2), (3, 2)]),
+        &mut dead_links(&[(1, 2), (3, 2)]),
     );
 }
 

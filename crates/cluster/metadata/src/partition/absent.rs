@@ -11,7 +11,7 @@ use ottla_types::{BrokerEpoch, BrokerId};
 
 use super::PartitionRecord;
 use super::leadership::AbsentLog;
-use super::replicas::{Replica, Standing};
+use super::replicas::{Replica, ReplicaState};
 use crate::{BrokerRecord, Registration};
 
 impl AbsentLog {
@@ -102,7 +102,7 @@ pub(super) fn restore(record: &mut PartitionRecord, broker_id: BrokerId, epoch: 
             .update(broker_id, Replica::end_rereplication);
         record.replicas.set_all_last_known();
     } else {
-        record.replicas.set_standing(broker_id, Standing::Eligible);
+        record.replicas.set_state(broker_id, ReplicaState::Eligible);
     }
     record
         .leadership

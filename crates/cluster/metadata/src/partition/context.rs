@@ -97,7 +97,7 @@ impl Electable {
 
     /// Returns a broker's penalty in elections: 0 if healthy, 1 in maintenance, 2 if demoted, 3 if
     /// full, 4 if stuck. The lowest penalty wins.
-    pub(crate) fn handicap(&self, broker: BrokerId) -> usize {
+    pub(crate) fn penalty(&self, broker: BrokerId) -> usize {
         let grades = [&self.in_maintenance, &self.demoted, &self.full, &self.stuck];
         let worst = grades.iter().rposition(|grade| grade.contains(&broker));
         worst.map_or(0, |worst| worst + 1)
@@ -108,6 +108,6 @@ impl Electable {
     pub(crate) fn first_of(&self, members: &[BrokerId]) -> Option<BrokerId> {
         let members = in_order(members);
         let electable = members.iter().filter(|id| self.brokers.contains(id));
-        electable.copied().min_by_key(|id| self.handicap(*id))
+        electable.copied().min_by_key(|id| self.penalty(*id))
     }
 }

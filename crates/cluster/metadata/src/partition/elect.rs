@@ -16,7 +16,7 @@ use super::comparison;
 use super::context::{Context, Electable};
 use super::leadership::Leadership;
 use super::membership::{Departure, clear_elr_at_min_isr, leave, replace_isr};
-use super::replicas::{Replica, Standing};
+use super::replicas::{Replica, ReplicaState};
 
 /// An election that a client or the controller asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +54,8 @@ impl PartitionRecord {
             self.leader() != Some(*id)
                 && self.isr().contains(id)
                 && electable.brokers.contains(id)
-                && electable.handicap(*id)
-                    <= self.leader().map_or(0, |leader| electable.handicap(leader))
+                && electable.penalty(*id)
+                    <= self.leader().map_or(0, |leader| electable.penalty(leader))
         })
     }
 
@@ -166,7 +166,7 @@ pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &El
     let electable = electable.for_partition(record);
     if let Some(leader) = record.leader()
         && let Some(successor) = electable.first_of(&record.isr().to_vec())
-        && electable.handicap(successor) < electable.handicap(leader)
+        && electable.penalty(successor) < electable.penalty(leader)
     {
         lead(record, successor);
     }
@@ -226,8 +226,8 @@ pub(super) fn lead_alone(record: &mut PartitionRecord, leader: BrokerId, min_isr
 /// Elects a leader uncleanly. It becomes the only ISR member, and its log is authoritative.
 fn lead_uncleanly(record: &mut PartitionRecord, leader: BrokerId) {
     lead(record, leader);
-    record.replicas.update_known(Replica::demote);
-    record.replicas.set_standing(leader, Standing::InSync);
+    record.replicas.update_known(Replica::mark_behind);
+    record.replicas.set_state(leader, ReplicaState::InSync);
     record.recovering = true;
     record.last_unclean_epoch = Some(record.leader_epoch.next());
 }

@@ -151,7 +151,7 @@ pub(super) fn on_event(record: &mut PartitionRecord, event: InheritEvent<'_>) ->
         }
         InheritEvent::Restoring { source, last_epoch } => {
             record.leadership = Leadership::Restoring(Box::new(source));
-            record.replicas.update_known(Replica::demote);
+            record.replicas.update_known(Replica::mark_behind);
             record.leader_epoch = last_epoch.next();
             // The producers of the restored topic may still be running, and may write to this topic
             // too (guarantee `ids-never-reused`).

@@ -5,7 +5,7 @@ use ottla_types::{BrokerId, FlushMode, Level};
 
 use super::PartitionRecord;
 use super::context::Context;
-use super::replicas::{Replica, Standing};
+use super::replicas::{Replica, ReplicaState};
 
 /// Why a replica stops serving, which decides whether it can still be elected cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub(super) fn leave(
                 }
                 record
                     .replicas
-                    .set_standing(broker_id, Standing::Rereplicating);
+                    .set_state(broker_id, ReplicaState::Rereplicating);
             }
         }
         Departure::DiskFailed(mode) => {
@@ -85,7 +85,7 @@ pub(super) fn leave(
             if compares_logs && record.is_complete_on(broker_id) {
                 record
                     .replicas
-                    .set_standing(broker_id, Standing::Rereplicating);
+                    .set_state(broker_id, ReplicaState::Rereplicating);
                 record.replicas.set_last_known(&[]);
                 record
                     .leadership
@@ -109,7 +109,7 @@ pub(super) fn leave(
         // The replica also leaves the last known ELR, because any other replica may have more data.
         Departure::Missing { .. } | Departure::Replaced => {
             record.replicas.update(broker_id, |replica| {
-                replica.standing = Standing::Rereplicating;
+                replica.state = ReplicaState::Rereplicating;
                 replica.is_last_known = false;
             });
         }
@@ -129,7 +129,7 @@ fn leaves_no_live_member(record: &PartitionRecord, broker_id: BrokerId, cx: Cont
 /// replicas lost data too.
 fn distrust(record: &mut PartitionRecord, broker_id: BrokerId, cx: Context<'_>) {
     if record.is_complete_on(broker_id) {
-        record.replicas.update(broker_id, Replica::demote);
+        record.replicas.update(broker_id, Replica::mark_behind);
         add_to_last_known_elr(record, broker_id, cx);
     }
 }
@@ -152,12 +152,12 @@ fn add_to_last_known_elr(record: &mut PartitionRecord, broker_id: BrokerId, cx: 
 /// Replaces the ISR. If it is then below the min ISR, the removed members enter the ELR.
 pub(super) fn replace_isr(record: &mut PartitionRecord, isr: &[BrokerId], min_isr: usize) {
     record.replicas.update_known(|replica| {
-        if replica.standing == Standing::InSync {
-            replica.standing = Standing::Eligible;
+        if replica.state == ReplicaState::InSync {
+            replica.state = ReplicaState::Eligible;
         }
     });
     for &member in isr {
-        record.replicas.set_standing(member, Standing::InSync);
+        record.replicas.set_state(member, ReplicaState::InSync);
     }
     clear_elr_at_min_isr(record, min_isr);
 }
@@ -167,8 +167,8 @@ pub(super) fn replace_isr(record: &mut PartitionRecord, isr: &[BrokerId], min_is
 pub(super) fn clear_elr_at_min_isr(record: &mut PartitionRecord, min_isr: usize) {
     if record.leader().is_some() && record.isr().len() >= min_isr {
         record.replicas.update_known(|replica| {
-            if replica.standing == Standing::Eligible {
-                replica.demote();
+            if replica.state == ReplicaState::Eligible {
+                replica.mark_behind();
             }
         });
     }
@@ -180,7 +180,7 @@ pub(super) fn restrict(record: &mut PartitionRecord, replicas: Vec<BrokerId>) {
     let stays = |id: &BrokerId| replicas.contains(id);
     record.replicas.update_known(|replica| {
         if !stays(&replica.broker_id) {
-            replica.standing = Standing::Behind;
+            replica.state = ReplicaState::Behind;
             replica.is_last_known = false;
         }
     });

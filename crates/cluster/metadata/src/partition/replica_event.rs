@@ -9,7 +9,7 @@ use super::elect::{
 use super::leadership::ReportedLog;
 use super::membership::{Departure, leave, replace_isr};
 use super::reassignment::complete;
-use super::replicas::{Replica, Standing};
+use super::replicas::{Replica, ReplicaState};
 use super::restart::{FoundLog, Restart, on_restart};
 use super::{PartitionRecord, absent, comparison, offline};
 use crate::{BrokerRecord, ComparedLog, ReplicaCondition};
@@ -123,7 +123,7 @@ fn on_damage(record: &mut PartitionRecord, damaged: BrokerId, cx: Context<'_>) -
     }
     let electable = cx.electable.for_partition(record);
     let mut without = record.clone();
-    without.replicas.update(damaged, Replica::demote);
+    without.replicas.update(damaged, Replica::mark_behind);
     without.leadership.depose(damaged);
     elect_with(&mut without, cx, false);
     // Require a live leader: one that just died may have held the only other copy.
@@ -161,8 +161,8 @@ fn on_stale_leader(
         .update_vacancy(|vacancy| vacancy.leader_was_stale = true);
     // Replicas in sync with the stale leader lack the same records.
     record.replicas.update_known(|replica| {
-        if replica.standing == Standing::InSync && replica.broker_id != reporter {
-            replica.demote();
+        if replica.state == ReplicaState::InSync && replica.broker_id != reporter {
+            replica.mark_behind();
         }
     });
     record.replicas.set_last_known(&[]);

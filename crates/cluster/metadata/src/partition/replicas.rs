@@ -8,7 +8,7 @@ use crate::{DiskFault, MissedOutage};
 
 /// What the controller knows about the records in a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ReplicaState {
     /// In the ISR.
     InSync,
     /// In the ELR: the replica left the ISR, and nothing has been committed since (KIP-966).
@@ -20,12 +20,12 @@ pub(super) enum Standing {
     Rereplicating,
 }
 
-impl Standing {
+impl ReplicaState {
     /// Returns whether the replica has all committed records, so that its election is clean.
     pub(super) fn is_complete(self) -> bool {
         match self {
-            Standing::InSync | Standing::Eligible => true,
-            Standing::Behind | Standing::Rereplicating => false,
+            ReplicaState::InSync | ReplicaState::Eligible => true,
+            ReplicaState::Behind | ReplicaState::Rereplicating => false,
         }
     }
 }
@@ -34,7 +34,7 @@ impl Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Replica {
     pub(super) broker_id: BrokerId,
-    pub(super) standing: Standing,
+    pub(super) state: ReplicaState,
     /// Whether the replica is in the last known ELR. This is independent of `state`, because a
     /// complete log may come back after all replicas have become candidates.
     pub(super) is_last_known: bool,
@@ -47,7 +47,7 @@ impl Replica {
     fn new(broker_id: BrokerId) -> Replica {
         Replica {
             broker_id,
-            standing: Standing::Behind,
+            state: ReplicaState::Behind,
             is_last_known: false,
             disk_fault: None,
             missed_outage: None,
@@ -59,15 +59,15 @@ impl Replica {
     }
 
     /// Takes the replica out of the ISR or ELR.
-    pub(super) fn demote(&mut self) {
-        if self.standing.is_complete() {
-            self.standing = Standing::Behind;
+    pub(super) fn mark_behind(&mut self) {
+        if self.state.is_complete() {
+            self.state = ReplicaState::Behind;
         }
     }
 
     pub(super) fn end_rereplication(&mut self) {
-        if self.standing == Standing::Rereplicating {
-            self.standing = Standing::Behind;
+        if self.state == ReplicaState::Rereplicating {
+            self.state = ReplicaState::Behind;
         }
     }
 }
@@ -139,8 +139,8 @@ impl Replicas {
         });
     }
 
-    pub(super) fn set_standing(&mut self, broker_id: BrokerId, standing: Standing) {
-        self.update(broker_id, |replica| replica.standing = standing);
+    pub(super) fn set_state(&mut self, broker_id: BrokerId, state: ReplicaState) {
+        self.update(broker_id, |replica| replica.state = state);
     }
 
     pub(super) fn set_disk_fault(&mut self, broker_id: BrokerId, fault: Option<DiskFault>) {

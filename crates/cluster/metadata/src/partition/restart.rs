@@ -8,7 +8,7 @@ use super::context::Context;
 use super::leadership::Leadership;
 use super::membership::{Departure, leave};
 use super::offline::{self, DirectoryChange};
-use super::replicas::{Replica, Standing};
+use super::replicas::{Replica, ReplicaState};
 use super::{PartitionRecord, absent, comparison};
 use crate::{BrokerRecord, Registration};
 
@@ -99,7 +99,7 @@ pub(super) fn on_restart(
         if is_other_disk || log.is_damaged {
             record
                 .replicas
-                .set_standing(broker_id, Standing::Rereplicating);
+                .set_state(broker_id, ReplicaState::Rereplicating);
         }
         return;
     }
@@ -109,7 +109,7 @@ pub(super) fn on_restart(
         if is_replaced {
             record
                 .replicas
-                .set_standing(broker_id, Standing::Rereplicating);
+                .set_state(broker_id, ReplicaState::Rereplicating);
         }
         if is_replaced || log.is_damaged {
             lose_recovered_replica(record, broker_id);
@@ -158,7 +158,7 @@ pub(super) fn on_restart_while_soft_deleted(
         .as_ref()
         .is_some_and(|change| change.may_be_outdated(record));
     if lost_records || has_outdated || restart.data != DataState::Clean {
-        record.replicas.update(broker_id, Replica::demote);
+        record.replicas.update(broker_id, Replica::mark_behind);
         lose_recovered_replica(record, broker_id);
     }
     absent::recognize(record, registration, broker_epoch, lost_records);
@@ -170,7 +170,7 @@ pub(super) fn on_restart_while_soft_deleted(
 pub(super) fn on_quorum_recovery(record: &mut PartitionRecord, level: Level) {
     doubt_restore(record);
     let members = [record.isr().to_vec(), record.elr().to_vec()].concat();
-    record.replicas.update_known(Replica::demote);
+    record.replicas.update_known(Replica::mark_behind);
     record.leadership.vacate();
     record.leadership.update_vacancy(|vacancy| {
         vacancy.reported_logs.clear();

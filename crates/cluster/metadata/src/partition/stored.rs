@@ -13,7 +13,7 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
 
 use super::inherited::Inherited;
 use super::leadership::{AbsentLog, Leadership, ReportedLog, Vacancy};
-use super::replicas::{Replicas, Standing};
+use super::replicas::{Replicas, ReplicaState};
 use super::{PartitionRecord as State, Placement};
 use crate::{DiskFault, LogComparison, MissedMarker, MissedOutage, Promotion, RestoreSource};
 
@@ -172,13 +172,13 @@ impl PartitionRecord {
         let mut replicas = Replicas::default();
         replicas.assign(self.replicas.clone());
         for &id in &self.rereplicating {
-            replicas.set_standing(id, Standing::Rereplicating);
+            replicas.set_state(id, ReplicaState::Rereplicating);
         }
         for &id in &self.elr {
-            replicas.set_standing(id, Standing::Eligible);
+            replicas.set_state(id, ReplicaState::Eligible);
         }
         for &id in &self.isr {
-            replicas.set_standing(id, Standing::InSync);
+            replicas.set_state(id, ReplicaState::InSync);
         }
         replicas.set_last_known(&self.last_known_elr);
         for (&id, fault) in &self.disk_faults {

@@ -62,9 +62,9 @@ impl ControllerNode {
             if !is_lost {
                 continue;
             }
-            let testimony = self.testimony(id, brokers, limits, now);
-            lost.extend((testimony != Testimony::Gone).then_some(id));
-            reached += usize::from(testimony == Testimony::Reached);
+            let peer_reports = self.peer_reports(id, brokers, limits, now);
+            lost.extend((peer_reports != PeerReports::Gone).then_some(id));
+            reached += usize::from(peer_reports == PeerReports::Reached);
         }
         // If only one broker is lost and no peer reaches it, either end may be at fault, so do not
         // resign.
@@ -74,30 +74,30 @@ impl ControllerNode {
 
     /// Returns whether the live brokers on other nodes get responses to their pings of the broker
     /// `id`.
-    pub(super) fn testimony(
+    pub(super) fn peer_reports(
         self,
         id: BrokerId,
         brokers: &BTreeMap<BrokerId, Session>,
         limits: &Limits,
         now: Instant,
-    ) -> Testimony {
-        let mut testimony = Testimony::None;
+    ) -> PeerReports {
+        let mut peer_reports = PeerReports::None;
         for (other, witness) in brokers {
             if *other == self.node_id || !witness.is_live(limits, now) || !witness.pings(id) {
                 continue;
             }
             if witness.has_waited_for(id, limits.quiet() / 2) {
-                return Testimony::Gone;
+                return PeerReports::Gone;
             }
-            testimony = Testimony::Reached;
+            peer_reports = PeerReports::Reached;
         }
-        testimony
+        peer_reports
     }
 }
 
 /// What other brokers report about a broker that the controller has lost contact with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Testimony {
+pub(super) enum PeerReports {
     None,
     Reached,
     /// At least one other broker gets no response from that broker either.

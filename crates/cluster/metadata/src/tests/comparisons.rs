@@ -20,7 +20,7 @@ fn stopped(replicas: &[i32]) -> (World, PartitionId) {
 }
 
 /// After an outage, broker 3 starts a log comparison with leader 1, whose log ends at offset 5.
-fn challenged() -> (World, PartitionId, LeaderEpoch) {
+fn with_log_comparison() -> (World, PartitionId, LeaderEpoch) {
     let (mut world, id) = stopped(&[1, 2, 3]);
     world.start(1);
     world.start(3);
@@ -89,7 +89,7 @@ fn a_replica_that_copied_the_leaders_log_does_not_confirm_that_log() {
 #[test]
 fn a_follower_with_a_longer_log_is_elected_unless_the_leaders_log_has_grown() {
     for (final_end, leader) in [(5, 3), (6, 1)] {
-        let (mut world, id, led_in) = challenged();
+        let (mut world, id, led_in) = with_log_comparison();
         world.start(2);
         compare(&mut world, 1, id, led_in, 5);
         compare(&mut world, 2, id, led_in.next(), 5);
@@ -105,11 +105,11 @@ fn a_follower_with_a_longer_log_is_elected_unless_the_leaders_log_has_grown() {
 
 #[test]
 fn a_log_comparison_ends_when_either_broker_stops() {
-    let (mut world, id, _) = challenged();
+    let (mut world, id, _) = with_log_comparison();
     world.fence(3);
     assert_eq!(world.record(id).leader(), Some(BrokerId(1)));
 
-    let (mut world, id, _) = challenged();
+    let (mut world, id, _) = with_log_comparison();
     world.start(2);
     world.fence(1);
     assert_eq!(world.record(id).leader(), Some(BrokerId(2)));

@@ -115,7 +115,7 @@ impl Model {
     }
 
     /// Discards the modelled log of a damaged replica once it has left the ISR and ELR.
-    fn cut(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
+    fn truncate(&mut self, world: &World, damaged: BrokerId, id: PartitionId) {
         let record = world.record(id);
         let counts = record.isr().contains(&damaged) || record.elr().contains(&damaged);
         if record.leader().is_some() && !counts {
@@ -228,7 +228,7 @@ pub(super) fn run(steps: &[Step]) -> World {
             ..
         } = &command
         {
-            model.cut(&world, *broker_id, partitions[0]);
+            model.truncate(&world, *broker_id, partitions[0]);
         }
     }
     world

@@ -46,7 +46,7 @@ fn mirroring() -> World {
     world
 }
 
-fn cut(world: &World, end: i64) -> MirrorChange {
+fn consistent_cut(world: &World, end: i64) -> MirrorChange {
     let end = Offset::saturating(end);
     MirrorChange::Cut {
         replaces: world.folded.mirror_cut("m").version,
@@ -66,8 +66,8 @@ fn a_promotion_needs_a_consistent_cut_and_uses_the_last_one() {
     let mut world = mirroring();
     let id = part(7, 0);
     assert!(!accepts(&mut world, MirrorChange::SetState(FORCED)));
-    let first = cut(&world, 10);
-    let stale = cut(&world, 11);
+    let first = consistent_cut(&world, 10);
+    let stale = consistent_cut(&world, 11);
     assert!(accepts(&mut world, first) && !accepts(&mut world, stale));
     let promote = |version| MirrorChange::Promote {
         state: FORCED,
@@ -106,7 +106,7 @@ fn a_promotion_needs_a_consistent_cut_and_uses_the_last_one() {
 #[test]
 fn recopying_a_deleted_topic_under_another_id_invalidates_the_consistent_cut() {
     let mut world = mirroring();
-    let first = cut(&world, 10);
+    let first = consistent_cut(&world, 10);
     assert!(accepts(&mut world, first));
     let topic = TopicRef::Id(topic_id(7));
     let delay = None;
@@ -182,7 +182,7 @@ fn a_mirror_gap_stays_until_accepted_and_a_quorum_recovery_adds_an_unknown_gap()
         &mut world,
         MirrorChange::AddGap(topic_id(7), Gap::PossibleMarker)
     ));
-    let later = cut(&world, 10);
+    let later = consistent_cut(&world, 10);
     assert!(accepts(&mut world, later));
     assert_eq!(gaps(&world), [Gap::PossibleMarker]);
     assert!(accepts(&mut world, MirrorChange::AcceptGaps));

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::{
     Reason,
     layout::{Layout, scatter},
-    load_balancing::{level, narrows},
+    load_balancing::{balance, narrows},
 };
 
 /// A difference in write load up to this many bytes per second never causes a leader change.
@@ -28,7 +28,7 @@ struct Leaders<'a, 'b> {
 }
 
 impl Layout<'_> {
-    pub(super) fn level_leaders(&mut self) {
+    pub(super) fn balance_leaders(&mut self) {
         let size = self.nodes.len();
         let mut leaders = Leaders {
             counts: vec![0; size],
@@ -44,20 +44,20 @@ impl Layout<'_> {
             .iter_mut()
             .flatten()
             .for_each(|offers| scatter(offers));
-        while leaders.level_counts() || leaders.level_rates() {}
+        while leaders.balance_counts() || leaders.balance_rates() {}
     }
 }
 
 impl Leaders<'_, '_> {
-    fn level_counts(&mut self) -> bool {
+    fn balance_counts(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.counts[node]);
         let count = |this: &Self, node: usize| this.counts[node];
         let tolerance = tolerance.max(1);
         let direct = |this: &mut Self, from, to| this.pass_on(&[to, from]);
         let chained =
             |this: &mut Self, from, to| this.path(from, to).is_some_and(|path| this.pass_on(&path));
-        level(self, peers.clone(), tolerance, count, direct)
-            || level(self, peers, tolerance, count, chained)
+        balance(self, peers.clone(), tolerance, count, direct)
+            || balance(self, peers, tolerance, count, chained)
     }
 
     /// Returns the shortest chain of brokers that can each take a leadership from the next, from
@@ -98,7 +98,7 @@ impl Leaders<'_, '_> {
 
     /// Balances write load by swapping the leaderships of a busy and a quiet partition, which keeps
     /// the leader counts unchanged.
-    fn level_rates(&mut self) -> bool {
+    fn balance_rates(&mut self) -> bool {
         let (peers, tolerance) = self.layout.peers(|node| self.rates[node]);
         let tolerance = (tolerance * RATE_TOLERANCE_FACTOR).max(RATE_TOLERANCE_MIN);
         let exchange = |this: &mut Self, from: usize, to: usize| {
@@ -123,7 +123,7 @@ impl Leaders<'_, '_> {
             }
             pair.is_some()
         };
-        level(
+        balance(
             self,
             peers,
             tolerance,

@@ -15,7 +15,7 @@ const MARGIN_FRACTION: u64 = 4;
 
 /// Calls `step(state, from, to)` for pairs of brokers whose loads differ by more than `tolerance`,
 /// until no step succeeds. Returns whether any step did.
-pub(super) fn level<S>(
+pub(super) fn balance<S>(
     state: &mut S,
     peers: Vec<usize>,
     tolerance: u64,
@@ -60,11 +60,11 @@ pub(super) fn narrows(amount: u64, gap: u64) -> bool {
 
 impl Layout<'_> {
     /// Balances bytes and, once those are even, replica counts. Returns whether any replica moved.
-    pub(super) fn level_replicas(&mut self) -> bool {
-        self.level_by(Reason::Bytes) || self.level_by(Reason::Replicas)
+    pub(super) fn balance_replicas(&mut self) -> bool {
+        self.balance_by(Reason::Bytes) || self.balance_by(Reason::Replicas)
     }
 
-    fn level_by(&mut self, reason: Reason) -> bool {
+    fn balance_by(&mut self, reason: Reason) -> bool {
         let load = |layout: &Layout<'_>, node: usize| match reason {
             Reason::Bytes => layout.nodes[node].weight,
             _ => layout.nodes[node].count,
@@ -122,6 +122,6 @@ impl Layout<'_> {
             layout.change(movable[at].partition, Some(from), Some(to), reason);
             true
         };
-        level(self, peers, tolerance, load, step)
+        balance(self, peers, tolerance, load, step)
     }
 }

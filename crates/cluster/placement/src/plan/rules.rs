@@ -61,8 +61,8 @@ impl Layout<'_> {
         let candidates = self.candidates(partition);
         candidates.clone().next().ok_or(Obstacle::NoBroker)?;
         let percent = limit.max(REQUIRED_PERCENT_MAX);
-        let roomy = candidates.filter(|node| self.nodes[*node].has_space(bytes, percent));
-        let best = roomy.min_by_key(|&node| {
+        let with_space = candidates.filter(|node| self.nodes[*node].has_space(bytes, percent));
+        let best = with_space.min_by_key(|&node| {
             let is_tight = !self.nodes[node].has_space(bytes, limit);
             let crowd = self.in_rack_of(partition, node);
             (crowd, is_tight, self.load_for(partition, node))

@@ -51,7 +51,7 @@ fn report(links: &mut Links, to_me: Reading, between: Reading, disks: [u64; 2], 
     }
 }
 
-fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
+fn penalized(links: &Links, now: Instant) -> Vec<i32> {
     let thresholds = |floor_ms| Thresholds {
         floor_ms,
         hang_ms: 2_000,
@@ -61,8 +61,8 @@ fn handicapped(links: &Links, now: Instant) -> Vec<i32> {
         links: thresholds(100),
         confirmation: Duration::ZERO,
     };
-    let is_handicapped = |id: &i32| links.handicap(BrokerId(*id), Some(settings), now).is_some();
-    (1..=3).filter(is_handicapped).collect()
+    let has_penalty = |id: &i32| links.penalty(BrokerId(*id), Some(settings), now).is_some();
+    (1..=3).filter(has_penalty).collect()
 }
 
 #[test]
@@ -89,30 +89,30 @@ fn a_fast_voter_that_falls_silent_no_longer_keeps_the_timeouts_short() {
 #[test]
 fn a_voter_that_the_others_cannot_reach_has_a_penalty_until_their_reports_expire() {
     let (mut links, now) = pinged([Some(1), Some(1)]);
-    let cut = Reading {
+    let down = Reading {
         waiting_ms: 1_500,
         ..steady(1)
     };
-    report(&mut links, cut, steady(1), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [1]);
+    report(&mut links, down, steady(1), [1, 1], now);
+    assert_eq!(penalized(&links, now), [1]);
     assert_eq!(links.report_of(BrokerId(2), now + REPORT_AGE_MAX), None);
-    assert_eq!(handicapped(&links, now + REPORT_AGE_MAX), [0; 0]);
-    report(&mut links, steady(1), cut, [1, 1], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now + REPORT_AGE_MAX), [0; 0]);
+    report(&mut links, steady(1), down, [1, 1], now);
+    assert_eq!(penalized(&links, now), [0; 0]);
     assert_eq!([1, 2].map(|id| links.reach(BrokerId(id), now)), [3, 2]);
 }
 
 #[test]
 fn a_leader_with_a_dead_link_yields_only_to_a_voter_that_reaches_more_voters() {
     let (mut links, now) = pinged([Some(1), None]);
-    for (waiting_ms, is_outreached) in [(0, true), (5_000, false)] {
+    for (waiting_ms, has_better_connected_voter) in [(0, true), (5_000, false)] {
         let to_third = Reading {
             waiting_ms,
             ..steady(1)
         };
         report(&mut links, steady(1), to_third, [1, 1], now);
         links.on_failure(BrokerId(3));
-        assert_eq!(links.is_outreached(now), is_outreached);
+        assert_eq!(links.has_better_connected_voter(now), has_better_connected_voter);
     }
 }
 
@@ -120,12 +120,12 @@ fn a_leader_with_a_dead_link_yields_only_to_a_voter_that_reaches_more_voters() {
 fn a_slow_voter_has_a_penalty_only_if_the_other_voters_are_faster() {
     let (mut links, now) = pinged([Some(600), Some(600)]);
     report(&mut links, steady(600), steady(1), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [1]);
+    assert_eq!(penalized(&links, now), [1]);
     report(&mut links, steady(600), steady(600), [1, 1], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now), [0; 0]);
 
     links.on_disk_probe(now - Duration::from_secs(3));
-    assert_eq!(handicapped(&links, now), [1]);
+    assert_eq!(penalized(&links, now), [1]);
     report(&mut links, steady(600), steady(600), [2_500, 2_500], now);
-    assert_eq!(handicapped(&links, now), [0; 0]);
+    assert_eq!(penalized(&links, now), [0; 0]);
 }

@@ -177,8 +177,8 @@ mod tests {
         let size = decode_body::<SnapshotHeader>(&bodies[0])
             .unwrap()
             .size_bytes;
-        for cut in 0..bodies[0].len() {
-            assert!(decode_body::<SnapshotHeader>(&bodies[0][..cut]).is_err());
+        for length in 0..bodies[0].len() {
+            assert!(decode_body::<SnapshotHeader>(&bodies[0][..length]).is_err());
         }
         let collect = |size, end| {
             let chunks = futures::stream::iter(bodies[1..end].iter().cloned().map(Ok));

@@ -34,13 +34,13 @@ pub(super) struct Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Link;
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: ReplicaKey, node: &Address) -> Link {
+    async fn new_client(&mut self, target: ReplicaKey, node: &Address) -> RaftConnection {
         // Prefer the configured address, which may be newer than the one in the stored membership.
         let configured = self.peers.voters().get(&target.node_id).map(Voter::address);
         let client = self.peers.client_at(configured.as_ref().unwrap_or(node));
-        Link {
+        RaftConnection {
             peers: self.peers.clone(),
             shared: self.shared.clone(),
             target,
@@ -52,7 +52,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// A connection to one raft peer. Messages name its directory id, so a node with a replaced disk
 /// rejects them.
-pub(super) struct Link {
+pub(super) struct RaftConnection {
     peers: Arc<Peers>,
     shared: Arc<Shared>,
     target: ReplicaKey,
@@ -60,7 +60,7 @@ pub(super) struct Link {
     heartbeats: CallStream<RaftMessage, RaftMessage>,
 }
 
-impl Link {
+impl RaftConnection {
     fn client(&self) -> Result<RaftClient<Channel>, Unreachable<TypeConfig>> {
         let missing = || Unreachable::from_string(format!("no address for {}", self.target));
         self.client.clone().ok_or_else(missing)
@@ -112,7 +112,7 @@ impl Link {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Link {
+impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = Vec<u8>;
 
     async fn append_entries(

@@ -46,7 +46,7 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
         let own = image.broker(broker.broker_id());
         let own = own.filter(|record| Some(record.epoch) == broker.broker_epoch());
         let mut is_done = match own {
-            Some(own) => declare_cordon(&broker, &config, &image, own).await,
+            Some(own) => update_cordon_flag(&broker, &config, &image, own).await,
             None => true,
         };
         let serving = own.filter(|own| own.in_service());
@@ -89,7 +89,7 @@ pub(super) async fn run(broker: BrokerHandle, config: Arc<ServerConfig>) {
 
 /// Sets the broker's `Cordoned` flag if all its working log directories are cordoned, and clears it
 /// otherwise. Returns false if the flag is out of date and could not be changed.
-async fn declare_cordon(
+async fn update_cordon_flag(
     broker: &BrokerHandle,
     config: &ServerConfig,
     image: &Image,
