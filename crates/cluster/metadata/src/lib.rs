@@ -21,7 +21,7 @@ pub mod clock;
 pub mod codec;
 mod command;
 mod config_resource;
-mod declarations;
+mod static_config;
 mod degradation;
 mod demotion;
 pub mod detector;
