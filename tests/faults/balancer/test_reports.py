@@ -50,7 +50,7 @@ def test_the_coming_repair_is_shown(start_cluster: Start) -> None:
     assert "will be rebuilt on other brokers" in http.get(cluster.nodes[1].http, "/brokers/balancer", 30)[1]
 
 
-def test_a_wait_for_leveling_fails_during_maintenance(start_cluster: Start) -> None:
+def test_a_wait_for_load_balancing_fails_during_maintenance(start_cluster: Start) -> None:
     cluster = start_cluster(SETTINGS, brokers=2, controllers=1)
     cluster.cli.run("topic create orders -p 12 -r 2")
     cluster.cli.run("broker maintenance 2 on")

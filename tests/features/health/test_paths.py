@@ -45,7 +45,9 @@ def test_a_slow_disk_is_named_everywhere(cluster: OttlaProcesses, workspace: Pat
     _expect(cluster, "cluster health --safe-to-stop 1", 1, "would be below min ISR")
     until("/readyz", 30, lambda: evidence in http.get(address, "/readyz", 30)[1])
     until("a serving broker", 30, lambda: http.is_serving(address))
-    assert 'ottla_broker_impaired{kind="demoted"} 1' in http.get(address, "/metrics", 30)[1]
+    metrics = http.get(address, "/metrics", 30)[1]
+    assert 'ottla_broker_degraded{kind="demoted"} 1' in metrics
+    assert 'ottla_broker_impaired{kind="demoted"} 1' in metrics, "the deprecated name is still exported"
     for path in ("", "brokers/3"):
         until("the console", 30, lambda path=path: evidence in str(Site(address).get(path).texts(".evidence")))
     shim.clear()

@@ -93,7 +93,7 @@ tests:
   # A demotion, then a cut link, and then a node that is down, which has its own alert.
   - interval: 1m
     input_series:
-      - series: ottla_broker_impaired{kafka_cluster="a", instance="n1", kind="demoted"}
+      - series: ottla_broker_degraded{kafka_cluster="a", instance="n1", kind="demoted"}
         values: 0+0x9 1+0x9 0+0x19
       - series: ottla_link_round_trip_seconds{kafka_cluster="a", instance="n1", role="controller", peer="2"}
         values: 1+0x19 60+60x19

@@ -51,7 +51,7 @@ impl<Q: Clone, R> CallStream<Q, R> {
         }
         let (requests, queue) = mpsc::channel(1);
         let is_queued = requests.try_send(request).is_ok();
-        debug_assert!(is_queued, "a new channel has room");
+        debug_assert!(is_queued, "a new channel has a free slot");
         let responses = open(ReceiverStream::new(queue)).await?.into_inner();
         self.receive(OpenStream {
             requests,

@@ -118,7 +118,7 @@ impl Elections {
                 campaign_term = state.term;
                 // Pause here too: a candidate that starts another election does not change its role.
                 self.contact.hold();
-                tracing::info!(term = state.term, "standing for election");
+                tracing::info!(term = state.term, "becoming a candidate for election");
                 not_before =
                     self.after(self.timing.vote_timeout + self.quorum.election_extension());
             }

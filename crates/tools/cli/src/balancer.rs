@@ -144,7 +144,7 @@ pub(crate) fn show(session: &Session, status: &BalancerStatus) -> Outcome {
     }
     if status.unmanaged > 0 {
         text += &format!(
-            "leveling skips {} until `ottla cluster balance adopt`\n",
+            "load balancing skips {} until `ottla cluster balance adopt`\n",
             show_partitions(status.unmanaged)
         );
     }

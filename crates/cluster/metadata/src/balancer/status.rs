@@ -479,23 +479,26 @@ impl Hold {
     fn describe(self) -> String {
         match self {
             Hold::Starting(id) => format!("all moves wait for broker {id}, which has just started"),
-            Hold::Paused => "repair and leveling are paused".to_owned(),
-            Hold::Outage => "repair and leveling wait while most brokers are down".to_owned(),
-            Hold::Unavailable(id) => format!("leveling waits while broker {id} is down"),
-            Hold::Maintenance(id) => format!("leveling waits while broker {id} is in maintenance"),
-            Hold::NoUsage(id) => format!("leveling waits for the disk usage of broker {id}"),
+            Hold::Paused => "repair and load balancing are paused".to_owned(),
+            Hold::Outage => "repair and load balancing wait while most brokers are down".to_owned(),
+            Hold::Unavailable(id) => format!("load balancing waits while broker {id} is down"),
+            Hold::Maintenance(id) => {
+                format!("load balancing waits while broker {id} is in maintenance")
+            }
+            Hold::NoUsage(id) => format!("load balancing waits for the disk usage of broker {id}"),
             Hold::Unreachable(Link { from, to }) => format!(
-                "leveling waits while broker {from} cannot reach broker {to}: check the network, \
-                 and the advertised.listeners of broker {to}"
+                "load balancing waits while broker {from} cannot reach broker {to}: check the \
+                 network, and the advertised.listeners of broker {to}"
             ),
             Hold::Demoted(id) => {
-                format!("leveling waits while broker {id}, or a disk of it, is demoted")
+                format!("load balancing waits while broker {id}, or a disk of it, is demoted")
             }
-            Hold::MoveLimit => "leveling waits because these partitions have made their moves for \
-                                the day: `ottla cluster balance` allows more"
+            Hold::MoveLimit => "load balancing waits because these partitions have made their \
+                                moves for the day: `ottla cluster balance` allows more"
                 .to_owned(),
             Hold::Delay(left) => format!(
-                "leveling starts {} (ottla.balancer.delay.ms), or with `ottla cluster balance`",
+                "load balancing starts {} (ottla.balancer.delay.ms), or with \
+                 `ottla cluster balance`",
                 within(left)
             ),
         }

@@ -314,9 +314,9 @@ impl Quorum {
         let last_log = self.state().last_log;
         let allowed = self.shared.freshness.lock().check_candidate(last_log);
         if let Err(reason) = allowed {
-            tracing::debug!(%reason, "not standing for election");
+            tracing::debug!(%reason, "not becoming a candidate for election");
         } else if let Err(error) = self.raft.trigger().elect(true).await {
-            tracing::debug!(%error, "could not stand for election");
+            tracing::debug!(%error, "could not start an election");
         }
     }
 

@@ -47,10 +47,16 @@ pub(super) fn health(
         "1 if the log directory has failed.",
         |dir| Some(dir.failed.into()),
     )?;
+    let degraded = |dir: &LogDirInfo| Some(u64::from(dir.is_degraded()));
+    family(
+        "ottla_log_dir_degraded",
+        "1 while the log directory is full, stalled or demoted.",
+        degraded,
+    )?;
     family(
         "ottla_log_dir_impaired",
-        "1 while the log directory is full, stalled or demoted.",
-        |dir| Some(dir.is_degraded().into()),
+        "Deprecated: use ottla_log_dir_degraded, which has the same values.",
+        degraded,
     )?;
     let state: u64 = match state {
         BrokerState::Starting => 1,
@@ -202,7 +208,7 @@ fn storage(encoder: &mut DescriptorEncoder, stats: &MetricsSnapshot) -> fmt::Res
         counter "ottla_journal_written_bytes_total" = stats.journal.written_bytes,
             "Bytes written to the journal, including padding.";
         counter "ottla_journal_overflows_total" = stats.journal.overflows,
-            "Commits that found the journal full and synced their segments instead.";
+            "Journal syncs that found the journal full and synced the segment files instead.";
         counter "ottla_broker_corrupt_batches_total" = counters.corrupt_batches,
             "Corrupt batches detected in transit or on disk.";
         gauge "ottla_broker_last_stable_offset_lag_max" = stats.last_stable_offset_lag,

@@ -61,7 +61,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder, all: &[MirrorMetrics]) -> 
     gauge_family(
         encoder,
         "ottla_mirror_lag_seconds",
-        "Age of the cut to which a forced promotion would return; infinite if unknown.",
+        "Age of the consistent cut to which a forced promotion would return; infinite if unknown.",
         open().map(|mirror| (mirror.labels(), or_infinite(mirror.lag_ms) / 1000.0)),
     )?;
     gauge_family(

@@ -67,12 +67,19 @@ impl ProbeMetrics {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
         if let Some(found) = &self.degradations {
+            let degraded = DegradationKind::ALL
+                .map(|kind| ([("kind", kind.name())], u64::from(found.contains(&kind))));
+            gauge_family(
+                encoder,
+                "ottla_broker_degraded",
+                "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
+                degraded,
+            )?;
             gauge_family(
                 encoder,
                 "ottla_broker_impaired",
-                "1 while this broker has a stalled disk, is blocked, is demoted or has a demoted disk.",
-                DegradationKind::ALL
-                    .map(|kind| ([("kind", kind.name())], u64::from(found.contains(&kind)))),
+                "Deprecated: use ottla_broker_degraded, which has the same values.",
+                degraded,
             )?;
             let is_saturated = |resource| u64::from(self.saturated.contains(&resource));
             gauge_family(

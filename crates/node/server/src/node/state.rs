@@ -201,9 +201,9 @@ impl NodeState {
     fn broker_degradation(&self) -> Option<String> {
         let Degradation { kind, evidence } = self.broker()?.degradations().into_iter().next()?;
         Some(if self.hides_names {
-            format!("broker is impaired ({kind}): see `ottla cluster health`")
+            format!("broker is degraded ({kind}): see `ottla cluster health`")
         } else {
-            format!("broker is impaired ({kind}): {evidence}")
+            format!("broker is degraded ({kind}): {evidence}")
         })
     }
 

@@ -37,7 +37,7 @@ pub(crate) struct BalanceArguments {
 
 #[derive(Debug, Subcommand)]
 enum BalanceCommand {
-    /// Start no more moves for repair and leveling; decommissions go on
+    /// Start no more moves for repair and load balancing; decommissions go on
     #[command(after_help = EXAMPLES)]
     Pause,
     /// Continue after a pause
@@ -106,7 +106,7 @@ fn check_no_maintenance(status: &BalancerStatus) -> Outcome {
         .filter(|_| status.planned > 0)
     {
         Some(id) => Err(Failure::failed(format!(
-            "leveling waits while broker {id} is in maintenance"
+            "load balancing waits while broker {id} is in maintenance"
         ))
         .hint(format!("`ottla broker maintenance {id} off` ends it"))),
         None => Ok(()),
