@@ -50,6 +50,14 @@ const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3600);
 /// deletion before the new replicas report their size, so that the partition would look empty.
 const SIZE_MEMORY: Duration = Duration::from_secs(600);
 
+/// A broker as the balancer last saw it. Any change restarts the delay before load balancing.
+#[derive(Debug, PartialEq, Eq)]
+struct Member {
+    id: BrokerId,
+    epoch: BrokerEpoch,
+    is_available: bool,
+}
+
 /// The balancer's state while one controller is active. All times are measured from the moment that
 /// controller became active.
 #[derive(Debug, Default)]
@@ -60,8 +68,8 @@ pub struct Balancer {
     paths: Paths,
     progress: Progress,
     disk_faults: DiskFaults,
-    /// The brokers that are not leaving, each with its broker epoch and whether it is available.
-    members: Vec<(BrokerId, BrokerEpoch, bool)>,
+    /// The brokers that are not leaving the cluster.
+    members: Vec<Member>,
     /// When `members` last changed; `None` if an operator has asked not to wait.
     changed_at: Option<Duration>,
     /// Whether most brokers are down. The balancer then rebuilds no replicas on the few that
@@ -172,7 +180,7 @@ impl Balancer {
                 let is_available = broker.in_service()
                     && !broker.has(BrokerFlag::Maintenance)
                     && broker.demotions.is_empty();
-                members.push((id, broker.epoch, is_available));
+                members.push(Member { id, epoch: broker.epoch, is_available });
             }
         }
         if self.members != members {

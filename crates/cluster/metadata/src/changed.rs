@@ -37,7 +37,10 @@ impl Changed {
                 Record::Broker(_) => changed.brokers = true,
                 // The static config of an unregistered broker no longer applies, so effective
                 // configs may change too.
-                Record::RemoveBroker { .. } => (changed.brokers, changed.configs) = (true, true),
+                Record::RemoveBroker { .. } => {
+    changed.brokers = true;
+    changed.configs = true;
+}
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::Decommissioned { .. }

@@ -1,12 +1,12 @@
 //! The cluster's clock: the median of the nodes' wall clocks (guarantee `no-early-expiry`, ADR 31).
 //!
 //! Each heartbeat carries a broker's [`ClockReading`]. The active controller collects them in a
-//! [`ClockPoll`] and replies with the [`Medians`], from which the broker's [`NodeClock`] derives its
-//! time.
+//! [`ClockPoll`] and replies with the [`Medians`], from which the broker's [`NodeClock`] derives
+//! its time.
 //!
 //! # Invariants
-//! * One wrong clock never makes data expire early on any node: expiry follows the lower median, and
-//!   a lone node has no median while another broker holds a replica.
+//! * One wrong clock never makes data expire early on any node: expiry follows the lower median,
+//!   and a lone node has no median while another broker holds a replica.
 //! * Forward jumps of running nodes expire nothing, even if all of them jump (guarantee
 //!   `no-early-expiry`).
 //! * A waiting period that protects data never starts earlier than the time used for record

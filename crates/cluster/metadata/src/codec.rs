@@ -148,7 +148,7 @@ mod tests {
     use ottla_types::{BrokerId, ProducerId};
 
     #[test]
-    fn a_value_survives_the_round_trip() {
+    fn an_encoded_command_decodes_to_the_same_command() {
         let command = Command::UnregisterBroker {
             broker_id: BrokerId(7),
         };

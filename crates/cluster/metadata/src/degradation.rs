@@ -14,7 +14,8 @@ use crate::{
 /// A ping counts as late after twice the median round trip plus this many milliseconds.
 const LATE_MS: u64 = 250;
 
-/// One thing that keeps a running broker from doing its work.
+/// A problem, such as a stalled disk or a demotion, that keeps a running broker from doing its
+/// work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Degradation {
     pub kind: DegradationKind,

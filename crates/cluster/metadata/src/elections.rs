@@ -60,7 +60,8 @@ impl Image {
         before.after(Event::Move(MoveEvent::Planned(target), cx))
     }
 
-    /// Validates a target replica list. Fenced brokers are allowed; the reassignment waits for them.
+    /// Validates a target replica list. Fenced brokers are allowed; the reassignment waits for
+    /// them.
     pub(crate) fn check_target(
         &self,
         before: &PartitionRecord,

@@ -262,7 +262,8 @@ impl Image {
             // the copy of the source's offsets or transactions invalidates the cut.
             let is_data = self.topic_name(*topic_id) == Some(&topic.source_name);
             let cut = self.mirror_cuts.entry(topic.mirror.clone()).or_default();
-            (cut.version, cut.time) = (cut.version + 1, cut.time.filter(|_| is_data));
+            cut.version += 1;
+            cut.time = cut.time.filter(|_| is_data);
             Arc::make_mut(&mut self.mirrored).remove(topic_id);
         }
         if let Some(topic) = self.topics.remove(topic_id) {

@@ -13,7 +13,8 @@ use ottla_types::BrokerId;
 use crate::settings::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::{ConfigResource, Image, InternalTopic};
 
-/// The topic config that an operator sets to `false` before a destructive change to an internal topic.
+/// The topic config that an operator sets to `false` before a destructive change to an internal
+/// topic.
 pub const INTERNAL_TOPIC_PROTECTION: &str = "ottla.internal.topic.protection";
 pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The replication factor that an internal topic rises to if none is configured.

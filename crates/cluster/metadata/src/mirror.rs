@@ -1,4 +1,5 @@
-//! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable (ADR 50).
+//! Mirrors: read-only copies of another cluster's topics, which a promotion makes writable (ADR
+//! 50).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,7 +152,8 @@ pub struct MirroredTopic {
 pub enum Gap {
     /// Records below the source's log start offset.
     Records,
-    /// Compacted offsets, one of which may have been the abort marker of records that the copy has.
+    /// The source compacted offsets before they were copied. One of them may have been the abort
+    /// marker of transactional records that the copy has.
     PossibleMarker,
     /// Either `Records` or `PossibleMarker` may have occurred, but a quorum recovery lost the
     /// metadata that would tell.
@@ -180,7 +182,8 @@ pub struct Promotion {
     /// Copied batches have this leader epoch or a lower one. Batches written after the promotion
     /// have a higher epoch.
     pub last_epoch: LeaderEpoch,
-    /// The producers whose open transaction the source had decided to commit. All others are aborted.
+    /// The producers whose open transaction the source had decided to commit. All others are
+    /// aborted.
     pub committed: Vec<ProducerId>,
 }
 

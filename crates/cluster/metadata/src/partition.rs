@@ -116,7 +116,8 @@ impl PartitionRecord {
             .members(|replica| replica.state == ReplicaState::InSync)
     }
 
-    /// Returns the eligible leader replicas: they left the ISR while it was below min ISR (KIP-966).
+    /// Returns the eligible leader replicas: they left the ISR while it was below min ISR
+    /// (KIP-966).
     #[inline]
     pub fn elr(&self) -> Members<'_> {
         self.replicas

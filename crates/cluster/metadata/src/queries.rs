@@ -103,6 +103,31 @@ impl Image {
     /// Returns records that rebuild this image, except for its index, from an empty one.
     pub fn to_records(&self) -> Vec<Record> {
         let mut records = Vec::new();
+        self.push_cluster_records(&mut records);
+        self.push_topic_records(&mut records);
+        self.push_remote_and_mirror_records(&mut records);
+        for (resource, values) in self.all_configs() {
+            for (key, value) in values {
+                records.push(Record::Config {
+                    resource: resource.clone(),
+                    key: key.clone(),
+                    value: Some(value.clone()),
+                });
+            }
+        }
+        if self.next_producer_id.get() != 0 {
+            records.push(Record::ProducerIds {
+                next: self.next_producer_id,
+            });
+        }
+        if !self.history.is_empty() {
+            records.push(Record::History(self.history.clone()));
+        }
+        records
+    }
+
+    /// Appends the records of the cluster id, quorum, features, users, ACLs, quotas and brokers.
+    fn push_cluster_records(&self, records: &mut Vec<Record>) {
         if let Some(cluster_id) = &self.cluster_id {
             records.push(Record::Cluster {
                 cluster_id: cluster_id.clone(),
@@ -139,6 +164,9 @@ impl Image {
                 directory_ids: vec![directory_id],
             });
         }
+        }
+
+    fn push_topic_records(&self, records: &mut Vec<Record>) {
         for topic_id in self.deleted_topics.iter() {
             records.push(Record::RemoveTopic { topic_id });
         }
@@ -164,6 +192,9 @@ impl Image {
                 state: state.clone(),
             });
         }
+        }
+
+    fn push_remote_and_mirror_records(&self, records: &mut Vec<Record>) {
         records.extend(
             self.all_remote_logs()
                 .map(|(id, log)| Record::RemoteLog { id, log }),
@@ -182,27 +213,6 @@ impl Image {
                 Some(topic.as_ref().clone()),
             ));
         }
-        for (resource, values) in self.all_configs() {
-            for (key, value) in values {
-                let resource = resource.clone();
-                let key = key.clone();
-                let value = Some(value.clone());
-                records.push(Record::Config {
-                    resource,
-                    key,
-                    value,
-                });
-            }
-        }
-        if self.next_producer_id.get() != 0 {
-            records.push(Record::ProducerIds {
-                next: self.next_producer_id,
-            });
-        }
-        if !self.history.is_empty() {
-            records.push(Record::History(self.history.clone()));
-        }
-        records
     }
 
     #[inline]

@@ -1,4 +1,5 @@
-//! What the metadata knows of the bucket: each partition's remote log (ADR 48), and restores (ADR 49).
+//! What the metadata knows of the bucket: each partition's remote log (ADR 48), and restores (ADR
+//! 49).
 
 use std::{collections::BTreeMap, sync::Arc};
 

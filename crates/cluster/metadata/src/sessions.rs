@@ -264,8 +264,8 @@ impl Sessions {
         }
     }
 
-    /// Returns whether [`Sessions::due`] should be called now instead of at the next periodic check,
-    /// because a broker has reported a slow probe or has missed heartbeats.
+    /// Returns whether [`Sessions::due`] should be called now instead of at the next periodic
+    /// check, because a broker has reported a slow probe or has missed heartbeats.
     pub fn needs_attention(&self, now: Instant) -> bool {
         let is_suspect = |session: &Session| {
             session.has_slow_probe || (session.is_expected() && !session.is_live(&self.limits, now))

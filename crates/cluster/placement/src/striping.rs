@@ -63,8 +63,8 @@ impl<'a> Striping<'a> {
         placed
     }
 
-    /// Adds active brokers to `replicas` until there are `count`, unused racks first. `turn` spreads
-    /// consecutive partitions over the brokers.
+    /// Adds active brokers to `replicas` until there are `count`, unused racks first. `turn`
+    /// spreads consecutive partitions over the brokers.
     #[must_use]
     pub fn extend(&self, replicas: &[BrokerId], turn: usize, count: usize) -> Vec<BrokerId> {
         let sites = self.active.iter().chain(&self.passive);

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_request_survives_the_conversion() {
+    fn every_balancer_request_survives_a_round_trip_through_protobuf() {
         let topic = topic_id(&[1; 16]).unwrap();
         let usage = Usage {
             broker_id: BrokerId(2),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_survives_the_conversion() {
+    fn a_balancer_status_survives_a_round_trip_through_protobuf() {
         let id = convert::partition_id(&[1; 16], 2).unwrap();
         let status = Status {
             waiting: Some("waiting".to_owned()),

@@ -1,8 +1,8 @@
 //! The block encoding of the replica stream: the appends, offsets or acknowledgements of many
 //! partitions as rows of a fixed size (ADR 67).
 //!
-//! A row says exactly what a [`Frame`] or an [`Ack`] would, and costs far less to encode and decode.
-//! `proto/replication.proto` has the layouts.
+//! A row says exactly what a [`Frame`] or an [`Ack`] would, and costs far less to encode and
+//! decode. `proto/replication.proto` has the layouts.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use uuid::Uuid;
@@ -89,7 +89,8 @@ impl LeaderMessage {
         }
     }
 
-    /// Decodes the block. Returns `None` if it is malformed, or does not match the message's records.
+    /// Decodes the block. Returns `None` if it is malformed, or does not match the message's
+    /// records.
     pub fn entries(&self) -> Option<Vec<Entry>> {
         let (rows, []) = self.block.as_chunks() else {
             return None;

@@ -77,8 +77,8 @@ impl Connector {
     }
 
     /// Connects to `address` (`host:port`). `tune` sets timeouts and window sizes; its connect
-    /// timeout applies only to TCP, so it detects a dead host equally fast with every protocol. That
-    /// timeout grows while attempts exceed it.
+    /// timeout applies only to TCP, so it detects a dead host equally fast with every protocol.
+    /// That timeout grows while attempts exceed it.
     ///
     /// # Errors
     /// The address is invalid, or the connection or the login failed.
@@ -137,7 +137,8 @@ impl Connector {
         dialing.await.unwrap_or(Dial::Unknown)
     }
 
-    /// Returns why changed TLS stores of this connector, or of its node's listeners, are not in use.
+    /// Returns why changed TLS stores of this connector, or of its node's listeners, are not in
+    /// use.
     pub(crate) fn rejected_stores(&self) -> Option<Arc<SettingError>> {
         let mut listeners = self.own_listeners.iter();
         let own = self.security.rejected_stores();

@@ -1,7 +1,8 @@
 //! gRPC messages and stubs between Ottla nodes, generated from `proto/`.
 //!
 //! Independent of the Kafka protocol. [`convert`] converts fields to and from `ottla-types`.
-//! A [`Connector`] opens connections and a [`Gate`] admits them; both apply TLS and SASL below gRPC.
+//! A [`Connector`] opens connections and a [`Gate`] admits them; both apply TLS and SASL below
+//! gRPC.
 
 mod balancer;
 pub mod block;

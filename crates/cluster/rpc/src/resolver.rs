@@ -28,7 +28,8 @@ const FRESH_WAIT: Duration = Duration::from_millis(100);
 const SLOW: Duration = Duration::from_secs(1);
 /// Minimum time between two warnings about one name.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
-/// How glibc, musl and macOS describe `EAI_NONAME` and `EAI_NODATA`. The standard library hides the code.
+/// How glibc, musl and macOS describe `EAI_NONAME` and `EAI_NODATA`. The standard library hides the
+/// code.
 const NO_SUCH_NAME: [&str; 5] = [
     "Name or service not known",
     "No address associated with",

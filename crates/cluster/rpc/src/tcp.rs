@@ -48,7 +48,7 @@ impl Paths {
         if let Ok((host, _)) = split(address)
             && !self.resolver.has_answer(host)
         {
-            // The resolver logs a failure.
+            // A failed lookup can be ignored here, because the resolver logs it.
             let _ = self.resolver.resolve(host).await;
         }
     }

@@ -43,7 +43,8 @@ struct Key {
 pub(crate) struct Timeouts(Mutex<HashMap<Key, AdaptiveTimeout>>);
 
 impl Timeouts {
-    /// Runs a step under a timeout of at least `min`. An error of the step leaves the timeout as it is.
+    /// Runs a step under a timeout of at least `min`. An error of the step leaves the timeout as it
+    /// is.
     pub(crate) async fn run<T, E>(
         &self,
         address: &str,

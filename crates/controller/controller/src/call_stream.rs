@@ -3,8 +3,8 @@
 //! feature level 3 on.
 //!
 //! # Invariant
-//! A stream carries one call at a time, and a call that fails or is cancelled ends it. So a response
-//! always belongs to the latest request.
+//! A stream carries one call at a time, and a call that fails or is cancelled ends it. So a
+//! response always belongs to the latest request.
 
 use futures::{StreamExt as _, stream::BoxStream};
 use tokio::sync::mpsc;

@@ -69,11 +69,13 @@ pub struct ControllerConfig {
 /// Decides whether a new cluster starts empty or from a restore point.
 pub trait Origin: Debug + Send + Sync {
     /// Returns the metadata to restore, or `None` for an empty cluster. `begun` is a restore that
-    /// was interrupted. The future stays pending while the cluster must not form, and may be dropped.
+    /// was interrupted. The future stays pending while the cluster must not form, and may be
+    /// dropped.
     fn load(&self, begun: Option<Restored>) -> BoxFuture<'_, Option<Arc<Restoration>>>;
 }
 
-/// The heartbeat interval and the timers of the Raft quorum. Slow links and disks extend the timers.
+/// The heartbeat interval and the timers of the Raft quorum. Slow links and disks extend the
+/// timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTiming {
     pub heartbeat: Duration,

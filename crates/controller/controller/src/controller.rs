@@ -273,11 +273,73 @@ struct Wiring {
     shutdown: CancellationToken,
 }
 
+impl Wiring {
+    /// Starts the probes of the store, of the store's disk and of the links to the other voters.
+    fn spawn_probes(&self, config: &ControllerConfig, quorum_limit: Duration) {
+        let Wiring { quorum, peers, tasks, .. } = self;
+        let probe = Probe {
+            quorum: quorum.clone(),
+            peers: peers.clone(),
+            quorum_limit,
+        };
+        // The tasks that depend on Raft or its store may end, because they do when Raft or the
+        // store fails. `ControllerHandle::failure` reports that failure.
+        tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
+        let pinging = ping_voters(quorum.clone(), peers.clone());
+        tasks.spawn(Task::vital("voter_pings", pinging));
+        let probing = probe_disk(
+            quorum.clone(),
+            peers.clone(),
+            config.data_dir.join(STORE_DIRECTORY),
+        );
+        tasks.spawn(Task::vital("store_disk_probe", probing));
+    }
+
+    /// Starts the tasks that send Raft heartbeats, run elections and transfer the leadership.
+    fn spawn_elections(
+        &self,
+        config: &ControllerConfig,
+        contact: &Arc<Contact>,
+        resigning: &CancellationToken,
+    ) -> Arc<Elections> {
+        let elections = Arc::new(Elections {
+            cluster: self.cluster.clone(),
+            session_timeout: config.session_timeout,
+            quorum: self.quorum.clone(),
+            peers: self.peers.clone(),
+            contact: contact.clone(),
+            timing: config.quorum,
+            resigning: resigning.clone(),
+            shutdown: self.shutdown.clone(),
+        });
+        for task in [
+            Task::vital("raft_heartbeats", elections.clone().send_heartbeats()),
+            Task::vital_until_done("raft_elections", elections.clone().run_elections()),
+            Task::vital_until_done("raft_leader_watch", elections.clone().watch_leader()),
+        ] {
+            self.tasks.spawn(task.stops_itself());
+        }
+        self.tasks.spawn(Task::vital_until_done(
+            "raft_transfers",
+            elections.clone().transfer_leaderships(),
+        ));
+        elections
+    }
+}
+
+/// Connects the controller's components to each other and starts their tasks.
 fn wire(
     config: &ControllerConfig,
     incoming: Incoming,
     wiring: Wiring,
 ) -> (Parts, ControllerHandle) {
+    let resigning = wiring.shutdown.child_token();
+    let leadership_token = wiring.shutdown.child_token();
+    let contact = Arc::new(Contact::new(config.quorum.lease));
+    // Allow one extra heartbeat interval: even a healthy majority's last response can be that old.
+    let quorum_limit = config.quorum.lease + config.quorum.heartbeat;
+    wiring.spawn_probes(config, quorum_limit);
+    let elections = wiring.spawn_elections(config, &contact, &resigning);
     let Wiring {
         quorum,
         cluster,
@@ -285,49 +347,6 @@ fn wire(
         tasks,
         shutdown,
     } = wiring;
-    let resigning = shutdown.child_token();
-    let leadership_token = shutdown.child_token();
-    let contact = Arc::new(Contact::new(config.quorum.lease));
-    // Allow one extra heartbeat interval: even a healthy majority's last response can be that old.
-    let quorum_limit = config.quorum.lease + config.quorum.heartbeat;
-
-    let probe = Probe {
-        quorum: quorum.clone(),
-        peers: peers.clone(),
-        quorum_limit,
-    };
-    // The tasks that depend on Raft or its store may end, because they do when Raft or the store
-    // fails. `ControllerHandle::failure` reports that failure.
-    tasks.spawn(Task::vital_until_done("store_probe", probe.run()));
-    let pinging = ping_voters(quorum.clone(), peers.clone());
-    tasks.spawn(Task::vital("voter_pings", pinging));
-    let probing = probe_disk(
-        quorum.clone(),
-        peers.clone(),
-        config.data_dir.join(STORE_DIRECTORY),
-    );
-    tasks.spawn(Task::vital("store_disk_probe", probing));
-    let elections = Arc::new(Elections {
-        cluster: cluster.clone(),
-        session_timeout: config.session_timeout,
-        quorum: quorum.clone(),
-        peers: peers.clone(),
-        contact: contact.clone(),
-        timing: config.quorum,
-        resigning: resigning.clone(),
-        shutdown: shutdown.clone(),
-    });
-    for task in [
-        Task::vital("raft_heartbeats", elections.clone().send_heartbeats()),
-        Task::vital_until_done("raft_elections", elections.clone().run_elections()),
-        Task::vital_until_done("raft_leader_watch", elections.clone().watch_leader()),
-    ] {
-        tasks.spawn(task.stops_itself());
-    }
-    tasks.spawn(Task::vital_until_done(
-        "raft_transfers",
-        elections.clone().transfer_leaderships(),
-    ));
     let formation = Arc::new(Formation {
         quorum: quorum.clone(),
         cluster: cluster.clone(),
@@ -427,19 +446,16 @@ fn wire(
         rejections,
         lag,
     };
-    let leadership = leadership_token;
-    (
-        Parts {
-            quorum,
-            elections,
-            active,
-            tasks,
-            resigning,
-            leadership,
-            shutdown,
-        },
-        handle,
-    )
+    let parts = Parts {
+        quorum,
+        elections,
+        active,
+        tasks,
+        resigning,
+        leadership: leadership_token,
+        shutdown,
+    };
+    (parts, handle)
 }
 
 async fn serve(

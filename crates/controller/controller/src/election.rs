@@ -116,7 +116,8 @@ impl Elections {
             }
             if state.role == Role::Candidate && state.term > campaign_term {
                 campaign_term = state.term;
-                // Pause here too: a candidate that starts another election does not change its role.
+                // Pause here too: a candidate that starts another election does not change its
+                // role.
                 self.contact.hold();
                 tracing::info!(term = state.term, "becoming a candidate for election");
                 not_before =

@@ -146,7 +146,8 @@ impl ControllerHandle {
             && self.cluster_id().is_some()
     }
 
-    /// Returns whether this controller has caught up since it started, and a leader still updates it.
+    /// Returns whether this controller has caught up since it started, and a leader still updates
+    /// it.
     pub fn is_current(&self) -> bool {
         self.quorum.has_caught_up() && (self.is_active() || self.contact.is_within(CONTACT_LIMIT))
     }

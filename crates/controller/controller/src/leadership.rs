@@ -1,9 +1,9 @@
 //! Determines whether this controller is the active one.
 //!
 //! # Invariants
-//! * The active controller is the raft leader, has not resigned, has recently been acknowledged by a
-//!   majority, and has applied all entries of earlier leaders. Its decisions still take effect only
-//!   when committed (guarantee `durable-metadata`).
+//! * The active controller is the raft leader, has not resigned, has recently been acknowledged by
+//!   a majority, and has applied all entries of earlier leaders. Its decisions still take effect
+//!   only when committed (guarantee `durable-metadata`).
 //! * When a controller stops being active it closes all broker streams, so that brokers look for
 //!   the new one.
 
@@ -280,7 +280,7 @@ async fn end(
 ) {
     publish.send_replace(None);
     if let Some((_, tasks)) = period {
-        // This cancels `Active::ended`.
+        // Stopping the tasks also cancels the token `Active::ended`.
         tasks.stop().await;
     }
 }

@@ -1,4 +1,5 @@
-//! Pings the other voters, probes the disk of the store, and records the results in [`crate::links`].
+//! Pings the other voters, probes the disk of the store, and records the results in
+//! [`crate::links`].
 
 use std::{
     collections::BTreeSet,

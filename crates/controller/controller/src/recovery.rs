@@ -216,7 +216,7 @@ fn copy_store(store: &Path) -> io::Result<PathBuf> {
         fs::remove_dir_all(&partial)?;
     }
     fs::create_dir(&partial)?;
-    // The store holds SCRAM credentials.
+    // Give the copy the store's permissions, because it holds SCRAM credentials.
     fs::set_permissions(&partial, fs::metadata(store)?.permissions())?;
     for entry in fs::read_dir(store)? {
         let entry = entry?;

@@ -76,7 +76,8 @@ impl VolatileFiles {
     /// Starts a simulated boot, and first undoes the unsynced changes of any other boot. This is
     /// safe to kill and repeat at any point.
     fn boot(log_dir: &Path, boot: &str) -> io::Result<VolatileFiles> {
-        // One subdirectory per boot, beside the log directory: hard links need the same file system.
+        // One subdirectory per boot, beside the log directory: hard links need the same file
+        // system.
         let boots = log_dir.with_extension("unsynced");
         let current = boots.join(boot);
         for records in entries(&boots)? {

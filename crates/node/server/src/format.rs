@@ -96,7 +96,8 @@ pub fn format_storage(file: &Path, options: &FormatOptions) -> Result<String, Ex
         .collect()
 }
 
-/// Returns whether a subdirectory has a segment, as after an operator has removed `meta.properties`.
+/// Returns whether a subdirectory has a segment, as after an operator has removed
+/// `meta.properties`.
 fn holds_segments(dir: &Path) -> bool {
     let entries = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files = entries(dir.to_owned()).flat_map(|entry| entries(entry.path()));

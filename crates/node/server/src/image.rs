@@ -88,7 +88,7 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
     let mut dirs = volumes
         .choose(&configured, metadata.as_deref())
         .map_err(|error| ExitReason::Start(format!("{error}; nothing was changed")))?;
-    if let ([dir], true) = (&dirs[..], dirs != configured) {
+    if dirs != configured && let [dir] = &dirs[..] {
         let path = dir.display();
         if let [unused] = &configured[..] {
             warn!(configured = %unused.display(), used = %path,

@@ -101,7 +101,8 @@ fn bind_listener(listener: &Listener, backlog: Option<i32>) -> Result<Bound, Exi
     })
 }
 
-/// Adds a socket on `::1` to a listener whose host name, such as `localhost`, also has that address.
+/// Adds a socket on `::1` to a listener whose host name, such as `localhost`, also has that
+/// address.
 ///
 /// Clients try `::1` first. After a refused connection, librdkafka 2.16 bootstraps again, and can
 /// fail the admin request that it has meanwhile sent over IPv4 with `_DESTROY_BROKER`.

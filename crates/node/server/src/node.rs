@@ -167,15 +167,7 @@ impl Node {
         }
         let config = Arc::clone(&self.config);
         let broker_config = if config.roles.broker {
-            let mut broker_config = wiring::broker_config(&config, &bound)?;
-            for (dir, files) in broker_config.log_dirs.iter_mut().zip(files) {
-                dir.files = files;
-            }
-            broker_config.connectors = self.peers.connectors.clone();
-            broker_config.supervisor = self.state.supervisor.clone();
-            broker_config.events = self.state.events.clone();
-            broker_config.bucket = self.bucket.as_ref().map(|remote| remote.bucket.clone());
-            Some(broker_config)
+            Some(self.broker_config(&bound, files)?)
         } else {
             None
         };
@@ -211,6 +203,23 @@ impl Node {
             self.tasks.spawn(Task::restarted("members_file", record));
         }
         Ok(())
+    }
+
+    /// Builds the broker's config. `files` has the file system of each log directory, in order.
+    fn broker_config(
+        &self,
+        bound: &BoundListeners,
+        files: Vec<Arc<dyn Files>>,
+    ) -> Result<BrokerConfig, ExitReason> {
+        let mut config = wiring::broker_config(&self.config, bound)?;
+        for (dir, files) in config.log_dirs.iter_mut().zip(files) {
+            dir.files = files;
+        }
+        config.connectors = self.peers.connectors.clone();
+        config.supervisor = self.state.supervisor.clone();
+        config.events = self.state.events.clone();
+        config.bucket = self.bucket.as_ref().map(|remote| remote.bucket.clone());
+        Ok(config)
     }
 
     async fn start_controller(

@@ -155,7 +155,8 @@ fn is_formatted_standalone(directory: &Path) -> bool {
         .map_while(Result::ok)
         .any(|(header, batch)| {
             let records = RecordIter::new(&header, batch.get(BATCH_OVERHEAD..).unwrap_or_default());
-            // The value starts with an int16 version and the number of voters plus one.
+            // The value of Kafka's voters record starts with an int16 version and the number of
+            // voters plus one, so `[0, 0, 2]` means version 0 with one voter.
             records.map_while(Result::ok).any(|record| {
                 record.key == Some(KAFKA_VOTERS_KEY) && matches!(record.value, Some([0, 0, 2, ..]))
             })

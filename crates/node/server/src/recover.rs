@@ -24,8 +24,8 @@ Each partition gets a leader once all brokers with a replica have started, even 
 one will not return, or if all in-sync replicas were lost, start the others and then run
 `ottla topic elect-leaders --all --unclean`.";
 
-/// Inspects the controller that `file` and `overrides` configure, and recovers the quorum from it if
-/// `execute` is set. `force` overrules the objections. Prints to standard output.
+/// Inspects the controller that `file` and `overrides` configure, and recovers the quorum from it
+/// if `execute` is set. `force` overrules the objections. Prints to standard output.
 ///
 /// # Errors
 /// The node is running or has no metadata, there are objections, or the disk fails.

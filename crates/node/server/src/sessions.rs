@@ -48,7 +48,8 @@ impl Sessions {
     /// Stores a login that was verified against `users`. At the limit, evicts the session that
     /// expires first among the sessions of the user who has the most.
     pub(crate) fn open(&self, secret: &str, login: &Login, users: &ScramUsers) {
-        let (mut open, now) = (self.open.lock(), Instant::now());
+        let mut open = self.open.lock();
+        let now = Instant::now();
         open.retain(|_, session| now < session.expires);
         if open.len() >= SESSIONS_MAX {
             let ledger = self.ledger(&open);

@@ -58,26 +58,7 @@ impl MetadataDelta<'_> {
         let stale = former
             .as_ref()
             .is_some_and(|former| is_older_copy(former, registration));
-        // An older copy of the directory may have run in place of the original, and stored a newer
-        // broker epoch. The returning original then has the lower epoch, but is not stale.
-        let is_awaited = || {
-            let partitions = self.image.partitions();
-            let mut logs = partitions.flat_map(|(_, record)| record.absent_logs());
-            logs.any(|log| log.is_back(registration))
-        };
-        let directory_epoch = DirectoryEpoch {
-            stale: stale && !is_awaited(),
-            // After the controllers were restored from a backup, the new broker epoch can be lower
-            // than the stored one, and the broker overwrites it. So expect no more than the new
-            // epoch.
-            recorded: registration
-                .directory_epochs
-                .iter()
-                .copied()
-                .fold(registration.directory_epoch.recorded, Ord::min)
-                .min(Some(broker_epoch)),
-            ..registration.directory_epoch
-        };
+        let directory_epoch = self.directory_epoch(registration, broker_epoch, stale);
         let flags = former.as_ref().map(|former| former.flags.clone());
         self.emit(Record::Broker(BrokerRecord {
             flags: flags.unwrap_or_default(),
@@ -117,6 +98,36 @@ impl MetadataDelta<'_> {
         }
         self.distrust_soft_deleted_logs(&restart);
         Outcome::Registered { broker_epoch }
+    }
+
+    /// Returns the directory epoch to store for a registration. `is_older_copy` says whether the
+    /// broker's log directory is an older copy of the one that was registered before.
+    fn directory_epoch(
+        &self,
+        registration: &Registration,
+        broker_epoch: BrokerEpoch,
+        is_older_copy: bool,
+    ) -> DirectoryEpoch {
+        // An older copy of the directory may have run in place of the original, and stored a newer
+        // broker epoch. The returning original then has the lower epoch, but is not stale.
+        let is_awaited = || {
+            let partitions = self.image.partitions();
+            let mut logs = partitions.flat_map(|(_, record)| record.absent_logs());
+            logs.any(|log| log.is_back(registration))
+        };
+        DirectoryEpoch {
+            stale: is_older_copy && !is_awaited(),
+            // After the controllers were restored from a backup, the new broker epoch can be lower
+            // than the stored one, and the broker overwrites it. So expect no more than the new
+            // epoch.
+            recorded: registration
+                .directory_epochs
+                .iter()
+                .copied()
+                .fold(registration.directory_epoch.recorded, Ord::min)
+                .min(Some(broker_epoch)),
+            ..registration.directory_epoch
+        }
     }
 
     fn check_registration(&self, registration: &Registration) -> Result<(), CommandError> {

@@ -474,8 +474,9 @@ impl MetadataDelta<'_> {
                 .get_mut(id.partition.get().unsigned_abs() as usize);
             if let Some((bounds, start)) = bounds.zip(start).filter(|(bounds, to)| bounds.end < *to)
             {
-                (bounds.start, bounds.stable, bounds.end) =
-                    (start, start.max(bounds.stable), start);
+                bounds.start = start;
+                bounds.stable = start.max(bounds.stable);
+                bounds.end = start;
                 self.emit(Record::MirroredTopic(id.topic_id, Some(topic)));
                 self.add_gap(id.topic_id, Gap::Records);
                 time = None;

@@ -23,7 +23,9 @@ impl MetadataDelta<'_> {
     ) {
         let mut configs = BTreeMap::<ConfigResource, Vec<_>>::new();
         for (key, new) in changes {
-            let (key, old, new) = (key.clone(), copied.get(key), new.as_ref());
+            let old = copied.get(key);
+            let new = new.as_ref();
+            let key = key.clone();
             if new.is_none() {
                 found.remove(&key);
             } else if old.is_none() && (found.contains(&key) || self.has_other_origin(name, &key)) {

@@ -33,7 +33,9 @@ impl Image {
             *held.entry(&topic.owner).or_default() += cost;
         }
         for (resource, configs) in self.all_configs() {
-            if let (ConfigResource::Topic(name), cost @ 1..) = (resource, cost_of_configs(configs))
+            let cost = cost_of_configs(configs);
+            if cost > 0
+                && let ConfigResource::Topic(name) = resource
                 && let Some(topic) = self.topic(name)
             {
                 *held.entry(&topic.owner).or_default() += cost;
@@ -64,7 +66,7 @@ impl MetadataDelta<'_> {
             .partitions
             .get_or_insert_with(|| self.image.partition_ledger());
         let tenant = Tenant::named(owner);
-        if let (false, Err(refusal)) = (owner.is_empty(), ledger.check(&tenant, count)) {
+        if let Err(refusal) = ledger.check(&tenant, count) && !owner.is_empty() {
             let reason = format!("{refusal}; see {PARTITIONS_MAX}");
             return Err(CommandError::PolicyViolation(reason));
         }

@@ -24,10 +24,11 @@ pub struct Thresholds {
 /// is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DemotionState {
-    /// Not demoted. It counts as slow only if its fastest recent probes are far slower than the
-    /// other brokers' slowest.
+    /// A broker or disk that is not demoted counts as slow only if its fastest recent probes are
+    /// far slower than the other brokers' slowest.
     Trusted,
-    /// Demoted. It still counts as slow while its median is far above the other brokers' medians.
+    /// A demoted broker or disk still counts as slow while its median latency is far above the
+    /// other brokers' medians.
     Demoted,
 }
 

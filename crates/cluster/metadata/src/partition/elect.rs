@@ -172,8 +172,8 @@ pub(super) fn move_leader_to_fitter(record: &mut PartitionRecord, electable: &El
     }
 }
 
-/// Elects an ELR member in place of a leader that makes no progress and has no successor in the ISR,
-/// as if that leader had been fenced. The ELR has every committed record (KIP-966).
+/// Elects an ELR member in place of a leader that makes no progress and has no successor in the
+/// ISR, as if that leader had been fenced. The ELR has every committed record (KIP-966).
 pub(super) fn replace_stuck_leader(record: &mut PartitionRecord, cx: Context<'_>) {
     if !record
         .leader()

@@ -152,7 +152,8 @@ pub struct ReportedLog {
     /// (guarantee `leader-completeness`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub contains: BTreeSet<LogEnd>,
-    /// The log start offset, from level 2 on, unless it is zero or older records are in the bucket.
+    /// The replica's log start offset. `None` below feature level 2, if the offset is zero, or if
+    /// older records are in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start_offset: Option<Offset>,
     /// What the replica knows to be committed. `None` below feature level 2, or if the log has
@@ -189,7 +190,8 @@ pub struct AbsentLog {
     pub broker_id: BrokerId,
     /// The directory ids in the broker's last registration that had this log.
     pub directory_ids: Vec<Uuid>,
-    /// The broker epoch stored in the directory, unless the broker managed to store `registered`.
+    /// The broker epoch that the directory held at its last registration. The directory holds
+    /// either this epoch or `registered`, because the broker may have crashed before storing that.
     pub recorded: Option<BrokerEpoch>,
     /// The broker epoch of the last registration on the directory.
     pub registered: BrokerEpoch,

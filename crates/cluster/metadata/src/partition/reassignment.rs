@@ -33,7 +33,8 @@ pub(crate) enum MoveEvent<'a> {
     /// The balancer starts a reassignment to these replicas, or cancels the reassignment in
     /// progress with `None`.
     Planned(Option<&'a [BrokerId]>),
-    /// An internal topic grows to these replicas (guarantee `no-unrequested-deletion`).
+    /// The controller raises the replication factor of an internal topic's partition, to this
+    /// replica list (guarantee `no-unrequested-deletion`).
     Grown(&'a [BrokerId]),
 }
 
@@ -174,11 +175,11 @@ fn begin(record: &mut PartitionRecord, target: &[BrokerId], cx: Context<'_>) {
     elect(record, cx);
 }
 
-/// Cancels a reassignment and restores the original replicas. Returns `None` if there is none, or if
-/// only the replicas being added are available and known to have all committed records.
+/// Cancels a reassignment and restores the original replicas. Returns `None` if there is none, or
+/// if only the replicas being added are available and known to have all committed records.
 fn cancel(record: &mut PartitionRecord, cx: Context<'_>) -> Option<()> {
     let originals = record.original_replicas();
-    let led = record.leader().is_some();
+    let had_leader = record.leader().is_some();
     let unclean = would_lose(record, &originals);
     if !record.is_reassigning() || (unclean && !cx.rules.unclean_leader_election) {
         return None;
@@ -187,7 +188,8 @@ fn cancel(record: &mut PartitionRecord, cx: Context<'_>) -> Option<()> {
     clear_elr_at_min_isr(record, cx.rules.min_isr_of(record));
     elect(record, cx);
     // Do not remove the current leader if no original replica is available to succeed it.
-    (record.leader().is_some() || !(unclean || led)).then_some(())
+    let needs_leader = unclean || had_leader;
+    (record.leader().is_some() || !needs_leader).then_some(())
 }
 
 /// Completes the reassignment if the target replicas are in sync; otherwise does nothing.

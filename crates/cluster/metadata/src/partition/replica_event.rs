@@ -106,7 +106,8 @@ pub(super) fn on_event(
         ReplicaEvent::ProposedIsr { isr, is_recovered } => {
             record.recovering &= !is_recovered;
             replace_isr(record, isr, cx.rules.min_isr_of(record));
-            // The leader is evidently alive, so the fallback election candidates are no longer needed.
+            // The leader is evidently alive, so the fallback election candidates are no longer
+            // needed.
             record.replicas.set_last_known(&[]);
             complete(record, cx);
             move_leader_to_fitter(record, cx.electable);

@@ -100,6 +100,7 @@ impl ControllerNode {
 pub(super) enum PeerReports {
     None,
     Reached,
-    /// At least one other broker gets no response from that broker either.
+    /// The broker that the controller has lost does not respond to at least one other broker
+    /// either.
     Gone,
 }

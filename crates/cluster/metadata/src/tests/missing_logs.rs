@@ -6,7 +6,8 @@ use ottla_types::{BrokerId, Level, PartitionId};
 use super::world::{World, ids};
 use crate::{Command, Registration};
 
-/// Stops three brokers one after the other, which leaves broker 1 in the ISR and broker 2 in the ELR.
+/// Stops three brokers one after the other, which leaves broker 1 in the ISR and broker 2 in the
+/// ELR.
 fn stopped() -> (World, PartitionId) {
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);

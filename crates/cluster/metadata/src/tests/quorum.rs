@@ -78,7 +78,7 @@ fn a_quorum_recovery_skips_the_ids_and_epochs_that_lost_entries_may_have_issued(
     let lost_position = before.history.position(before.index).unwrap();
     assert!(
         !after.history.contains(lost_position, after.index),
-        "safe-quorum-recovery"
+        "the recovered history must not contain the position of the lost quorum"
     );
     assert!(after.next_producer_id > before.next_producer_id);
     assert!(survivor.record(id).leader_epoch() > lost.record(id).leader_epoch());
@@ -133,7 +133,8 @@ fn among_equally_long_logs_the_highest_log_start_offset_is_elected() {
 
 #[test]
 fn an_uncommitted_tail_of_a_later_epoch_does_not_outrank_committed_records() {
-    // Broker 1 has epochs 1 and 2 from offsets 100 and 115 on. The others have 112 records of epoch 0.
+    // Broker 1 has epochs 1 and 2 from offsets 100 and 115 on. The others have 112 records of epoch
+    // 0.
     for (committed_elsewhere, leader) in [(112, 2), (100, 1)] {
         let mut world = World::with_brokers(3);
         super::balancer::finalize(&mut world);

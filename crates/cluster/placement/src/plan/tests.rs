@@ -196,7 +196,8 @@ proptest! {
                 prop_assert!(racks_used(&brokers, &new.replicas) >= racks_used(&brokers, &old.replicas));
             }
         }
-        let (before, after) = (bytes(&partitions), bytes(&after));
+        let before = bytes(&partitions);
+        let after = bytes(&after);
         for Broker { site, disk, .. } in &brokers {
             if let (Some(disk), Some(now)) = (disk, after.get(&site.broker))
                 && Some(now) > before.get(&site.broker).or(Some(&0))

@@ -26,7 +26,8 @@ fn gate(protocol: SecurityProtocol, connections_max: usize) -> Gate {
     Gate::new(Arc::new(security.unwrap()), None, connections_max)
 }
 
-/// Sends `bytes`, and an end of stream if `close` is set. Returns both ends if the gate admits them.
+/// Sends `bytes`, and an end of stream if `close` is set. Returns both ends if the gate admits
+/// them.
 async fn attempt(gate: &Gate, bytes: &[u8], close: bool) -> Option<(Connection, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap())

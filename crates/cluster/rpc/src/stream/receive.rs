@@ -9,7 +9,8 @@ use tonic::{Status, body::Body, codegen::Body as _};
 use super::{PREFIX_BYTES, pieces::Pieces};
 
 /// The maximum number of buffered HTTP/2 frames per message: far more than the largest message
-/// needs in frames of [`super::HTTP2_FRAME_BYTES_MAX`]. It bounds the memory overhead of tiny frames.
+/// needs in frames of [`super::HTTP2_FRAME_BYTES_MAX`]. It bounds the memory overhead of tiny
+/// frames.
 const PIECES_MAX: usize = 1 << 16;
 
 /// The incoming messages of a replica stream.
@@ -81,7 +82,7 @@ impl<M: Message + Default> Messages<M> {
         };
         self.next_bytes = None;
         let message = if self.arrived.chunk().len() >= bytes {
-            // One buffer is much faster to decode than a list of them.
+            // A message is much faster to decode from one contiguous buffer than from several.
             M::decode(self.arrived.copy_to_bytes(bytes))
         } else {
             M::decode((&mut self.arrived).take(bytes))

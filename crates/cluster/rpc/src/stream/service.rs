@@ -26,8 +26,8 @@ use crate::replication::{FollowerMessage, LeaderMessage};
 
 pub(super) const PATH: &str = "/ottla.replication.Replication/Replicate";
 
-/// The leader's handler of replica streams. It turns the messages of one follower into the messages for
-/// that follower, or rejects the stream with a gRPC status.
+/// The leader's handler of replica streams. It turns the messages of one follower into the messages
+/// for that follower, or rejects the stream with a gRPC status.
 pub trait Replicate: Clone + Send + 'static {
     type Outbound: Stream<Item = LeaderMessage> + Send + 'static;
 

@@ -1,6 +1,6 @@
 //! Validates AddRaftVoter, RemoveRaftVoter and UnregisterController on the active controller, with
-//! Kafka's errors (KIP-853). An accepted request is committed to the metadata, and `reconcile` carries
-//! it out.
+//! Kafka's errors (KIP-853). An accepted request is committed to the metadata, and `reconcile`
+//! carries it out.
 
 use std::collections::BTreeSet;
 

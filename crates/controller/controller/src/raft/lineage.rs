@@ -1,6 +1,7 @@
 //! Keeps controllers from before and after an `ottla quorum recover` from forming one quorum.
 //!
-//! A lineage is the id of a quorum's formation followed by the ids of its recoveries, 16 bytes each.
+//! A lineage is the id of a quorum's formation followed by the ids of its recoveries, 16 bytes
+//! each.
 //!
 //! # Invariants (guarantee `safe-quorum-recovery`)
 //! * A raft message from another lineage has no effect.

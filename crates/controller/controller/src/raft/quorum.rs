@@ -201,7 +201,8 @@ impl Quorum {
         self.lease * STEP_DOWN_LEASES + self.step_down_extension()
     }
 
-    /// Returns whether this node leads, has not resigned, and has a majority's recent acknowledgement.
+    /// Returns whether this node leads, has not resigned, and has a majority's recent
+    /// acknowledgement.
     pub(super) fn holds_lease(&self, state: &QuorumState) -> bool {
         state.leads_within(self.lease + self.peers.extension()) && !self.has_resigned(state.term)
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 pub struct RaftTraffic {
     /// Calls sent to other controllers.
     pub requests: u64,
-    /// Payload bytes of those calls.
+    /// Payload bytes of the calls sent to other controllers.
     pub request_bytes: u64,
     /// Responses received from other controllers.
     pub responses: u64,
-    /// Payload bytes of those responses.
+    /// Payload bytes of the responses received from other controllers.
     pub response_bytes: u64,
     /// Log entries received as a follower.
     pub entries_received: u64,

@@ -1,9 +1,9 @@
 //! Undo records for writes and changes of size.
 //!
-//! A file that is opened for writing gets a hard link `INODE`, which finds it after any rename, and a
-//! log `INODE.undo`. The log starts with the number of bytes to skip, whose records a sync has covered. A
-//! record is the file's size before a change, a position, a length, and that many former bytes. All
-//! numbers are big-endian `u64`.
+//! A file that is opened for writing gets a hard link `INODE`, which finds it after any rename, and
+//! a log `INODE.undo`. The log starts with the number of bytes to skip, whose records a sync has
+//! covered. A record is the file's size before a change, a position, a length, and that many former
+//! bytes. All numbers are big-endian `u64`.
 
 use std::{
     collections::BTreeMap,

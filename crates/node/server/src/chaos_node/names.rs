@@ -68,11 +68,13 @@ impl Names {
         self.record(pending, path, &saved, &|| fs::rename(path, &saved))
     }
 
-    /// Runs `sync`, and forgets the changes before it. Returns whether one of them removed something.
+    /// Runs `sync`, and forgets the changes before it. Returns whether one of them removed
+    /// something.
     pub(super) fn sync(&self, sync: &dyn Fn() -> io::Result<()>) -> io::Result<bool> {
         let covered = self.pending.lock().end;
         sync()?;
-        let (mut pending, mut has_removed) = (self.pending.lock(), false);
+        let mut pending = self.pending.lock();
+        let mut has_removed = false;
         while pending.start < covered {
             let saved = self.saved(pending.start);
             fs::remove_file(saved.with_extension(""))?;

@@ -76,10 +76,8 @@ impl Connections {
             .count();
         let takes_login = logins > ledger.share_max();
         let victim = open.iter().min_by_key(|connection| {
-            let (held, last) = (
-                ledger.held(connection.tenant()),
-                connection.activity.lock().last,
-            );
+            let held = ledger.held(connection.tenant());
+            let last = connection.activity.lock().last;
             (connection.has_login() != takes_login, Reverse(held), last)
         });
         if let Some(victim) = victim {
@@ -118,8 +116,14 @@ struct Activity {
     /// The time of the last request or successful write.
     last: Instant,
     blocked_since: Option<Instant>,
-    /// The budget and memory lease of the last metrics page, and when that page was ready.
-    page: Option<(Budget, Weak<Lease>, Instant)>,
+    page: Option<HeldPage>,
+}
+
+/// The memory that a connection's last metrics page holds until the client has read the page.
+struct HeldPage {
+    budget: Budget,
+    lease: Weak<Lease>,
+    ready_at: Instant,
 }
 
 impl Connection {
@@ -137,7 +141,7 @@ impl Connection {
 
     /// Lets `budget` take a response's memory back by closing this connection.
     pub(crate) fn hold(&self, budget: Budget, lease: &Arc<Lease>) {
-        self.activity.lock().page = Some((budget, Arc::downgrade(lease), Instant::now()));
+        self.activity.lock().page = Some(HeldPage { budget, lease: Arc::downgrade(lease), ready_at: Instant::now() });
     }
 
     /// Waits until the connection must be closed.
@@ -154,9 +158,10 @@ impl Connection {
 
     fn is_too_slow(&self, now: Instant) -> bool {
         let activity = self.activity.lock();
-        let is_reclaimed = |(budget, lease, ready): &(Budget, Weak<Lease>, Instant)| {
-            let lease = lease.upgrade().filter(|_| *ready + RECLAIM_DELAY <= now);
-            lease.is_some_and(|lease| budget.is_reclaiming(lease.tenant()))
+        let is_reclaimed = |page: &HeldPage| {
+            let is_overdue = page.ready_at + RECLAIM_DELAY <= now;
+            let lease = page.lease.upgrade().filter(|_| is_overdue);
+            lease.is_some_and(|lease| page.budget.is_reclaiming(lease.tenant()))
         };
         activity
             .blocked_since

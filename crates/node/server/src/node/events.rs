@@ -63,7 +63,7 @@ async fn save_until(mut file: EventFile, stop: &CancellationToken) {
             error!("saving the history of events panicked, so it stays in memory");
             return;
         };
-        if let (Err(error), false) = (&saved, has_failed) {
+        if !has_failed && let Err(error) = &saved {
             warn!(%error, "cannot save the history of events, which stays in memory");
         }
         if is_last {

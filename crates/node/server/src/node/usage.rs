@@ -147,8 +147,9 @@ fn file_systems(dirs: &[LogDirInfo], devices: &[Option<u64>]) -> Vec<FileSystem>
     for (number, dir) in dirs.iter().enumerate().filter(|(_, dir)| !dir.failed) {
         let device = devices.get(number).copied().flatten();
         let entry = found.entry(device.ok_or(number)).or_default();
-        if let Some(space) = dir.total_bytes.zip(dir.usable_bytes) {
-            (entry.total_bytes, entry.usable_bytes) = space;
+        if let Some((total_bytes, usable_bytes)) = dir.total_bytes.zip(dir.usable_bytes) {
+            entry.total_bytes = total_bytes;
+            entry.usable_bytes = usable_bytes;
         }
         entry.is_open |= !(dir.cordoned || dir.is_degraded());
     }

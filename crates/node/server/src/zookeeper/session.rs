@@ -1,6 +1,7 @@
 //! A minimal ZooKeeper client, with only the requests that the single-broker lock needs.
 //!
-//! Each message is a 32-bit length and big-endian fields; strings and lists start with their length.
+//! Each message is a 32-bit length and big-endian fields; strings and lists start with their
+//! length.
 
 use std::{
     io::{self, Read as _, Write as _},
