@@ -180,7 +180,11 @@ impl Balancer {
                 let is_available = broker.in_service()
                     && !broker.has(BrokerFlag::Maintenance)
                     && broker.demotions.is_empty();
-                members.push(Member { id, epoch: broker.epoch, is_available });
+                members.push(Member {
+                    id,
+                    epoch: broker.epoch,
+                    is_available,
+                });
             }
         }
         if self.members != members {

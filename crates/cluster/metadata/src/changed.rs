@@ -38,9 +38,9 @@ impl Changed {
                 // The static config of an unregistered broker no longer applies, so effective
                 // configs may change too.
                 Record::RemoveBroker { .. } => {
-    changed.brokers = true;
-    changed.configs = true;
-}
+                    changed.brokers = true;
+                    changed.configs = true;
+                }
                 Record::Config { .. } | Record::InternalTopic { .. } => changed.configs = true,
                 Record::Cluster { .. }
                 | Record::Decommissioned { .. }

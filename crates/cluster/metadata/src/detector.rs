@@ -27,7 +27,7 @@ use ottla_types::BrokerId;
 use self::diagnosis::{Diagnosis, Subject, Symptom};
 use crate::{Demotion, Image};
 
-pub use comparison::{Finding, DemotionState, Thresholds};
+pub use comparison::{DemotionState, Finding, Thresholds};
 pub(crate) use diagnosis::Report;
 pub use gauge::{DiskReading, Gauge, Probes, Reading, Recent};
 pub use load::{DiskLoad, NodeLoad, Work};

@@ -21,7 +21,6 @@ pub mod clock;
 pub mod codec;
 mod command;
 mod config_resource;
-mod static_config;
 mod degradation;
 mod demotion;
 pub mod detector;
@@ -44,6 +43,7 @@ mod scram;
 pub mod sessions;
 mod settings;
 mod soft_deleted;
+mod static_config;
 #[cfg(test)]
 mod tests;
 mod tombstones;

@@ -45,7 +45,7 @@ pub(crate) use offline::DirectoryChange;
 pub(crate) use reassignment::{MoveEvent, PlacementEvent};
 pub(crate) use replica_event::ReplicaEvent;
 pub use replicas::Members;
-use replicas::{Replicas, ReplicaState};
+use replicas::{ReplicaState, Replicas};
 pub(crate) use restart::{DataState, FoundLog, Restart};
 pub use stored::{InvalidPartition, PartitionRecord as StoredPartition};
 
@@ -142,8 +142,7 @@ impl PartitionRecord {
     /// Returns the ISR and the ELR together.
     #[inline]
     fn complete_replicas(&self) -> Members<'_> {
-        self.replicas
-            .members(|replica| replica.state.is_complete())
+        self.replicas.members(|replica| replica.state.is_complete())
     }
 
     /// Returns whether the replica is in the ISR or ELR, and so has all committed records.

@@ -164,7 +164,7 @@ impl Image {
                 directory_ids: vec![directory_id],
             });
         }
-        }
+    }
 
     fn push_topic_records(&self, records: &mut Vec<Record>) {
         for topic_id in self.deleted_topics.iter() {
@@ -192,7 +192,7 @@ impl Image {
                 state: state.clone(),
             });
         }
-        }
+    }
 
     fn push_remote_and_mirror_records(&self, records: &mut Vec<Record>) {
         records.extend(

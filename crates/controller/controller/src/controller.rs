@@ -276,7 +276,12 @@ struct Wiring {
 impl Wiring {
     /// Starts the probes of the store, of the store's disk and of the links to the other voters.
     fn spawn_probes(&self, config: &ControllerConfig, quorum_limit: Duration) {
-        let Wiring { quorum, peers, tasks, .. } = self;
+        let Wiring {
+            quorum,
+            peers,
+            tasks,
+            ..
+        } = self;
         let probe = Probe {
             quorum: quorum.clone(),
             peers: peers.clone(),

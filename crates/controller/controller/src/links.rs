@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use ottla_metadata::detector::{DetectorSettings, Finding, Gauge, Reading, DemotionState};
+use ottla_metadata::detector::{DemotionState, DetectorSettings, Finding, Gauge, Reading};
 use ottla_tasks::AdaptiveTimeout;
 use ottla_types::{BrokerId, MonotonicMs};
 
@@ -207,7 +207,10 @@ impl Links {
             return None;
         }
         let disks = Vec::from_iter(others.iter().map(|other| other.disk));
-        if let Some(finding) = settings.disks.judge(own.disk, DemotionState::Trusted, &disks) {
+        if let Some(finding) = settings
+            .disks
+            .judge(own.disk, DemotionState::Trusted, &disks)
+        {
             return Some(describe("a sync of its metadata disk", finding));
         }
         let links = Vec::from_iter(others.iter().filter_map(VoterReport::majority_link));

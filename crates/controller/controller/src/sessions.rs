@@ -147,7 +147,8 @@ impl SessionHub {
             self.with(|sessions| sessions.set_limits(limits));
             let reason = self.with(|sessions| sessions.resignation(now)).flatten();
             let reason = reason.or_else(|| self.penalty(&mut penalty_since, now));
-            if let Some(reason) = reason.or_else(|| self.better_voter(&mut better_voter_since, now)) {
+            if let Some(reason) = reason.or_else(|| self.better_voter(&mut better_voter_since, now))
+            {
                 self.resign(&reason);
             }
             if self.quorum.has_resigned(active.term) {

@@ -88,7 +88,9 @@ pub(crate) fn use_volume(sources: &mut Sources) -> Result<(), ExitReason> {
     let mut dirs = volumes
         .choose(&configured, metadata.as_deref())
         .map_err(|error| ExitReason::Start(format!("{error}; nothing was changed")))?;
-    if dirs != configured && let [dir] = &dirs[..] {
+    if dirs != configured
+        && let [dir] = &dirs[..]
+    {
         let path = dir.display();
         if let [unused] = &configured[..] {
             warn!(configured = %unused.display(), used = %path,

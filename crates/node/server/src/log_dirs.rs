@@ -30,7 +30,9 @@ pub(crate) fn locate_node_files(config: &mut ServerConfig) -> Result<(), ExitRea
     let dirs = || config.log_dirs.iter().filter(is_mounted);
     let with_store = dirs().filter(|dir| is_default && has_store(&dir.join(STORE_DIRECTORY)));
     let with_store = Vec::from_iter(with_store);
-    if config.roles.controller && let [first, second, ..] = &with_store[..] {
+    if config.roles.controller
+        && let [first, second, ..] = &with_store[..]
+    {
         return Err(ExitReason::Start(format!(
             "both {} and {} hold a controller's store: set metadata.log.dir to the one that was used \
              last; nothing was changed",

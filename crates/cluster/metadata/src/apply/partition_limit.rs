@@ -66,7 +66,9 @@ impl MetadataDelta<'_> {
             .partitions
             .get_or_insert_with(|| self.image.partition_ledger());
         let tenant = Tenant::named(owner);
-        if let Err(refusal) = ledger.check(&tenant, count) && !owner.is_empty() {
+        if let Err(refusal) = ledger.check(&tenant, count)
+            && !owner.is_empty()
+        {
             let reason = format!("{refusal}; see {PARTITIONS_MAX}");
             return Err(CommandError::PolicyViolation(reason));
         }

@@ -46,7 +46,12 @@ impl MetadataDelta<'_> {
     }
 
     fn use_bucket(&mut self, ownership_id: Uuid) -> Result<(), CommandError> {
-        if self.image.bucket.is_some_and(|current| current != ownership_id) && self.image.has_uploads() {
+        if self
+            .image
+            .bucket
+            .is_some_and(|current| current != ownership_id)
+            && self.image.has_uploads()
+        {
             return Err(invalid(
                 "the cluster has segments in another bucket, perhaps of a deleted topic that is not purged",
             ));

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use ottla_types::{BrokerId, DemotionCause};
 
 use super::{
-    comparison::{FACTOR, Finding, DemotionState, Thresholds},
+    comparison::{DemotionState, FACTOR, Finding, Thresholds},
     gauge::{DiskReading, Probes, Reading},
     load::NodeLoad,
 };
@@ -191,7 +191,8 @@ impl Diagnosis<'_> {
         let has_majority = 2 * trusted.count() >= self.reports.len();
         for other in self.others(broker_id) {
             for disk in &other.probes.disks {
-                let is_demoted = other.demotion_state(other.directory(disk)) == DemotionState::Demoted;
+                let is_demoted =
+                    other.demotion_state(other.directory(disk)) == DemotionState::Demoted;
                 if !is_demoted || !has_majority {
                     readings.push(disk.reading);
                 }

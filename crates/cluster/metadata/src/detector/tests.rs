@@ -273,12 +273,17 @@ fn any_set_of_dead_links_leaves_two_connected_brokers_undemoted() {
                 .filter(|bit| bits >> bit & 1 == 1)
                 .map(|bit| CALLS[bit]),
         );
-        let is_connected = |without: i32| failed.iter().all(|(a, b)| *a == without || *b == without);
+        let is_connected =
+            |without: i32| failed.iter().all(|(a, b)| *a == without || *b == without);
         let mut cluster = Cluster::new(3, 1);
         let demoted_after = cluster.run(3_000, &mut dead_links(&failed));
         // If no two brokers are connected, a second broker may be demoted after the first.
         let second = cluster.run(1_000, &mut dead_links(&failed));
-        assert_eq!(cluster.run(10_000, &mut dead_links(&failed)), None, "{failed:?}");
+        assert_eq!(
+            cluster.run(10_000, &mut dead_links(&failed)),
+            None,
+            "{failed:?}"
+        );
         if (1..=3).any(is_connected) {
             assert_eq!(second, None, "{failed:?}");
             assert!(demoted_after.is_some(), "{failed:?}");

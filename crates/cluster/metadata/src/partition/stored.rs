@@ -13,7 +13,7 @@ use ottla_types::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
 
 use super::inherited::Inherited;
 use super::leadership::{AbsentLog, Leadership, ReportedLog, Vacancy};
-use super::replicas::{Replicas, ReplicaState};
+use super::replicas::{ReplicaState, Replicas};
 use super::{PartitionRecord as State, Placement};
 use crate::{DiskFault, LogComparison, MissedMarker, MissedOutage, Promotion, RestoreSource};
 

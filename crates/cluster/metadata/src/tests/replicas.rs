@@ -68,7 +68,6 @@ fn damage_at_restart_affects_only_the_damaged_replica() {
 
 #[test]
 fn with_fsync_a_power_loss_is_followed_by_a_clean_election() {
-    
     let mut world = World::with_brokers(3);
     let id = world.create_on(1, &[1, 2, 3]);
     for broker in 1..=3 {

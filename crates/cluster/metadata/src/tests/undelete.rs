@@ -234,5 +234,8 @@ fn the_delay_of_a_deleted_topic_survives_restarts() {
     assert!(passed(true, HOUR, 25 * HOUR) && passed(false, 24 * HOUR, 0));
     assert!(!passed(true, HOUR, 24 * HOUR), "clocks may differ");
     assert!(!passed(true, 1_000, 25 * HOUR), "the cluster just returned");
-    assert!(!passed(false, HOUR, 25 * HOUR), "the deletion time is not confirmed");
+    assert!(
+        !passed(false, HOUR, 25 * HOUR),
+        "the deletion time is not confirmed"
+    );
 }

@@ -112,7 +112,10 @@ fn a_leader_with_a_dead_link_yields_only_to_a_voter_that_reaches_more_voters() {
         };
         report(&mut links, steady(1), to_third, [1, 1], now);
         links.on_failure(BrokerId(3));
-        assert_eq!(links.has_better_connected_voter(now), has_better_connected_voter);
+        assert_eq!(
+            links.has_better_connected_voter(now),
+            has_better_connected_voter
+        );
     }
 }
 

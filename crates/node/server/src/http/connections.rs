@@ -141,7 +141,11 @@ impl Connection {
 
     /// Lets `budget` take a response's memory back by closing this connection.
     pub(crate) fn hold(&self, budget: Budget, lease: &Arc<Lease>) {
-        self.activity.lock().page = Some(HeldPage { budget, lease: Arc::downgrade(lease), ready_at: Instant::now() });
+        self.activity.lock().page = Some(HeldPage {
+            budget,
+            lease: Arc::downgrade(lease),
+            ready_at: Instant::now(),
+        });
     }
 
     /// Waits until the connection must be closed.
